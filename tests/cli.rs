@@ -171,14 +171,20 @@ fn completions_name_every_verb_and_their_shells_take_them() {
         for verb in all_verbs() {
             assert!(script.contains(verb.last().expect("a word")), "{shell}: {verb:?}");
         }
-        let file = dir.path().join(shell);
-        fs::write(&file, script.as_bytes()).expect("write it");
-        // Those that only read it; where there is no such shell nobody can say.
-        if let ("bash" | "zsh" | "fish", Ok(read)) = (shell, Command::new(shell).arg("-n").arg(&file).output()) {
-            assert!(read.status.success(), "{shell} -n: {}", stderr(&read));
-        }
     }
     assert_eq!(isthmus(dir.path(), &["completions", "dos"]).status.code(), Some(64));
+}
+
+#[test]
+#[ignore = "needs zsh and fish"]
+fn the_shells_parse_their_completion_scripts() {
+    let dir = tempfile::tempdir().expect("make a directory");
+    for shell in ["bash", "zsh", "fish"] {
+        let file = dir.path().join(shell);
+        fs::write(&file, isthmus(dir.path(), &["completions", shell]).stdout).expect("write the script");
+        let parsed = Command::new(shell).arg("-n").arg(&file).output().expect(shell);
+        assert!(parsed.status.success(), "{shell} -n: {}", stderr(&parsed));
+    }
 }
 
 #[test]

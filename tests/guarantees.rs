@@ -1,7 +1,6 @@
 //! Tests the rule options `conditionalWrites` and `synchronous` with real processes over a delayed network link.
 //!
-//! `delta` and `opentofu` use real clients from `target/tables`, which `.ci/run` and `just guarantees` install. Without
-//! them, those tests are skipped.
+//! `delta` and `opentofu` use real clients from `target/tables`, which `.ci/run` and `just guarantees` install.
 mod conditional;
 mod delta;
 mod latency;
@@ -44,14 +43,11 @@ fn size(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
 
-/// Returns the path of a client program, or `None` if it is not installed.
-fn installed(program: &str) -> Option<PathBuf> {
+/// Returns the path of a client program, which must be installed.
+fn installed(program: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tables/bin").join(program);
-    if !path.exists() {
-        eprintln!("SKIPPED: {} is missing; run `just guarantees`", path.display());
-        return None;
-    }
-    Some(path)
+    assert!(path.exists(), "{} is missing; run `just guarantees`", path.display());
+    path
 }
 
 /// Prepares a client program that runs in `dir`, and that has the test's credentials and none of the user's settings.

@@ -1,5 +1,5 @@
 //! Tests two local site processes that load their rules from a real API server: `kubectl` workflows, an API server
-//! outage and rule deletion. Prints SKIPPED unless `ISTHMUS_E2E_KUBECONFIGS` is set.
+//! outage and rule deletion. `ISTHMUS_E2E_KUBECONFIGS` names the API servers.
 mod cluster;
 mod damage;
 pub mod environment;
@@ -16,8 +16,9 @@ use std::time::{Duration, Instant};
 use test_support::postgres;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_rules_of_an_api_server_run_and_outlive_it() {
-    let Some(api) = Api::of_environment().await else { return };
+    let api = Api::of_environment().await;
     let fleet = Fleet::start(&api).await;
     let (a, b) = (&fleet.sites[0], &fleet.sites[1]);
 
@@ -116,8 +117,9 @@ async fn kube_rules_of_an_api_server_run_and_outlive_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_sites_join_by_a_token_share_a_bucket_and_part() {
-    let Some(api) = Api::of_environment().await else { return };
+    let api = Api::of_environment().await;
     let fleet = Fleet::prepare(&api).await;
     let (a, b) = (&fleet.sites[0], &fleet.sites[1]);
     b.configure("join_token_file: token");
@@ -169,13 +171,11 @@ async fn jobs(api: &Api, namespace: &str, round: &str, kind: &str, compare: &str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_two_replicators_share_a_site_and_its_jobs() {
     const BEFORE: usize = 10;
-    let Some(api) = Api::of_environment().await else { return };
-    let server = match postgres::Server::start(&[]).await {
-        Ok(server) => server,
-        Err(why) => return println!("SKIPPED: two replicators on one PostgreSQL: {why}"),
-    };
+    let api = Api::of_environment().await;
+    let server = postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let mut fleet = Fleet::prepare(&api).await;
     let mut split = Split::prepare(&mut fleet.sites[0], &server);
     let (a, b) = (&fleet.sites[0], &fleet.sites[1]);
@@ -244,12 +244,10 @@ async fn kube_two_replicators_share_a_site_and_its_jobs() {
 
 /// Figures, not a verdict: `ISTHMUS_E2E_RULES=1000` says how many rules.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_many_rules_are_planned_soon() {
-    let Some(rules) = std::env::var("ISTHMUS_E2E_RULES").ok().and_then(|n| n.parse::<usize>().ok()) else {
-        println!("SKIPPED: ISTHMUS_E2E_RULES is not set (how many rules)");
-        return;
-    };
-    let Some(api) = Api::of_environment().await else { return };
+    let rules: usize = std::env::var("ISTHMUS_E2E_RULES").map_or(10, |count| count.parse().expect("a number of rules"));
+    let api = Api::of_environment().await;
     let fleet = Fleet::prepare(&api).await;
     fleet.apply_documents(&api).await;
     for n in 0..rules {
@@ -273,8 +271,9 @@ async fn kube_many_rules_are_planned_soon() {
 }
 
 #[tokio::test]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_a_controller_without_rights_says_which_and_exits_78() {
-    let Some(api) = Api::of_environment().await else { return };
+    let api = Api::of_environment().await;
     let fleet = Fleet::prepare(&api).await;
     api.delete_role_binding(&fleet.sites[0].namespace).await;
     let (code, said) = fleet.sites[0].run_to_end().await;

@@ -271,11 +271,8 @@ fn clusters_of_kind_have_subnets_and_ports_of_their_own() {
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn every_overlay_builds() {
-    if tool("kubectl").args(["version", "--client"]).output().is_err() {
-        println!("SKIPPED: kubectl is not installed; the overlays are not built");
-        return;
-    }
     let build = |dir: &Path| {
         let built = tool("kubectl").arg("kustomize").arg(dir).output().expect("run kubectl");
         assert!(built.status.success(), "{}: {}", dir.display(), String::from_utf8_lossy(&built.stderr));

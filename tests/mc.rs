@@ -17,7 +17,6 @@ impl Mc {
     /// Returns a client that runs in `dir`, or `None` if it is not installed. `keys` is `ACCESS:SECRET[:TOKEN]`.
     pub fn new(dir: &Path, url: &str, keys: &str) -> Option<Mc> {
         if !Path::new(PROGRAM).exists() {
-            eprintln!("SKIPPED: mc: it is not installed; run .ci/run");
             return None;
         }
         Some(Mc { dir: dir.into(), url: url.into(), keys: keys.into() })

@@ -40,11 +40,8 @@ fn name(alert: &Json) -> &str {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn promtool_takes_the_alerts_and_their_unit_tests() {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        println!("SKIPPED: promtool is not installed (Debian: apt-get install prometheus)");
-        return;
-    }
     let dir = tempfile::tempdir().expect("make a directory");
     fs::write(dir.path().join("rules.yaml"), rules().to_string()).expect("write the rules");
     for file in TESTS {

@@ -17,7 +17,6 @@ use isthmus::report::job::JobRequest;
 use isthmus::rule::watch_directory::Snapshot;
 use isthmus::store::bundled::BundledStore;
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc as blocking};
 use std::time::Duration;
@@ -317,44 +316,44 @@ async fn forgotten(at: &Instance) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_works_whoever_pushes_the_link() {
+    jobs_work_at_both_owners(in_memory()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_job_works_whoever_pushes_the_link_on_postgres() {
+    let (_server, open) = on_postgres().await;
+    jobs_work_at_both_owners(open).await;
+}
+
+async fn jobs_work_at_both_owners(open: OpenJournal) {
     const BEFORE: usize = 30;
-    let (server, on_postgres) = match on_postgres().await {
-        Ok((server, open)) => (Some(server), Some(open)),
-        Err(why) => {
-            writeln!(std::io::stderr(), "SKIPPED: a job on PostgreSQL: {why}").unwrap();
-            (None, None)
+    let mut world = World::with(open, "{existingObjects: Disabled}", BEFORE).await;
+    let (one, two) = (world.start("one", Terms::default()), world.start("two", Terms::default()));
+    // What is written before a link begins is left where it is too.
+    let shared = async {
+        while (one.owned(), two.owned()) != (1, 1) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    for open in [Some(in_memory()), on_postgres].into_iter().flatten() {
-        let mut world = World::with(open, "{existingObjects: Disabled}", BEFORE).await;
-        let (one, two) = (world.start("one", Terms::default()), world.start("two", Terms::default()));
-        // What is written before a link begins is left where it is too.
-        let shared = async {
-            while (one.owned(), two.owned()) != (1, 1) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), shared).await.expect("each owns one link");
-        world.write(5).await;
-        world.all_arrive().await;
-        for bucket in BUCKETS {
-            let asked =
-                |repair, existing| JobRequest { rule: bucket.into(), repair, existing, ..JobRequest::default() };
-            let uid = |kind: &str| format!("{kind}-{bucket}");
-            let found = job(&one.replicator, &uid("verify"), asked(false, false)).await;
-            assert_eq!((found.verdict.as_str(), found.versions > 0), ("equal", true), "{found:?}");
-            let found = job(&one.replicator, &uid("look"), asked(false, true)).await;
-            assert_eq!((found.verdict.as_str(), found.missing_there), ("different", BEFORE as u64), "{found:?}");
-            let found = job(&one.replicator, &uid("backfill"), asked(true, true)).await;
-            assert_eq!((found.verdict.as_str(), found.repaired), ("repaired", BEFORE as u64), "{found:?}");
-            let part = JobRequest { prefix: "before-1".into(), ..asked(false, true) };
-            assert_eq!(job(&one.replicator, &uid("part"), part).await.versions, 11, "before-1 and before-10 to 19");
-        }
-        assert_eq!(world.arrived().await, (world.written + BEFORE) * BUCKETS.len(), "the older ones came, once");
-        forgotten(&one).await;
-        assert_eq!(world.spy.stale(), []);
+    tokio::time::timeout(Duration::from_secs(60), shared).await.expect("each owns one link");
+    world.write(5).await;
+    world.all_arrive().await;
+    for bucket in BUCKETS {
+        let asked = |repair, existing| JobRequest { rule: bucket.into(), repair, existing, ..JobRequest::default() };
+        let uid = |kind: &str| format!("{kind}-{bucket}");
+        let found = job(&one.replicator, &uid("verify"), asked(false, false)).await;
+        assert_eq!((found.verdict.as_str(), found.versions > 0), ("equal", true), "{found:?}");
+        let found = job(&one.replicator, &uid("look"), asked(false, true)).await;
+        assert_eq!((found.verdict.as_str(), found.missing_there), ("different", BEFORE as u64), "{found:?}");
+        let found = job(&one.replicator, &uid("backfill"), asked(true, true)).await;
+        assert_eq!((found.verdict.as_str(), found.repaired), ("repaired", BEFORE as u64), "{found:?}");
+        let part = JobRequest { prefix: "before-1".into(), ..asked(false, true) };
+        assert_eq!(job(&one.replicator, &uid("part"), part).await.versions, 11, "before-1 and before-10 to 19");
     }
-    drop(server);
+    assert_eq!(world.arrived().await, (world.written + BEFORE) * BUCKETS.len(), "the older ones came, once");
+    forgotten(&one).await;
+    assert_eq!(world.spy.stale(), []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -387,26 +386,21 @@ async fn a_suspended_job_waits_where_it_is() {
 }
 
 /// A server of this test and how its journal is opened.
-async fn on_postgres() -> Result<(Server, OpenJournal), String> {
-    let server = Server::start(&[]).await?;
+async fn on_postgres() -> (Server, OpenJournal) {
+    let server = Server::start(&[]).await.expect("start PostgreSQL");
     let settings =
         postgres::Settings { url_file: server.url_file(), tls: postgres::Tls::Off, ca_file: None, connections_max: 4 };
     let open: OpenJournal = Arc::new(move || {
         let settings = settings.clone();
         Box::pin(async move { Arc::new(postgres::PostgresJournal::open(settings).await.unwrap()) as Arc<dyn Journal> })
     });
-    Ok((server, open))
+    (server, open)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn links_of_a_killed_owner_move_within_20_s_without_loss() {
-    let (_server, open) = match on_postgres().await {
-        Ok(started) => started,
-        Err(why) => {
-            writeln!(std::io::stderr(), "SKIPPED: a killed owner on PostgreSQL: {why}").unwrap();
-            return;
-        }
-    };
+    let (_server, open) = on_postgres().await;
     let mut world = World::new(open).await;
     let mut one = world.start("one", Terms::default());
     let two = world.start("two", Terms::default());

@@ -64,11 +64,11 @@ api_tests() {
   local kubeconfigs=("$STATE"/clusters/*.kubeconfig)
   [ -f "${kubeconfigs[0]}" ] || die "no cluster is up; create the clusters with: just e2e up"
   ISTHMUS_E2E_KUBECONFIGS=$(IFS=: && echo "${kubeconfigs[*]}")
-  export ISTHMUS_E2E_KUBECONFIGS ISTHMUS_E2E_REQUIRE=1
+  export ISTHMUS_E2E_KUBECONFIGS
   cd "$CLUSTERS/../.."
   # The private engine's network cannot download crates.
   cargo fetch --locked
-  with_engine cargo test --workspace --locked --test system -- --nocapture crds:: kube::
+  with_engine cargo test --workspace --locked --test system -- --include-ignored --nocapture crds:: kube::
 }
 
 case ${1:-} in

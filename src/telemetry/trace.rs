@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    #[ignore = "it measures: docs/reference/benchmarks.md has its figures"]
+    #[ignore = "a measurement"]
     async fn what_work_that_is_not_sampled_costs() {
         let traces = exporting(Sampler::parent_based(0.0));
         let timed = |what: &str, work: &dyn Fn()| {

@@ -1,7 +1,6 @@
 //! Runs third-party S3 clients against the store over a real socket, using the scripts in `s3_clients/`.
 //!
-//! `.ci/run` installs the clients under `target/`. Set `ISTHMUS_PYTHON` to use another Python with boto3. A missing
-//! client is reported in a line that begins with SKIPPED.
+//! `.ci/run` installs the clients under `target/`. Set `ISTHMUS_PYTHON` to use another Python with boto3.
 
 use crate::authority::Authority;
 use aws_lc_rs::rand::SystemRandom;
@@ -29,11 +28,9 @@ fn made_by_ci(what: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(what)
 }
 
-/// The interpreter to use; `None`: it cannot import boto3.
-fn python() -> Option<PathBuf> {
-    let python = std::env::var_os("ISTHMUS_PYTHON").map_or(made_by_ci("clients/bin/python"), PathBuf::from);
-    let imports = Command::new(&python).args(["-c", "import boto3"]).output();
-    imports.is_ok_and(|o| o.status.success()).then_some(python)
+/// The Python interpreter that has boto3.
+fn python() -> PathBuf {
+    std::env::var_os("ISTHMUS_PYTHON").map_or(made_by_ci("clients/bin/python"), PathBuf::from)
 }
 
 fn settings(dir: &TempDir) -> Settings {
@@ -128,11 +125,9 @@ fn ran(judged: (bool, String)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs boto3"]
 async fn boto3_finds_the_store_it_knows() {
-    let Some(python) = python() else {
-        eprintln!("SKIPPED: boto3 finds the store it knows: no Python with boto3; set ISTHMUS_PYTHON or run .ci/run");
-        return;
-    };
+    let python = python();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let settings = settings(&dir);
     let served = Served::start(dir, settings, "http").await;
@@ -140,7 +135,7 @@ async fn boto3_finds_the_store_it_knows() {
     served.stop().await;
 }
 
-/// Runs a script of `s3_clients/` against the store. It prints what it skipped for want of a client.
+/// Runs a script of `s3_clients/` against the store.
 async fn passes(served: &Served, program: PathBuf, script: &str, more: &[(&str, PathBuf)]) {
     // A client that waits for ever fails the test in time.
     let mut command = Command::new("timeout");
@@ -157,8 +152,9 @@ async fn passes(served: &Served, program: PathBuf, script: &str, more: &[(&str, 
     eprint!("{said}");
 }
 
-/// The AWS CLI, mc, rclone, restic and s3cmd, as far as they are installed.
+/// The AWS CLI, mc, rclone, restic and s3cmd.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the AWS CLI, mc, rclone, restic and s3cmd"]
 async fn clients_of_every_day_work_with_what_they_are_told_by_default() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let settings = settings(&dir);
@@ -167,27 +163,21 @@ async fn clients_of_every_day_work_with_what_they_are_told_by_default() {
     served.stop().await;
 }
 
-/// pyarrow, s3fs, DuckDB and MLflow, and the AWS SDK for JavaScript, as far as they are installed.
+/// pyarrow, s3fs, DuckDB and MLflow, and the AWS SDK for JavaScript.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pyarrow, s3fs, DuckDB, MLflow and Node.js"]
 async fn tools_of_data_teams_and_services_find_what_they_wrote() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let settings = settings(&dir);
     let served = Served::start(dir, settings, "http").await;
-    match made_by_ci("data/bin/python") {
-        python if python.exists() => passes(&served, python, "data.py", &[]).await,
-        _ => eprintln!("SKIPPED: pyarrow, s3fs, DuckDB, MLflow: .ci/run installs them"),
-    }
-    match made_by_ci("everyday/node_modules") {
-        modules if modules.exists() => {
-            passes(&served, "node".into(), "javascript.mjs", &[("NODE_MODULES", modules)]).await;
-        }
-        _ => eprintln!("SKIPPED: the AWS SDK for JavaScript: .ci/run installs it"),
-    }
+    passes(&served, made_by_ci("data/bin/python"), "data.py", &[]).await;
+    passes(&served, "node".into(), "javascript.mjs", &[("NODE_MODULES", made_by_ci("everyday/node_modules"))]).await;
     served.stop().await;
 }
 
-/// barman-cloud and pgBackRest, as far as they and PostgreSQL are installed.
+/// barman-cloud and pgBackRest.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL, barman and pgBackRest"]
 async fn a_database_comes_back_from_its_backup() {
     let (dir, ca) = (tempfile::tempdir().expect("a temporary directory"), Authority::new());
     let tls = dir.path().join("tls");
@@ -203,11 +193,9 @@ async fn a_database_comes_back_from_its_backup() {
 
 /// Over TLS boto3 signs bodies in other ways: not at all, or with a checksum in a trailer.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs boto3"]
 async fn boto3_finds_it_over_tls_where_it_knows_the_ca() {
-    let Some(python) = python() else {
-        eprintln!("SKIPPED: boto3 finds it over TLS: no Python with boto3; set ISTHMUS_PYTHON or run .ci/run");
-        return;
-    };
+    let python = python();
     let (dir, ca) = (tempfile::tempdir().expect("a temporary directory"), Authority::new());
     let tls = dir.path().join("tls");
     ca.sign_into(&tls);

@@ -42,7 +42,7 @@ fn say(what: &str, dirs: &[PathBuf]) {
     println!("{what}: a version takes on a drive {index} bytes of index, {log} of log; RSS {} MiB", resident() >> 20);
 }
 
-#[ignore = "a measurement, minutes long"]
+#[ignore = "a measurement"]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_tombstone_takes() {
     let root = tempfile::tempdir().unwrap();

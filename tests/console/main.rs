@@ -10,9 +10,8 @@ fn run(script: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let chromium = std::env::split_paths(&path).map(|dir| dir.join("chromium")).find(|file| file.is_file());
-    let Some(chromium) = chromium.filter(|_| root.join(PACKAGES).is_dir()) else {
-        return println!("SKIPPED: the console's tests need chromium and {PACKAGES}; see .ci/run");
-    };
+    let chromium = chromium.expect("chromium is on the PATH");
+    assert!(root.join(PACKAGES).is_dir(), "{PACKAGES} is missing; run `just tools`");
     let mut node = Command::new("node");
     node.arg(root.join("tests/console").join(script)).env("CHROMIUM", chromium).env("PACKAGES", root.join(PACKAGES));
     let output = node.env("ISTHMUS", env!("CARGO_BIN_EXE_isthmus")).output().expect("run node");
@@ -21,16 +20,19 @@ fn run(script: &str) {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn an_administrator_sets_up_replication_and_resolves_its_problems() {
     run("replication.mjs");
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn objects_and_accounts_are_managed_within_each_users_policies() {
     run("objects.mjs");
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn logins_follow_their_settings_and_other_origins_change_nothing() {
     run("login.mjs");
 }

@@ -54,8 +54,9 @@ fn object(document: &Json) -> DynamicObject {
 }
 
 #[tokio::test]
+#[ignore = "release: needs Kubernetes"]
 async fn an_api_server_takes_the_definitions_and_says_the_same_as_the_validators() {
-    let Some(kubeconfig) = environment::kubeconfig() else { return };
+    let kubeconfig = environment::kubeconfig();
     let client = environment::client(kubeconfig).await;
     install(&client).await;
     let of = |kind: &str| api(&client, "replication.isthmus.dev", "v1alpha1", kind);

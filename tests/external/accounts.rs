@@ -71,8 +71,9 @@ async fn assert_access(stores: &[&Endpoint], expected: &[(&str, &str)]) {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn applications_keep_their_keys_and_a_repeated_import_follows_minio() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let local = Local::start(|_| {}).await;
     let proxy = Proxy::start(&minio.endpoint).await;
     let old = rest(&proxy.endpoint).await;

@@ -166,16 +166,18 @@ async fn a_null_marker_replaces_the_null_version(endpoint: &Endpoint) {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn minio_buckets_are_read_exactly() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     history_is_kept_and_rebuilt(&minio.endpoint, &[5 << 20, 7], false).await;
     null_versions_are_pinned_and_their_tombstones_expire(&minio.endpoint).await;
     a_null_marker_replaces_the_null_version(&minio.endpoint).await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn ceph_buckets_are_read_exactly() {
-    let Some((user, system)) = ceph("other").zip(ceph("system")) else { return };
+    let (user, system) = (ceph("other"), ceph("system"));
     history_is_kept_and_rebuilt(&user, &[5 << 20, 7], true).await;
     history_is_kept_and_rebuilt(&system, &[], true).await;
     null_versions_are_pinned_and_their_tombstones_expire(&user).await;
@@ -183,16 +185,18 @@ async fn ceph_buckets_are_read_exactly() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto"]
 async fn moto_buckets_are_read_exactly() {
-    let Some((_moto, endpoint)) = moto().await else { return };
+    let (_moto, endpoint) = moto().await;
     null_versions_are_pinned_and_their_tombstones_expire(&endpoint).await;
     // The SDK cannot parse moto's response to CompleteMultipartUpload.
     history_is_kept_and_rebuilt(&endpoint, &[], false).await;
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn nothing_is_deleted_because_it_cannot_be_read() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let f = Fixture::new(&minio.endpoint, false).await;
     for key in ["gone", "kept"] {
         f.write(key, "text").await;
@@ -228,8 +232,9 @@ async fn nothing_is_deleted_because_it_cannot_be_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_scan_feeds_each_page_at_once_and_resumes_and_events_follow() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let f = &Fixture::new(&minio.endpoint, false).await;
     set_versioning(&f.client, &f.bucket, true).await;
     // With three versions of each key, the first page ends within a key.
@@ -271,8 +276,9 @@ async fn a_scan_feeds_each_page_at_once_and_resumes_and_events_follow() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs Ceph"]
 async fn an_object_at_ceph_stays_the_same_version_when_its_tags_are_deleted() {
-    let Some(endpoint) = ceph("other") else { return };
+    let endpoint = ceph("other");
     let f = Fixture::new(&endpoint, false).await;
     f.write("known", "one").await;
     tag(&f.client, &f.bucket, "known", "null", "set").await;

@@ -73,8 +73,9 @@ fn message(bucket: &str, key: &str, token: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn minio_reports_every_kind_of_change_and_a_reconnect_asks_for_a_scan() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let client = minio.endpoint.client().await;
     create_versioned(&client, "photos").await;
     let proxy = Proxy::start(&minio.endpoint).await;
@@ -104,8 +105,9 @@ async fn minio_reports_every_kind_of_change_and_a_reconnect_asks_for_a_scan() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto"]
 async fn one_sqs_queue_serves_several_buckets_in_every_envelope() {
-    let Some((_moto, endpoint)) = moto().await else { return };
+    let (_moto, endpoint) = moto().await;
     let rest = rest(&endpoint).await;
     let sqs = async |action: &str, body: Value| -> Value {
         let request = rest.path(Method::POST, "/").service("sqs").header("x-amz-target", format!("AmazonSQS.{action}"));
@@ -145,8 +147,9 @@ async fn one_sqs_queue_serves_several_buckets_in_every_envelope() {
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn ceph_pushes_to_a_new_notification_and_keeps_the_existing_one() {
-    let Some(endpoint) = ceph("other") else { return };
+    let endpoint = ceph("other");
     let client = endpoint.client().await;
     let bucket = unique("events");
     create_versioned(&client, &bucket).await;

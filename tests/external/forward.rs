@@ -67,8 +67,8 @@ fn configuration(node: usize, ports: &[[u16; 3]]) -> Value {
 }
 
 impl Rig {
-    async fn start(nodes: usize) -> Option<Rig> {
-        let minio = Minio::start_with(&[("MINIO_KMS_SECRET_KEY", MASTER_KEY)]).await?;
+    async fn start(nodes: usize) -> Rig {
+        let minio = Minio::start_with(&[("MINIO_KMS_SECRET_KEY", MASTER_KEY)]).await;
         let dir = tempfile::tempdir().unwrap();
         certificate::make(dir.path(), "test", &[("a", &["localhost", "127.0.0.1"])]).unwrap();
         fs::write(dir.path().join("secret"), "the-new-secret").unwrap();
@@ -102,7 +102,7 @@ impl Rig {
         until("the store takes writes", async || rig.new.send("PUT /local", "").await.status == 200).await;
         until("the private API answers", async || rig.store.migrations().await.is_ok()).await;
         rig.begin("box", &rig.proxy.endpoint, "old").await.unwrap();
-        Some(rig)
+        rig
     }
 
     fn spawn(&self, node: usize) -> Child {

@@ -41,8 +41,9 @@ async fn history(server: &Endpoint, changes: &str) -> (Fixture, Proxy) {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn minio_keeps_its_history_times_and_version_ids() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let (fixture, _proxy) = history(&minio.endpoint, "{scanInterval: 1h}").await;
     put_parts(&fixture.source, &fixture.bucket, "parts", &[5 << 20, 6 << 20, 17]).await;
     fixture.assert_same().await;
@@ -53,23 +54,26 @@ async fn minio_keeps_its_history_times_and_version_ids() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto"]
 async fn the_history_of_plain_s3_arrives_by_scans() {
-    let Some((_moto, endpoint)) = rig::moto().await else { return };
+    let (_moto, endpoint) = rig::moto().await;
     history(&endpoint, SCANS).await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn the_history_of_ceph_arrives_by_scans() {
-    let Some(endpoint) = rig::ceph("other") else { return };
+    let endpoint = rig::ceph("other");
     let (fixture, _proxy) = history(&endpoint, SCANS).await;
     put_parts(&fixture.source, &fixture.bucket, "parts", &[5 << 20, 17]).await;
     fixture.assert_same().await;
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn null_versions_are_overwritten_and_deleted_without_a_trace() {
     let master_key = ("MINIO_KMS_SECRET_KEY", "key:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=");
-    let Some(minio) = Minio::start_with(&[master_key]).await else { return };
+    let minio = Minio::start_with(&[master_key]).await;
     let fixture = Fixture::start(&minio.endpoint, false).await;
     let (source, bucket) = (&fixture.source, fixture.bucket.as_str());
     // Their chunks are in the local store at the same time, and both have the version ID `null`.
@@ -103,8 +107,9 @@ async fn null_versions_are_overwritten_and_deleted_without_a_trace() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn locks_arrive_and_a_local_bucket_without_them_is_refused() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let mut fixture = Fixture::start(&minio.endpoint, true).await;
     fixture.bucket = "locked".into();
     let (source, local) = (&fixture.source, &fixture.local);
@@ -134,8 +139,9 @@ async fn locks_arrive_and_a_local_bucket_without_them_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn imported_versions_replicate_onward_like_local_writes() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let pair = Pair::start(&minio.endpoint, "").await;
     let bucket = pair.replicate(false).await;
     let source = &pair.fra.s3;

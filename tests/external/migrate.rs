@@ -27,20 +27,20 @@ struct Stores {
 }
 
 impl Stores {
-    async fn start() -> Option<Stores> {
-        let mut stores = Stores::without_starting_the_site().await?;
+    async fn start() -> Stores {
+        let mut stores = Stores::without_starting_the_site().await;
         stores.site.start().await;
-        Some(stores)
+        stores
     }
 
-    async fn without_starting_the_site() -> Option<Stores> {
-        let minio = Minio::start_with(&[("MINIO_KMS_SECRET_KEY", MASTER_KEY)]).await?;
+    async fn without_starting_the_site() -> Stores {
+        let minio = Minio::start_with(&[("MINIO_KMS_SECRET_KEY", MASTER_KEY)]).await;
         let dir = tempfile::tempdir().unwrap();
         let site = Site::write(dir.path(), "fra", "");
         std::fs::write(site.dir.join("keys"), MASTER_KEY).unwrap();
         crate::process::rewrite(&site.dir.join("site.yaml"), "store:\n", "store:\n  encryption_keys_file: keys\n");
         let (old, new) = (minio.endpoint.client().await, site.s3().client().await);
-        Some(Stores { from: minio.endpoint.clone(), minio, site, old, new, _dir: dir })
+        Stores { from: minio.endpoint.clone(), minio, site, old, new, _dir: dir }
     }
 
     /// Runs `isthmus migrate`, and checks its exit code and a part of its output.

@@ -1,4 +1,4 @@
-//! The servers that these tests run against, and helpers for them. A server that is not installed prints SKIPPED.
+//! The servers that these tests run against, and helpers for them.
 mod proxy;
 
 pub use crate::foreign::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
@@ -26,22 +26,22 @@ pub struct Minio {
 }
 
 impl Minio {
+    fn program() -> PathBuf {
+        let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/servers/bin/minio");
+        std::env::var_os("ISTHMUS_MINIO").map_or(installed, PathBuf::from)
+    }
+
+    /// Starts a server, or returns `None` if MinIO is not installed.
     pub async fn start() -> Option<Minio> {
-        Minio::start_with(&[]).await
+        if Minio::program().exists() { Some(Minio::start_with(&[]).await) } else { None }
     }
 
     /// Starts a server with additional environment variables.
-    pub async fn start_with(environment: &[(&str, &str)]) -> Option<Minio> {
-        let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/servers/bin/minio");
-        let program = std::env::var_os("ISTHMUS_MINIO").map_or(installed, PathBuf::from);
-        if !program.exists() {
-            eprintln!("SKIPPED: MinIO: it is not installed; set ISTHMUS_MINIO");
-            return None;
-        }
+    pub async fn start_with(environment: &[(&str, &str)]) -> Minio {
         let dir = tempfile::tempdir().expect("create a directory");
         let [port] = process::free_ports();
         let address = format!("127.0.0.1:{port}");
-        let mut command = Command::new(program);
+        let mut command = Command::new(Minio::program());
         command
             .args(["server", "--address", &address, "--certs-dir", "certs", "data"])
             .envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", SECRET_KEY)])
@@ -54,7 +54,7 @@ impl Minio {
         let endpoint = user_of(format!("http://{address}"), "tester");
         let mut minio = Minio { endpoint, child: None, command, _dir: dir };
         minio.restart().await;
-        Some(minio)
+        minio
     }
 
     /// Kills the server and keeps its data.
@@ -74,21 +74,13 @@ impl Minio {
 }
 
 /// Starts moto, which imitates AWS S3 and SQS. It ends when the child is dropped.
-pub async fn moto() -> Option<(Child, Endpoint)> {
-    let Some(python) = crate::foreign::moto::python() else {
-        eprintln!("SKIPPED: moto: no Python with moto[server]; set ISTHMUS_PYTHON or run .ci/run");
-        return None;
-    };
-    Some(crate::foreign::moto::server(&python).await)
+pub async fn moto() -> (Child, Endpoint) {
+    crate::foreign::moto::server(&crate::foreign::moto::python()).await
 }
 
 /// The Ceph gateway at `ISTHMUS_CEPH`, for the user `system` or `other`. It outlives the tests, so use [`unique`] names.
-pub fn ceph(user: &str) -> Option<Endpoint> {
-    let Ok(url) = std::env::var("ISTHMUS_CEPH") else {
-        eprintln!("SKIPPED: a gateway of Ceph: ISTHMUS_CEPH is not set; run `just ceph`");
-        return None;
-    };
-    Some(user_of(url, user))
+pub fn ceph(user: &str) -> Endpoint {
+    user_of(std::env::var("ISTHMUS_CEPH").expect("ISTHMUS_CEPH is set, as by `just ceph`"), user)
 }
 
 fn user_of(url: String, access_key: &str) -> Endpoint {

@@ -32,7 +32,7 @@ fn lifecycle(actions: &[&str]) -> String {
 }
 
 /// Starts MinIO with the buckets `full`, which has every setting, `locked` and `plain`. Also returns a webhook's URL.
-async fn minio_with_settings() -> Option<(Minio, String)> {
+async fn minio_with_settings() -> (Minio, String) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let webhook = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async { axum::serve(listener, axum::Router::new().fallback(|| async { "" })).await });
@@ -43,7 +43,7 @@ async fn minio_with_settings() -> Option<(Minio, String)> {
         ("MINIO_NOTIFY_WEBHOOK_ENABLE_other", "on"),
         ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_other", &webhook),
     ])
-    .await?;
+    .await;
     let old = rest(&minio.endpoint).await;
     add_accounts(
         &old,
@@ -95,7 +95,7 @@ async fn minio_with_settings() -> Option<(Minio, String)> {
     });
     let rules = format!("<NotificationConfiguration>{}</NotificationConfiguration>", queues.concat());
     until("MinIO has loaded its targets", async || send(&old, "PUT /full?notification=", &rules).await.0 == 200).await;
-    Some((minio, webhook))
+    (minio, webhook)
 }
 
 /// Asserts that the response to each GET contains a text.
@@ -111,8 +111,9 @@ async fn assert_responses(store: &Rest, bucket: &str, expected: &[(&str, &str)])
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
-    let Some((minio, webhook)) = minio_with_settings().await else { return };
+    let (minio, webhook) = minio_with_settings().await;
     let kind = ReceiverKind::Webhook(Webhook::to(&webhook));
     let target: EventReceiverSettings = serde_json::from_value(json!({"name": "known", "kind": kind})).unwrap();
     let local = Local::start(|settings| settings.event_receivers.push(target)).await;
@@ -193,8 +194,9 @@ async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn the_plan_counts_everything_names_each_problem_and_only_reads() {
-    let Some((minio, _)) = minio_with_settings().await else { return };
+    let (minio, _) = minio_with_settings().await;
     let old = rest(&minio.endpoint).await;
     for request in ["PUT /full/a", "PUT /full/a", "DELETE /full/a", "PUT /plain/a%20%2Bb", "PUT /locked/k"] {
         ok(&old, request, "12345").await;
@@ -283,14 +285,16 @@ async fn copy_from_s3(endpoint: &Endpoint, actions: &str) -> Vec<isthmus::migrat
 }
 
 #[tokio::test]
+#[ignore = "needs moto"]
 async fn settings_come_from_aws_s3_without_transitions_to_missing_tiers() {
-    let Some((_server, endpoint)) = moto().await else { return };
+    let (_server, endpoint) = moto().await;
     let transition = "<Transition><Days>30</Days><StorageClass>GLACIER</StorageClass></Transition>";
     assert_findings(&copy_from_s3(&endpoint, transition).await, &[("RuleSkipped", "without its transitions")]);
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn settings_come_from_ceph() {
-    let Some(endpoint) = ceph("other") else { return };
+    let endpoint = ceph("other");
     assert_eq!(copy_from_s3(&endpoint, "").await, []);
 }

@@ -15,26 +15,30 @@ use storage_engine::clock::{Clock, SystemClock};
 use test_support::postgres;
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_site_on_minio_replicates_both_ways_and_passes_drills() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     replicates_and_passes_drills(&minio.endpoint, "").await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn a_site_on_ceph_replicates_both_ways_as_a_plain_user() {
-    let Some(gateway) = ceph("other") else { return };
+    let gateway = ceph("other");
     replicates_and_passes_drills(&gateway, "--ceph-events").await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn a_site_on_ceph_replicates_both_ways_as_a_system_user() {
-    let Some(gateway) = ceph("system") else { return };
+    let gateway = ceph("system");
     replicates_and_passes_drills(&gateway, "--ceph-events").await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn the_first_event_of_ceph_after_a_pause_arrives() {
-    let Some(gateway) = ceph("other") else { return };
+    let gateway = ceph("other");
     let pair = Pair::start(&gateway, "--ceph-events").await;
     let bucket = &pair.replicate(false).await;
     for key in ["first", "second"] {
@@ -46,15 +50,17 @@ async fn the_first_event_of_ceph_after_a_pause_arrives() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_site_on_minio_survives_kills_and_the_loss_of_its_journal() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     survives_kills(&minio.endpoint, "").await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn a_site_on_ceph_survives_kills_and_the_loss_of_its_journal() {
     for user in ["other", "system"] {
-        let Some(gateway) = ceph(user) else { return };
+        let gateway = ceph(user);
         survives_kills(&gateway, "--ceph-events").await;
     }
 }
@@ -192,12 +198,10 @@ async fn survives_kills(store: &Endpoint, options: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO and PostgreSQL"]
 async fn two_replicators_on_postgres_share_the_links_of_an_external_store() {
-    let Some(minio) = Minio::start().await else { return };
-    let database = match postgres::Server::start(&["fsync=off"]).await {
-        Ok(database) => database,
-        Err(why) => return eprintln!("SKIPPED: {why}"),
-    };
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let database = postgres::Server::start(&["fsync=off"]).await.expect("start PostgreSQL");
     let mut pair = Pair::start(&minio.endpoint, "").await;
     let journal = format!("journal: {{postgres: {{url_file: {:?}, tls: \"off\"}}}}", database.url_file());
     pair.fra.kill().await;

@@ -354,25 +354,29 @@ async fn scenarios(endpoint: &Endpoint) {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn minio_receives_versions() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     scenarios(&minio.endpoint).await;
 }
 
 #[tokio::test]
+#[ignore = "needs moto"]
 async fn moto_receives_versions() {
-    let Some((_moto, endpoint)) = moto().await else { return };
+    let (_moto, endpoint) = moto().await;
     scenarios(&endpoint).await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn ceph_receives_versions_from_a_plain_user() {
-    let Some(endpoint) = ceph("other") else { return };
+    let endpoint = ceph("other");
     scenarios(&endpoint).await;
 }
 
 #[tokio::test]
+#[ignore = "release: needs Ceph"]
 async fn ceph_receives_versions_from_a_system_user() {
-    let Some(endpoint) = ceph("system") else { return };
+    let endpoint = ceph("system");
     scenarios(&endpoint).await;
 }

@@ -1,7 +1,7 @@
 //! Tests replication to moto, an independent S3 implementation from PyPI.
 //!
 //! It needs a Python with `moto[server]`: `ISTHMUS_PYTHON`, or the one that `.ci/run` installs in `target/clients`.
-//! Otherwise it prints SKIPPED and passes. Behaviour in which moto differs from S3 is not tested.
+//! Behaviour in which moto differs from S3 is not tested.
 use crate::foreign::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
 use crate::foreign::site::{Rule, Site, TIMEOUT};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
@@ -21,11 +21,9 @@ print('PORT', server.get_host_and_port()[1], flush=True)
 sys.stdin.read()
 ";
 
-pub fn python() -> Option<PathBuf> {
+pub fn python() -> PathBuf {
     let made_by_ci = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/clients/bin/python");
-    let python = std::env::var_os("ISTHMUS_PYTHON").map_or(made_by_ci, PathBuf::from);
-    let imports = std::process::Command::new(&python).args(["-c", "import moto.server"]).output();
-    imports.is_ok_and(|o| o.status.success()).then_some(python)
+    std::env::var_os("ISTHMUS_PYTHON").map_or(made_by_ci, PathBuf::from)
 }
 
 pub async fn server(python: &Path) -> (Child, Endpoint) {
@@ -47,11 +45,9 @@ pub async fn server(python: &Path) -> (Child, Endpoint) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn an_independent_server_holds_what_was_written_here() {
-    let Some(python) = python() else {
-        eprintln!("SKIPPED: an independent S3 server: no Python with moto[server]; set ISTHMUS_PYTHON or run .ci/run");
-        return;
-    };
+    let python = python();
     let (_moto, endpoint) = server(&python).await;
     let there = endpoint.client().await;
     there.create_bucket().bucket("archive").send().await.expect("make the bucket");

@@ -1,5 +1,4 @@
-//! Tests replication to real servers that preserve version IDs. A test prints SKIPPED and passes if its server is
-//! missing.
+//! Tests replication to real servers that preserve version IDs.
 //!
 //! `tests/foreign/ceph.sh` starts Ceph RGW, and `ISTHMUS_CEPH` holds its address (`just ceph` does both). The MinIO
 //! binary is taken from `ISTHMUS_MINIO` or `target/servers`.
@@ -31,14 +30,16 @@ async fn sending(dir: &Path, endpoint: &Endpoint) -> (Site, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs Ceph"]
 async fn a_system_user_of_ceph_keeps_ids_and_order() {
-    let Some(endpoint) = ceph("system") else { return };
+    let endpoint = ceph("system");
     keeps_ids_and_order(endpoint, "Ceph").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MinIO"]
 async fn minio_keeps_ids_and_order() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let endpoint = minio.endpoint.clone();
     tokio::join!(its_own_null_version_is_not_overwritten(&endpoint), keeps_ids_and_order(endpoint.clone(), "MinIO"));
 }
@@ -101,8 +102,9 @@ async fn keeps_ids_and_order(endpoint: Endpoint, dialect: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: needs Ceph"]
 async fn to_other_users_ceph_is_any_s3() {
-    let Some(endpoint) = ceph("other") else { return };
+    let endpoint = ceph("other");
     let dir = tempfile::tempdir().expect("make a directory");
     let (fra, bucket) = sending(dir.path(), &endpoint).await;
     let bucket = bucket.as_str();

@@ -42,8 +42,9 @@ async fn has_data_files(site: &Site, commit: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs deltalake"]
 async fn deltalake_with_a_writer_at_each_site_keeps_every_acknowledged_commit_through_kills() {
-    let Some(python) = installed("python") else { return };
+    let python = installed("python");
     let _core = cores::reserve().await;
     let each = size("ISTHMUS_COMMITS", 30).div_ceil(2);
     let sites = Sites::start(client_options()).await;

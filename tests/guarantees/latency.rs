@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const WARM_UP_ROUNDS: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement; run `just guarantees-latency`"]
+#[ignore = "a measurement"]
 async fn prints_the_latency_of_forwarded_and_synchronous_writes() {
     // Each case has its name, its sites, and whether the write is conditional. All writes go to `ams`.
     let cases = [

@@ -40,12 +40,10 @@ async fn a_store_on_four_nodes_forwards_decides_and_replicates_synchronously() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs an older binary"]
 async fn a_peer_of_a_release_without_the_options_is_reported_as_too_old() {
-    let Some(binary) = std::env::var_os("ISTHMUS_OLD_BINARY") else {
-        return eprintln!(
-            "SKIPPED: an older peer: set ISTHMUS_OLD_BINARY to the absolute path of a release without the options"
-        );
-    };
+    let binary =
+        std::env::var_os("ISTHMUS_OLD_BINARY").expect("ISTHMUS_OLD_BINARY names a release without the options");
     let mut sites = Sites::write(&[Layout::OneProcess; 2], both_options()).await;
     sites.all[1].binary = binary.into();
     let [fra, ams] = sites.pair();

@@ -11,8 +11,9 @@ use tokio::time::{Instant, sleep, timeout};
 const LOCK: &str = "tofu/state.tflock";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenTofu"]
 async fn opentofu_at_both_sites_never_holds_its_state_lock_twice_through_kills() {
-    let Some(tofu) = installed("tofu") else { return };
+    let tofu = installed("tofu");
     let _core = cores::reserve().await;
     let sites = Sites::start(client_options()).await;
     let [fra, ams] = sites.pair();

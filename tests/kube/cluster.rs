@@ -19,14 +19,14 @@ pub struct Api {
 }
 
 impl Api {
-    /// The first of the list; `None`: there is none, and that is said.
-    pub async fn of_environment() -> Option<Api> {
-        Some(Api::of(environment::kubeconfig()?).await)
+    /// The first of the list.
+    pub async fn of_environment() -> Api {
+        Api::of(environment::kubeconfig()).await
     }
 
-    /// All API servers of the list; `None`: there is none, and that is said.
-    pub async fn all_of_environment() -> Option<Vec<Api>> {
-        Some(futures::future::join_all(environment::kubeconfigs()?.into_iter().map(Api::of)).await)
+    /// All API servers of the list.
+    pub async fn all_of_environment() -> Vec<Api> {
+        futures::future::join_all(environment::kubeconfigs().into_iter().map(Api::of)).await
     }
 
     async fn of(kubeconfig: Kubeconfig) -> Api {

@@ -16,8 +16,9 @@ async fn job(api: &Api, site: &Site, name: &str, kind: &str) -> Json {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_a_site_on_restored_drives_is_resynced_and_a_job_verifies_it() {
-    let Some(apis) = Api::all_of_environment().await else { return };
+    let apis = Api::all_of_environment().await;
     let apis: Vec<&Api> = apis.iter().take(3).collect();
     println!("three sites at {} API servers", apis.len());
     let fleet = Fleet::of(&["a", "b", "c"], &apis).await;

@@ -2,19 +2,15 @@
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
-/// The kubeconfig of the first API server of the list; `None`: there is none, and that is said.
-pub fn kubeconfig() -> Option<Kubeconfig> {
-    kubeconfigs().map(|all| all.into_iter().next().expect("split gives one at least"))
+/// The kubeconfig of the first API server of the list.
+pub fn kubeconfig() -> Kubeconfig {
+    kubeconfigs().remove(0)
 }
 
-/// Those of all API servers of the list; `None`: there is none, and that is said.
-pub fn kubeconfigs() -> Option<Vec<Kubeconfig>> {
-    let Ok(list) = std::env::var("ISTHMUS_E2E_KUBECONFIGS") else {
-        assert!(std::env::var("ISTHMUS_E2E_REQUIRE").is_err(), "ISTHMUS_E2E_KUBECONFIGS is not set");
-        println!("SKIPPED: ISTHMUS_E2E_KUBECONFIGS is not set (needs 1 cluster)");
-        return None;
-    };
-    Some(list.split(':').map(|file| Kubeconfig::read_from(file).expect("read the kubeconfig")).collect())
+/// Those of all API servers of the list.
+pub fn kubeconfigs() -> Vec<Kubeconfig> {
+    let list = std::env::var("ISTHMUS_E2E_KUBECONFIGS").expect("ISTHMUS_E2E_KUBECONFIGS is set");
+    list.split(':').map(|file| Kubeconfig::read_from(file).expect("read the kubeconfig")).collect()
 }
 
 /// A client with the rights of whoever owns the kubeconfig.

@@ -24,8 +24,9 @@ pub async fn until_alike(sites: &[Site], count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_three_sites_write_to_one_bucket_and_agree() {
-    let Some(apis) = Api::all_of_environment().await else { return };
+    let apis = Api::all_of_environment().await;
     let apis: Vec<&Api> = apis.iter().take(3).collect();
     println!("three sites at {} API servers", apis.len());
     let fleet = Fleet::of(&["a", "b", "c"], &apis).await;

@@ -41,8 +41,9 @@ fn element<'a>(response: &'a str, name: &str) -> &'a str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs Kubernetes"]
 async fn kube_a_service_account_logs_in_as_the_manual_describes() {
-    let Some(api) = Api::of_environment().await else { return };
+    let api = Api::of_environment().await;
     api.apply_object("", json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ml"}})).await;
     for name in ["mlflow", "store"] {
         api.apply_object("ml", json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name}})).await;

@@ -1,5 +1,5 @@
-//! Tests event notifications with real NATS and RabbitMQ servers and librdkafka's mock Kafka cluster. Each test is
-//! skipped if its server is not installed. RabbitMQ is taken from `target/servers`.
+//! Tests event notifications with real NATS and RabbitMQ servers and librdkafka's mock Kafka cluster.
+//! RabbitMQ is taken from `target/servers`.
 use crate::local::events::{configuration, until};
 use crate::local::site::{BUCKET, Fleet, SECRET_KEY, Site};
 use crate::process::{free_ports, rewrite};
@@ -67,12 +67,13 @@ async fn all_are_taken(site: &Site) {
         .await;
 }
 
-fn spawn(command: &mut Command) -> Option<Child> {
+fn spawn(command: &mut Command) -> Child {
     let child = command.kill_on_drop(true).spawn();
-    child.inspect_err(|e| eprintln!("SKIPPED: {:?}: {e}", command.as_std().get_program())).ok()
+    child.unwrap_or_else(|error| panic!("cannot start {:?}: {error}", command.as_std().get_program()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS"]
 async fn events_wait_until_a_stream_of_nats_keeps_them() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let (fleet, [port]) = (Fleet::write(&["fra"], 1).await, free_ports());
@@ -81,7 +82,7 @@ async fn events_wait_until_a_stream_of_nats_keeps_them() {
         "-a 127.0.0.1 -p {port} -js -sd . -l nats.log --auth {SECRET_KEY} --tls --tlscert tls.crt --tlskey tls.key"
     );
     let start = || spawn(Command::new("nats-server").args(options.split(' ')).current_dir(site.dir.join(TLS)));
-    let Some(mut server) = start() else { return };
+    let mut server = start();
     let login = format!("tls: true, ca_file: {TLS}/ca.crt, password_file: secret-key");
     let written =
         start_and_write(site, "nats", &format!("servers: ['127.0.0.1:{port}'], subject: s3.events, {login}")).await;
@@ -109,11 +110,10 @@ async fn events_wait_until_a_stream_of_nats_keeps_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat"]
 async fn the_events_of_a_key_go_to_one_partition_of_kafka() {
     let options = "-X test.mock.num.brokers=3 -b 127.0.0.1:1 -C -t events -u -f %p|%k|%s\n".split(' ');
-    let Some(mut kcat) = spawn(Command::new("kcat").args(options).stdout(Stdio::piped()).stderr(Stdio::piped())) else {
-        return;
-    };
+    let mut kcat = spawn(Command::new("kcat").args(options).stdout(Stdio::piped()).stderr(Stdio::piped()));
     let mut log = BufReader::new(kcat.stderr.take().unwrap()).lines();
     let first = log.next_line().await.unwrap().unwrap();
     let servers: Vec<&str> = first.rsplit(' ').next().unwrap().split(',').collect();
@@ -134,10 +134,9 @@ async fn the_events_of_a_key_go_to_one_partition_of_kafka() {
 }
 
 /// RabbitMQ on loopback, with TLS at the second port, and the port mapper that Erlang needs.
-fn rabbitmq(dir: &Path, [plain, tls, mapper, nodes]: [u16; 4]) -> Option<[Child; 2]> {
+fn rabbitmq(dir: &Path, [plain, tls, mapper, nodes]: [u16; 4]) -> [Child; 2] {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/servers");
-    let epmd =
-        spawn(Command::new(root.join("bin/epmd")).args(["-address", "127.0.0.1", "-port", &mapper.to_string()]))?;
+    let epmd = spawn(Command::new(root.join("bin/epmd")).args(["-address", "127.0.0.1", "-port", &mapper.to_string()]));
     let own = dir.join(TLS).display().to_string();
     let settings = format!(
         "listeners.tcp.1 = 127.0.0.1:{plain}\nlisteners.ssl.1 = 127.0.0.1:{tls}\ndistribution.listener.interface = 127.0.0.1\n\
@@ -158,15 +157,16 @@ fn rabbitmq(dir: &Path, [plain, tls, mapper, nodes]: [u16; 4]) -> Option<[Child;
     server.env("ERL_EPMD_PORT", mapper.to_string()).env("RABBITMQ_DIST_PORT", nodes.to_string());
     // With this the script becomes the server instead of starting it as a child, which a kill would miss.
     server.env("RUNNING_UNDER_SYSTEMD", "true").env("RABBITMQ_NODENAME", "test@localhost");
-    Some([spawn(&mut server)?, epmd])
+    [spawn(&mut server), epmd]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs RabbitMQ"]
 async fn events_wait_until_a_queue_of_rabbitmq_takes_them() {
     let _core = crate::local::cores::reserve().await;
     let (fleet, ports) = (Fleet::write(&["fra"], 1).await, free_ports());
     let site = &fleet.sites[0];
-    let Some(_server) = rabbitmq(&site.dir, ports) else { return };
+    let _server = rabbitmq(&site.dir, ports);
     let listening = async {
         while tokio::net::TcpStream::connect(("127.0.0.1", ports[1])).await.is_err() {
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -7,7 +7,6 @@ use crate::local::pools::{pool, pools};
 use crate::local::s3::{Miss, sha256};
 use crate::local::site::{Fleet, LOOK, Site};
 use crate::local::view::{View, nothing};
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -34,14 +33,9 @@ impl Small {
         }
     }
 
-    /// Mounts one under the drives of a site; where that cannot be, says so past the capture of test output.
-    fn under(site: &Site, megabytes: u32) -> Option<Small> {
-        let mounted = Small::mount(site.dir.join("drives"), megabytes);
-        if let Err(why) = &mounted {
-            writeln!(std::io::stderr(), "SKIPPED: a full disk: no small file system can be mounted here: {why}")
-                .expect("stderr takes a line");
-        }
-        mounted.ok()
+    /// Mounts one under the drives of a site.
+    fn under(site: &Site, megabytes: u32) -> Small {
+        Small::mount(site.dir.join("drives"), megabytes).expect("mount a tmpfs, which needs root")
     }
 
     fn grow(&self, megabytes: u32) {
@@ -67,10 +61,11 @@ async fn put(site: &Site, oracle: &Oracle, key: &str, size: usize) -> Result<(),
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn a_full_disk_is_said_and_loses_nothing_that_was_acked() {
     let fleet = Fleet::write(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Oracle::default());
-    let Some(small) = Small::under(site, 400) else { return };
+    let small = Small::under(site, 400);
     site.start().await;
     let mut refused = None;
     for number in 0..2000 {
@@ -104,10 +99,11 @@ async fn a_full_disk_is_said_and_loses_nothing_that_was_acked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn a_site_whose_disk_is_full_takes_what_its_peer_sent_once_there_is_room() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let (fra, ams, oracle) = (&fleet.sites[0], &fleet.sites[1], Oracle::default());
-    let Some(small) = Small::under(ams, 300) else { return };
+    let small = Small::under(ams, 300);
     fra.start().await;
     ams.start().await;
     let mut written = 0;
@@ -135,10 +131,11 @@ async fn a_site_whose_disk_is_full_takes_what_its_peer_sent_once_there_is_room()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn a_full_store_takes_a_pool_and_then_writes_the_same_keys() {
     let fleet = Fleet::write(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Oracle::default());
-    let Some(small) = Small::under(site, 120) else { return };
+    let small = Small::under(site, 120);
     site.start().await;
     let mut written = 0;
     while put(site, &oracle, "key", 3 << 20).await.is_ok() {
@@ -154,10 +151,11 @@ async fn a_full_store_takes_a_pool_and_then_writes_the_same_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn a_store_on_separate_disks_does_not_create_a_pool_on_one_disk_by_mistake() {
     let fleet = Fleet::write(&["fra"], 2).await;
     let site = &fleet.sites[0];
-    let Some(_first) = Small::under(site, 120) else { return };
+    let _first = Small::under(site, 120);
     let _second = Small::mount(site.dir.join("drives/1"), 120).unwrap();
     assert!(pool(site, "add --drives a b", 64).await.contains("does not exist"));
     ["a", "b"].iter().for_each(|dir| std::fs::create_dir(site.dir.join(dir)).unwrap());

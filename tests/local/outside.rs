@@ -1,6 +1,6 @@
 //! A site together with outside services: proxies, URLs with secrets, and real NATS, Vault and OpenTofu.
 //!
-//! `just services` installs Vault and OpenTofu into `target/services`. Without them, their tests are skipped.
+//! `just services` installs Vault and OpenTofu into `target/services`.
 mod nats;
 mod opentofu;
 mod proxies;
@@ -18,14 +18,11 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The path of something that `just services` installs; `None` if it is missing.
-fn installed(path: &str) -> Option<PathBuf> {
+/// The path of something that `just services` installs.
+fn installed(path: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/services").join(path);
-    if !path.exists() {
-        eprintln!("SKIPPED: {} is missing; run `just services`", path.display());
-        return None;
-    }
-    Some(path)
+    assert!(path.exists(), "{} is missing; run `just services`", path.display());
+    path
 }
 
 /// Subscribes the bucket to the notification target `to`, and causes one event.

@@ -43,6 +43,7 @@ async fn until_it_says(site: &Site, what: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium"]
 async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_back() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -116,10 +117,7 @@ async fn in_a_browser(site: &Site, what: &[&str]) {
     command.args(["--headless", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr", "--window-size=400,900"]);
     command.arg(format!("--user-data-dir={}", site.dir.join("chromium").display())).arg("--dump-dom");
     command.arg(format!("http://any:{TOKEN}@{}/", site.door().expect("it runs").admin)).kill_on_drop(true);
-    let Ok(ran) = tokio::time::timeout(TIMEOUT, command.output()).await.expect("it ends") else {
-        println!("SKIPPED: chromium is not installed (Debian: apt-get install chromium)");
-        return;
-    };
+    let ran = tokio::time::timeout(TIMEOUT, command.output()).await.expect("it ends").expect("start chromium");
     let (dom, log) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(ran.status.success() && what.iter().all(|what| dom.contains(what)), "{dom}\n{log}");
     assert!(!dom.contains("<img"), "{dom}");

@@ -48,7 +48,10 @@ pub struct Replay {
 impl Drop for Replay {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("SEED={:#x} cargo test --workspace --test system {} -- --nocapture", self.seed, self.test);
+            eprintln!(
+                "SEED={:#x} cargo test --workspace --test system {} -- --include-ignored --nocapture",
+                self.seed, self.test
+            );
         }
     }
 }

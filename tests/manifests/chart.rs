@@ -1,4 +1,4 @@
-//! Tests the Helm chart with `helm template`. Prints SKIPPED if Helm is not installed.
+//! Tests the Helm chart with `helm template`.
 mod console;
 mod parity;
 mod pools;
@@ -30,14 +30,6 @@ certManager: {enabled: true}
 ha: {enabled: true, cloudNativePG: {enabled: true}}
 monitoring: {enabled: true}
 ";
-
-pub(crate) fn has_helm() -> bool {
-    let found = tool("helm").arg("version").output().is_ok();
-    if !found {
-        println!("SKIPPED: Helm is not installed; the chart is not rendered");
-    }
-    found
-}
 
 /// Renders the chart with the required values and these values files. Returns Helm's error if it refuses them.
 pub(crate) fn template(namespace: &str, values: &[&str]) -> Result<String, String> {
@@ -79,10 +71,8 @@ fn the_chart_has_the_version_of_the_binary() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
-    if !has_helm() {
-        return;
-    }
     let values = [
         "{users: [{name: app, policies: [readonly]}], peers: {host: '::1'}, s3: {tls: {extraNames: [a.org]}}}",
         "console: {enabled: true}",
@@ -110,10 +100,8 @@ fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn an_external_store_replaces_the_bundled_one() {
-    if !has_helm() {
-        return;
-    }
     let values = "{externalStore: {endpoint: 'https://rgw'}, certManager: {enabled: true}, crds: {install: false}}";
     let objects = render("storage", &[values]);
     for text in objects.iter().map(Json::to_string) {
@@ -126,10 +114,8 @@ fn an_external_store_replaces_the_bundled_one() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn an_uninstall_keeps_all_state_and_deletes_nothing_with_a_finalizer() {
-    if !has_helm() {
-        return;
-    }
     let objects = render("storage", &[EVERYTHING]);
     let state = [("ConfigMap", "isthmus-peers"), ("Cluster", "isthmus-journal-db"), ("Certificate", "isthmus-ca")];
     let definitions = objects.iter().filter(|object| object["kind"] == "CustomResourceDefinition");
@@ -142,10 +128,8 @@ fn an_uninstall_keeps_all_state_and_deletes_nothing_with_a_finalizer() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn the_chart_stays_in_its_namespace_and_selects_only_its_own_pods() {
-    if !has_helm() {
-        return;
-    }
     for object in render("123", &[EVERYTHING, "crds: {install: false}"]) {
         let metadata = &object["metadata"];
         assert_eq!(metadata["namespace"], "123", "{metadata}");
@@ -161,10 +145,8 @@ fn the_chart_stays_in_its_namespace_and_selects_only_its_own_pods() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn names_that_look_like_numbers_or_booleans_stay_text() {
-    if !has_helm() {
-        return;
-    }
     for site in ["no", "123", "1e3", "0o17", "null", "nan", "2030-01-01"] {
         // Buckets and users need three characters.
         let name = if site == "no" { "off" } else { site };

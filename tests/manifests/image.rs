@@ -150,11 +150,13 @@ fn adapt(file: PathBuf, changes: &[(&str, String)]) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn every_role_starts_from_the_image_as_its_pod_does() {
     let may = shell("mount --bind /tmp /tmp; id -u").output();
-    if !may.as_ref().is_ok_and(|may| may.stdout == b"0\n" && may.status.success()) {
-        return println!("SKIPPED: the image is not started: that takes root, unshare and mount");
-    }
+    assert!(
+        may.as_ref().is_ok_and(|may| may.stdout == b"0\n" && may.status.success()),
+        "this test needs root, unshare and mount"
+    );
     let dir = tempfile::tempdir().expect("make a directory");
     let dir = dir.path();
     // Whoever is no root must get in.

@@ -78,6 +78,7 @@ fn sorted(mut all: Vec<Json>) -> Vec<Json> {
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn it_prints_what_kustomize_makes_of_the_same_files() {
     for site in choices() {
         let ours = sorted(site.rendered().expect("it is rendered"));
@@ -87,9 +88,7 @@ fn it_prints_what_kustomize_makes_of_the_same_files() {
             fs::create_dir_all(path.parent().expect("a folder")).expect("make a folder");
             fs::write(path, text).expect("write a manifest");
         }
-        let Ok(built) = tool("kubectl").arg("kustomize").arg(dir.path().join(site.folder())).output() else {
-            return println!("SKIPPED: kubectl is not installed; nothing is compared");
-        };
+        let built = tool("kubectl").arg("kustomize").arg(dir.path().join(site.folder())).output().expect("run kubectl");
         assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
         let theirs = sorted(parse(&String::from_utf8_lossy(&built.stdout), "kustomize"));
         for (ours, theirs) in ours.iter().zip(&theirs) {
@@ -201,6 +200,7 @@ fn the_lists_that_overlays_patch_by_index_keep_their_order() {
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn what_is_written_for_git_is_whole_and_has_no_secret() {
     let dir = tempfile::tempdir().expect("make a directory");
     let line = "--site fra --bucket photos --with monitoring";
@@ -216,7 +216,7 @@ fn what_is_written_for_git_is_whole_and_has_no_secret() {
     assert!(fs::read_to_string(&own).expect("read it").contains("pictures"), "what a person wrote stays");
 
     let built = tool("kubectl").arg("kustomize").arg(dir.path().join("git/overlays/fra")).output();
-    let Ok(built) = built else { return println!("SKIPPED: kubectl is not installed; the overlay is not built") };
+    let built = built.expect("run kubectl");
     let built = parse(&String::from_utf8_lossy(&built.stdout), "kustomize");
     let names = |all: &[Json]| -> Vec<String> {
         let objects = all.iter().filter(|o| o["kind"] != "Secret" && o["kind"] != "ConfigMap");

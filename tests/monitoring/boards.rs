@@ -213,11 +213,8 @@ fn every_query_asks_for_what_there_is_and_as_it_must_be_asked() {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn promtool_parses_every_query() {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        println!("SKIPPED: promtool is not installed (Debian: apt-get install prometheus)");
-        return;
-    }
     let record = |(place, asked): (usize, Asked)| serde_json::json!({"record": format!("q{place}"), "expr": asked.expr, "labels": {"board": asked.board}});
     let rules: Vec<Json> = asked().into_iter().enumerate().map(record).collect();
     let dir = tempfile::tempdir().expect("make a directory");

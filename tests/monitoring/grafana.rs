@@ -7,10 +7,9 @@ use std::process::Command;
 const PACKAGES: &str = "target/grafana/node_modules";
 
 #[test]
+#[ignore = "needs Grafana's schema"]
 fn dashboards_match_the_schema_of_grafana_and_mistakes_do_not() {
-    if !root().join(PACKAGES).is_dir() {
-        return println!("SKIPPED: Grafana's schema is not installed in {PACKAGES}; see .ci/run");
-    }
+    assert!(root().join(PACKAGES).is_dir(), "{PACKAGES} is missing; run `just tools`");
     let mut files = isthmus::dashboard::grafana::files();
     let original: Json = serde_json::from_str(&files[0].1).expect("JSON");
     let panels = original["panels"].as_array().expect("panels");

@@ -208,11 +208,8 @@ async fn lag_is_what_the_client_sees(prometheus: &Prometheus, cut_at: f64, wrote
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus"]
 async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
-    if !Prometheus::is_installed() {
-        println!("SKIPPED: prometheus is not installed (Debian: apt-get install prometheus)");
-        return;
-    }
     let began = Instant::now();
     let fleet = sites().await;
     let scraped: Vec<_> = fleet.sites.iter().map(|s| (s.name.clone(), s.door().expect("it runs").admin)).collect();

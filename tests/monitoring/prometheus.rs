@@ -37,11 +37,6 @@ pub fn now() -> f64 {
 }
 
 impl Prometheus {
-    /// Whether there is one on this machine.
-    pub fn is_installed() -> bool {
-        std::process::Command::new("prometheus").arg("--version").output().is_ok()
-    }
-
     /// Starts one that scrapes these, each as the instance of its name; `rules` as Prometheus has them.
     pub async fn start(targets: &[(String, SocketAddr)], rules: &Json) -> Prometheus {
         let dir = tempfile::Builder::new().prefix("isthmus-prometheus-").tempdir().expect("make a directory");

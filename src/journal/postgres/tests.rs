@@ -1,15 +1,11 @@
 //! Tests the PostgreSQL journal against a real server: the conformance suite, crash recovery and error messages.
 use super::*;
-use std::io::Write;
 use std::sync::Arc;
 use tempfile::TempDir;
 use test_support::postgres::Server;
 
-/// Starts a server, or prints one line that says why there is none.
-async fn server(more: &[&str]) -> Option<Server> {
-    // Written to stderr directly, because the test harness hides the output of passing tests.
-    let skip = |why: &String| writeln!(std::io::stderr(), "SKIPPED: journal on PostgreSQL: {why}").expect("stderr");
-    Server::start(more).await.inspect_err(skip).ok()
+async fn server(more: &[&str]) -> Server {
+    Server::start(more).await.expect("start PostgreSQL")
 }
 
 fn settings(url_file: PathBuf) -> Settings {
@@ -23,9 +19,10 @@ fn link() -> LinkId {
 const TERMS: ClaimTerms = ClaimTerms { at_least: 0, lease: Duration::from_secs(600), patience: Duration::ZERO };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_journal_conforms() {
     // The server's default is unsafe on purpose: the journal must ask for what it needs.
-    let Some(server) = server(&["synchronous_commit=off"]).await else { return };
+    let server = server(&["synchronous_commit=off"]).await;
     let settings = settings(server.url_file());
     let open = async || Arc::new(PostgresJournal::open(settings.clone()).await.unwrap()) as Arc<dyn Journal>;
     crate::journal::conformance::run(open).await;
@@ -33,8 +30,9 @@ async fn postgres_journal_conforms() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn what_was_answered_outlives_the_server_and_the_pool_finds_it_again() {
-    let Some(mut server) = server(&["synchronous_commit=off"]).await else { return };
+    let mut server = server(&["synchronous_commit=off"]).await;
     let journal = PostgresJournal::open(settings(server.url_file())).await.unwrap();
     let Claim::Owned { epoch } = journal.claim(&link(), "me", TERMS).await.unwrap() else { panic!("it is free") };
     for at in 1..=20 {
@@ -57,6 +55,7 @@ async fn what_was_answered_outlives_the_server_and_the_pool_finds_it_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn what_a_person_must_mend_is_told_with_the_place_and_without_the_password() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("url");
@@ -69,7 +68,7 @@ async fn what_a_person_must_mend_is_told_with_the_place_and_without_the_password
     std::fs::write(&file, "mysql://u:hush@h/d").unwrap();
     let message = open_error_text().await;
     assert!(message.contains("postgres://") && !message.contains("hush"), "{message}");
-    let Some(server) = server(&[]).await else { return };
+    let server = server(&[]).await;
     std::fs::write(&file, server.url().replace("/postgres?", "/nowhere?")).unwrap();
     let message = open_error_text().await;
     assert!(message.contains("nowhere") && message.contains("create the database"), "{message}");
@@ -78,8 +77,9 @@ async fn what_a_person_must_mend_is_told_with_the_place_and_without_the_password
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_emptied_database_gets_new_tables_once_the_old_leases_have_expired() {
-    let Some(server) = server(&[]).await else { return };
+    let server = server(&[]).await;
     let journal = PostgresJournal::open(settings(server.url_file())).await.unwrap();
     let Claim::Owned { epoch } = journal.claim(&link(), "me", TERMS).await.unwrap() else { panic!("it is free") };
     sqlx::raw_sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public").execute(&journal.pool).await.unwrap();

@@ -1,9 +1,7 @@
 """What data teams do with a store: tables by pyarrow, s3fs and DuckDB, artifacts by MLflow.
 
-Called by `tests/s3_clients.rs` with ENDPOINT (plain HTTP), ACCESS_KEY and SECRET_KEY. Tools that are not installed are
-skipped.
+Called by `tests/s3_clients.rs` with ENDPOINT (plain HTTP), ACCESS_KEY and SECRET_KEY.
 """
-import importlib.util
 import os
 import pathlib
 import sys
@@ -12,6 +10,7 @@ import tempfile
 ENDPOINT, KEY, SECRET = (os.environ[name] for name in ("ENDPOINT", "ACCESS_KEY", "SECRET_KEY"))
 os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL=ENDPOINT)
 os.environ["MLFLOW_S3_ENDPOINT_URL"] = ENDPOINT
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 for told in ("AWS_REGION", "AWS_DEFAULT_REGION", "AWS_PROFILE"):
     os.environ.pop(told, None)
 
@@ -101,8 +100,5 @@ def mlflow_():
 
 
 for tool, use in {"pyarrow": pyarrow_, "s3fs": s3fs_, "duckdb": duckdb_, "mlflow": mlflow_}.items():
-    if importlib.util.find_spec(tool) is None:
-        print(f"SKIPPED: {tool}: it is not installed")
-        continue
     use()
     print(f"ok: {tool}", flush=True)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What people do with their S3 clients every day, each client with as few settings as it takes. Called by
 # `tests/s3_clients.rs` with ENDPOINT (plain HTTP), ACCESS_KEY and SECRET_KEY; runs as well by hand, for one client with
-# its name. Clients that are not installed are skipped.
+# its name.
 set -euo pipefail
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 unset AWS_REGION AWS_DEFAULT_REGION AWS_PROFILE
@@ -100,8 +100,7 @@ fi
 for client in aws mc rclone restic s3cmd; do
   # Midnight Commander is called mc as well.
   if ! runs "$client" || { [ "$client" = mc ] && [[ $(mc --version 2>&1) != *MinIO* ]]; }; then
-    echo "SKIPPED: $client: it is not installed"
-    continue
+    fail "$client is not installed"
   fi
   "$0" "$client" > "$work/log" 2>&1 || { cat "$work/log"; fail "$client"; }
   echo "ok: $client"

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Backups of a PostgreSQL with barman-cloud and pgBackRest: taken, listed, restored, compared. Called by `tests/s3_clients.rs`
-# with ENDPOINT (https), CA (its certificate), ACCESS_KEY and SECRET_KEY. What is not installed is skipped.
+# with ENDPOINT (https), CA (its certificate), ACCESS_KEY and SECRET_KEY.
 set -euo pipefail
 bin=$(ls -d /usr/lib/postgresql/*/bin 2>/dev/null | tail -1)
-[ -n "$bin" ] || { echo "SKIPPED: PostgreSQL is not installed"; exit 0; }
+[ -n "$bin" ] || { echo "FAILED: PostgreSQL is not installed"; exit 1; }
 if [ "$(id -u)" = 0 ]; then
   # PostgreSQL refuses to run as root.
   chmod a+rx "$(dirname "$CA")"; chmod a+r "$CA"
@@ -86,7 +86,7 @@ CONF
 }
 
 for tool in ${TOOL:-barman pgbackrest}; do
-  command -v "$(echo $tool | sed s/barman/barman-cloud-backup/)" >/dev/null || { echo "SKIPPED: $tool: it is not installed"; continue; }
+  command -v "$(echo $tool | sed s/barman/barman-cloud-backup/)" >/dev/null || { echo "FAILED: $tool: it is not installed"; exit 1; }
   # Not behind `||`, where the shell would go on after an error.
   set +e; (set -e; trap - EXIT; "with_$tool") > "$work/said" 2>&1; code=$?; set -e
   [ $code = 0 ] || { cat "$work/said"; tail -20 "$work/log"; echo "FAILED: $tool"; exit 1; }

@@ -139,8 +139,9 @@ async fn differences(name: &str, narrower: &[String], stores: [&Endpoint; 2], us
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
 async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let local = Local::start(|_| {}).await;
     let stores = [&minio.endpoint, &local.endpoint];
     let old = rest(&minio.endpoint).await;

@@ -4,9 +4,10 @@ use crate::external::rig::isthmus;
 use std::fs;
 
 #[tokio::test]
+#[ignore = "needs mc"]
 async fn everyday_commands_work_and_the_others_say_why_not() {
     let store = Store::start(&[]).await;
-    let Some(mc) = store.mc() else { return };
+    let mc = store.mc().expect("mc is installed");
     fs::write(store.site.dir.join("file"), "data").unwrap();
     for (args, code, text) in [
         ("ready s", 0, "is ready"),

@@ -26,9 +26,10 @@ const READS: (&str, u16, &str) = ("cat s/box/k", 0, "content");
 const CANNOT_READ: (&str, u16, &str) = ("cat s/box/k", 1, "");
 
 #[tokio::test]
+#[ignore = "needs mc"]
 async fn an_init_job_for_users_groups_and_policies_can_run_twice() {
     let store = start(&[]).await;
-    let Some(mc) = store.mc() else { return };
+    let mc = store.mc().expect("mc is installed");
     for secret in ["first-secret", "second-secret"] {
         mc.expect(&[
             (&format!("admin user add s ann {secret}"), 0, "Added user"),
@@ -75,9 +76,10 @@ async fn an_init_job_for_users_groups_and_policies_can_run_twice() {
 }
 
 #[tokio::test]
+#[ignore = "needs mc"]
 async fn keys_of_the_configured_administrator_and_quotas_survive_a_restart() {
     let mut store = start(&[]).await;
-    let Some(mc) = store.mc() else { return };
+    let mc = store.mc().expect("mc is installed");
     let create = "admin accesskey create s --access-key app --secret-key app-secret --policy read.json --name backup";
     mc.expect(&[
         (create, 0, "app-secret"),
@@ -120,9 +122,10 @@ async fn keys_of_the_configured_administrator_and_quotas_survive_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs mc"]
 async fn nobody_obtains_a_key_that_exceeds_their_own_credentials() {
     let store = start(&[]).await;
-    let Some(mc) = store.mc() else { return };
+    let mc = store.mc().expect("mc is installed");
     mc.expect(&[
         ("admin accesskey create s --access-key narrow --secret-key a-long-secret --policy keys.json", 0, ""),
         ("admin accesskey create s --access-key brief --secret-key a-long-secret --expiry-duration 2h", 0, ""),
@@ -159,9 +162,10 @@ async fn nobody_obtains_a_key_that_exceeds_their_own_credentials() {
 }
 
 #[tokio::test]
+#[ignore = "needs mc"]
 async fn reports_show_an_offline_drive_and_other_commands_name_their_equivalent() {
     let mut store = start(&[]).await;
-    let Some(mc) = store.mc() else { return };
+    let mc = store.mc().expect("mc is installed");
     assert!(!isthmus::migration::is_minio(&store.admin).await.unwrap());
     mc.until("admin info s", &["7 B Used, 1 Bucket, 1 Object", "4 drives online, 0 drives offline"]).await;
     mc.until("stat s/box", &["7 B"]).await;

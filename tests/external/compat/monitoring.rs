@@ -51,6 +51,7 @@ async fn probes_and_public_metrics_follow_the_drives() {
 }
 
 #[tokio::test]
+#[ignore = "needs mc"]
 async fn one_set_without_a_quorum_fails_the_probe_although_most_drives_are_online() {
     let store = Store::start(&["minio_public_metrics: true", SECOND_POOL]).await;
     let info = async || store.ok("GET /minio/admin/v3/info", "").await;
@@ -58,9 +59,8 @@ async fn one_set_without_a_quorum_fails_the_probe_although_most_drives_are_onlin
     until("all drives are online", async || info().await.contains(r#""onlineDisks":10"#)).await;
     assert!(info().await.contains(r#""totalDrivesPerSet":[4,6]"#));
     assert_eq!(probe("cluster").await, 200);
-    if let Some(mc) = store.mc() {
-        mc.expect(&[("admin info s", 0, "2nd")]).await;
-    }
+    let mc = store.mc().expect("mc is installed");
+    mc.expect(&[("admin info s", 0, "2nd")]).await;
     for slot in 0..3 {
         let drive = store.site.dir.join(format!("more/{slot}"));
         fs::rename(&drive, drive.with_extension("removed")).unwrap();

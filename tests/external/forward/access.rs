@@ -18,8 +18,9 @@ pub fn policy() -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_restricted_user_gains_nothing() {
-    let Some(rig) = Rig::start(1).await else { return };
+    let rig = Rig::start(1).await;
     let user = User::of(&Endpoint { access_key: "limited".into(), ..rig.endpoint.clone() }).await;
     let old = &rig.old;
     old.expect("PUT /old/private", "kept", 200, "").await;

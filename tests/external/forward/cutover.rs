@@ -27,8 +27,9 @@ async fn assert_refused(rig: &Rig, request: MigrationRequest, part: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_cutover_needs_an_unbroken_hold_and_fails_no_request() {
-    let Some(mut rig) = Rig::start(1).await else { return };
+    let mut rig = Rig::start(1).await;
     let pages = paginate(&rig).await;
     assert_refused(&rig, complete(&rig.status().await), "hold").await;
 
@@ -130,8 +131,9 @@ async fn paginate(rig: &Rig) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_follower_forwards_large_bodies_and_a_takeover_breaks_the_hold() {
-    let Some(mut rig) = Rig::start(4).await else { return };
+    let mut rig = Rig::start(4).await;
     let args = ["store", "move-primary", "n1", "--config", "n0.yaml"];
     until("n1 is the primary", async || isthmus(rig.dir.path(), &rig.endpoint, &args).await.0 == 0).await;
     let answers = async |rig: &Rig| {

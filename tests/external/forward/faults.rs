@@ -5,8 +5,9 @@ use isthmus::store::{Error, Store};
 use storage_engine::object::migration::MigrationRequest;
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn only_safe_requests_are_repeated_and_setup_errors_are_503() {
-    let Some(rig) = Rig::start(1).await else { return };
+    let rig = Rig::start(1).await;
     let Rig { new, old, proxy, .. } = &rig;
     let since = rig.status().await.mark;
     let large = text_of(300_000);

@@ -12,8 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn object_operations_act_on_the_old_store() {
-    let Some(rig) = Rig::start(1).await else { return };
+    let rig = Rig::start(1).await;
     reads_and_attributes(&rig).await;
     copies(&rig).await;
     checksums(&rig).await;

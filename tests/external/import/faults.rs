@@ -6,8 +6,9 @@ use isthmus::journal::sqlite::SqliteJournal;
 use std::fs;
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn kills_and_a_lost_journal_lose_and_repeat_nothing() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;
     let mut fixture = Fixture::start(&minio.endpoint, true).await;
     let (source, bucket) = (fixture.source.clone(), fixture.bucket.clone());
@@ -45,8 +46,9 @@ async fn kills_and_a_lost_journal_lose_and_repeat_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;
     let fixture = Fixture::start(&minio.endpoint, false).await;
     write(&fixture.source, &fixture.bucket, "kept", Some("text")).await;
@@ -78,8 +80,9 @@ async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn deletes_wait_for_the_brake_and_writes_for_a_suspended_rule() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let fixture = Fixture::start(&minio.endpoint, true).await;
     let (source, bucket) = (&fixture.source, fixture.bucket.as_str());
     let mut versions = Vec::new();
@@ -110,8 +113,9 @@ async fn deletes_wait_for_the_brake_and_writes_for_a_suspended_rule() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn verify_names_the_side_that_differs_and_repair_keeps_local_writes() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let fixture = Fixture::start(&minio.endpoint, false).await;
     for key in ["lost", "tagged"] {
         write(&fixture.source, &fixture.bucket, key, Some("text")).await;

@@ -9,18 +9,19 @@ use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-async fn behind_proxy() -> Option<(Stores, Proxy)> {
-    let mut stores = Stores::start().await?;
+async fn behind_proxy() -> (Stores, Proxy) {
+    let mut stores = Stores::start().await;
     let proxy = Proxy::start(&stores.from).await;
     stores.from = proxy.endpoint.clone();
     create(&stores.old, "plain").await;
     write(&stores.old, "plain", "first", "text").await;
-    Some((stores, proxy))
+    (stores, proxy)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
 async fn bad_input_is_named_with_its_remedy_and_renewed_keys_take_effect() {
-    let Some((mut stores, proxy)) = behind_proxy().await else { return };
+    let (mut stores, proxy) = behind_proxy().await;
     stores.migrate("cutover", 64, "this site has no migration").await;
     stores.migrate("start --bucket absent", 2, "SourceBucketNotFound").await;
     for (fault, reason) in
@@ -74,8 +75,9 @@ async fn bad_input_is_named_with_its_remedy_and_renewed_keys_take_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
 async fn a_cutover_is_refused_for_direct_writes_or_differences_and_waits_for_an_upload() {
-    let Some((mut stores, proxy)) = behind_proxy().await else { return };
+    let (mut stores, proxy) = behind_proxy().await;
     let (old, new) = (&stores.old.clone(), &stores.new.clone());
     stores.migrate("start", 0, "SYNCED").await;
     let write_directly = async {

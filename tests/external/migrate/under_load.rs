@@ -114,8 +114,9 @@ async fn write(control: Arc<Control>, clients: [Client; 2], bucket: &'static str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
 async fn kills_and_the_cutover_lose_no_write_and_fail_no_request() {
-    let Some(mut stores) = Stores::start().await else { return };
+    let mut stores = Stores::start().await;
     let kills: u64 = std::env::var("ISTHMUS_MIGRATE_KILLS").map_or(2, |kills| kills.parse().unwrap());
     let load = Load::start(&stores).await;
     stores.migrate("start --no-wait", 0, "2 buckets").await;
@@ -139,12 +140,10 @@ async fn kills_and_the_cutover_lose_no_write_and_fail_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO and PostgreSQL"]
 async fn two_replicators_and_a_separate_store_cut_each_bucket_over_once() {
-    let Some(mut stores) = Stores::without_starting_the_site().await else { return };
-    let database = match test_support::postgres::Server::start(&[]).await {
-        Ok(server) => server,
-        Err(why) => return eprintln!("SKIPPED: PostgreSQL: {why}"),
-    };
+    let mut stores = Stores::without_starting_the_site().await;
+    let database = test_support::postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let dir = &stores.site.dir.clone();
     let any = "127.0.0.1:0";
     let [api] = process::free_ports().map(|port| format!("127.0.0.1:{port}"));

@@ -64,8 +64,9 @@ async fn fill(old: &Client, minio: &Endpoint) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
 async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent() {
-    let Some(mut stores) = Stores::without_starting_the_site().await else { return };
+    let mut stores = Stores::without_starting_the_site().await;
     let (old, new) = (&stores.old.clone(), &stores.new.clone());
     fill(old, &stores.from).await;
     let app = &Endpoint { url: stores.site.s3().url, ..add_user(&stores.from).await }.client().await;
@@ -121,8 +122,9 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
 async fn a_rollback_or_a_deleted_resource_loses_nothing_and_a_lost_store_can_be_abandoned() {
-    let Some(mut stores) = Stores::start().await else { return };
+    let mut stores = Stores::start().await;
     let (old, new) = (&stores.old.clone(), &stores.new.clone());
     for bucket in ["plain", "lost"] {
         create(old, bucket).await;

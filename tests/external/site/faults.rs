@@ -3,8 +3,9 @@ use super::pair::Pair;
 use crate::external::rig::{Fault, Minio, Proxy, get, put, read};
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;
     proxy.set(|request| request.has("events").then_some(Fault::Blank));
     let pair = Pair::start(&proxy.endpoint, "").await;
@@ -44,8 +45,9 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
 async fn an_unreadable_store_is_a_condition_and_deletes_nothing() {
-    let Some(minio) = Minio::start().await else { return };
+    let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;
     proxy.set(|_| Some(Fault::Html(200)));
     let pair = Pair::start(&proxy.endpoint, "").await;

@@ -70,11 +70,9 @@ async fn tls_and_ca_file_decide_which_server_is_trusted() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn connections_max_limits_the_connections_to_the_database() {
-    let server = match postgres::Server::start(&[]).await {
-        Ok(server) => server,
-        Err(why) => return println!("SKIPPED: connections to PostgreSQL: {why}"),
-    };
+    let server = postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let settings = settings(Path::new(""), json!({"url_file": server.url_file(), "connections_max": 3}));
     let journal = journal::open(&settings).await.expect("open the journal");
     futures::future::try_join_all((0..200).map(|_| journal.verb_states())).await.expect("read concurrently");

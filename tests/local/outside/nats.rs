@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS"]
 async fn a_missing_nats_permission_is_named_and_nothing_is_stored_until_it_is_granted() {
     let (fleet, [port]) = (Fleet::write(&["fra"], 1).await, free_ports());
     let site = &fleet.sites[0];
@@ -21,7 +22,7 @@ async fn a_missing_nats_permission_is_named_and_nothing_is_stored_until_it_is_gr
     write(site, "nats.conf", &format!("{:#}", json!({"authorization": {"users": users}})));
     let options = format!("-c nats.conf -a 127.0.0.1 -p {port} -js -sd . -l nats.log");
     let server = Command::new("nats-server").args(options.split(' ')).current_dir(&site.dir).kill_on_drop(true).spawn();
-    let Ok(_server) = server.inspect_err(|e| eprintln!("SKIPPED: nats-server: {e}")) else { return };
+    let _server = server.expect("start nats-server");
     let server = format!("127.0.0.1:{port}");
     let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), SECRET_KEY.into());
     let admin = options.retry_on_initial_connect().connect(&server).await.unwrap();

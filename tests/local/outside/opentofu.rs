@@ -6,8 +6,10 @@ use serde_json::json;
 use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: needs OpenTofu's AWS provider"]
 async fn opentofu_applies_every_bucket_resource_plans_no_change_and_destroys_them() {
-    let (Some(tofu), Some(plugins)) = (installed("bin/tofu"), installed("plugins")) else { return };
+    let tofu = installed("bin/tofu");
+    let plugins = installed("plugins");
     let fleet = Fleet::start(&["fra", "cold"], 1).await;
     let (site, cold) = (&fleet.sites[0], format!("http://{}", address(&fleet.sites[1], "s3")));
     site.stop().await;

@@ -9,8 +9,9 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Vault"]
 async fn a_key_that_vault_refuses_affects_only_its_own_objects() {
-    let Some(program) = installed("bin/vault") else { return };
+    let program = installed("bin/vault");
     let (fleet, [port]) = (Fleet::write(&["fra"], 1).await, free_ports());
     let (site, url) = (&fleet.sites[0], format!("http://127.0.0.1:{port}"));
     let command = |arguments: &str| {

@@ -1,15 +1,13 @@
 //! Tests what the chart renders for the web console.
-use super::{find, has_helm, list, render, template};
+use super::{find, list, render, template};
 use serde_json::Value as Json;
 use std::path::Path;
 
 const NO_CRDS: &str = "crds: {install: false}";
 
 #[test]
+#[ignore = "needs Helm"]
 fn the_default_values_use_nothing_that_an_image_without_a_console_refuses() {
-    if !has_helm() {
-        return;
-    }
     // `--reuse-values` from an earlier chart leaves out the whole section.
     for values in ["{}", "console: null"] {
         let text = template("storage", &[NO_CRDS, values]).expect("valid values");
@@ -18,10 +16,8 @@ fn the_default_values_use_nothing_that_an_image_without_a_console_refuses() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn the_store_accepts_the_console_settings_and_the_port_is_closed_by_default() {
-    if !has_helm() {
-        return;
-    }
     let values = "
 nodes: 4
 ingress: {enabled: true, hosts: ['*.s3.example.org', s3.example.org, other.example.org]}

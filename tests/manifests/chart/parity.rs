@@ -1,5 +1,5 @@
 //! Tests that the chart and `isthmus install` render the same objects. The functions here list the intended differences.
-use super::{has_helm, parse, render};
+use super::{parse, render};
 use crate::manifests::install::choices;
 use isthmus::install::{ClusterSite, Component};
 use isthmus::rule::resource::crd;
@@ -99,10 +99,8 @@ fn fields(objects: Vec<Json>) -> BTreeMap<String, Json> {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn the_chart_and_isthmus_install_render_the_same_objects() {
-    if !has_helm() {
-        return;
-    }
     for site in choices() {
         let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
         let install = fields(definitions.chain(site.rendered().expect("render the manifests")).collect());

@@ -1,5 +1,5 @@
 //! Tests the objects that the chart renders for pools, and the upgrades that it refuses.
-use super::{find, has_helm, list, parse, render, root, template_of, texts};
+use super::{find, list, parse, render, root, template_of, texts};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::process::Command;
@@ -70,10 +70,8 @@ fn check_configuration(objects: &[Json], set: &Json) {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn pools_come_and_go_without_changing_an_immutable_field() {
-    if !has_helm() {
-        return;
-    }
     for steps in [[ONE_POD, ADDED, RETIRED], [NODES, ADDED_NODES, RETIRED]] {
         let mut before = Vec::new();
         for step in 0..steps.len() {
@@ -105,10 +103,8 @@ fn pools_come_and_go_without_changing_an_immutable_field() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn the_chart_allows_the_same_layouts_as_the_store() {
-    if !has_helm() {
-        return;
-    }
     let counts = |nodes: usize| [1, 2, 3, 4, 6, 17, 24, 34, 256].map(|count| (nodes, count));
     let layouts = [1, 4, 5, 6, 8, 9, 16, 17, 20, 34, 64].map(counts).concat();
     let entry = |(nodes, count): &(usize, usize)| {
@@ -131,10 +127,8 @@ fn the_chart_allows_the_same_layouts_as_the_store() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn an_upgrade_that_the_installed_store_cannot_follow_is_refused() {
-    if !has_helm() {
-        return;
-    }
     // This stands in for the API server.
     let lookup = r#"{{ define "isthmus.installed" }}
         {{- (first .).Files.Get (printf "%s-%s" (index . 2) (last .)) | default "{}" }}{{ end }}"#;

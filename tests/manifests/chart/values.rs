@@ -1,5 +1,5 @@
 //! Tests that every value of the chart takes effect, and that wrong values are refused. The cases are in `values.yaml`.
-use super::{chart_file, has_helm, list, parse, root, template};
+use super::{chart_file, list, parse, root, template};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +20,8 @@ fn paths(prefix: &str, defaults: &Json, whole: &BTreeSet<String>) -> BTreeSet<St
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn every_value_takes_effect() {
-    if !has_helm() {
-        return;
-    }
     // These values cannot change alone. The comparison with `isthmus install` covers them.
     let mut tested = BTreeSet::from(["ha.enabled", "ha.cloudNativePG.enabled"].map(String::from));
     for group in list(&cases("effects")) {
@@ -47,10 +45,8 @@ fn every_value_takes_effect() {
 }
 
 #[test]
+#[ignore = "needs Helm"]
 fn wrong_values_are_refused_by_name() {
-    if !has_helm() {
-        return;
-    }
     let refusals: Vec<(String, String)> = serde_json::from_value(cases("refusals")).expect("pairs");
     for (values, expected) in refusals {
         let Err(error) = template("storage", &[&values]) else { panic!("{values} is accepted") };

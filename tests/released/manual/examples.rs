@@ -12,10 +12,14 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::fs;
 
+fn is_for_helm(text: &str) -> bool {
+    text.starts_with("# values.yaml")
+}
+
 /// The problems in an example. Examples for other programs only need to be valid YAML.
 fn problems(text: &str) -> Vec<String> {
-    if text.starts_with("# values.yaml") {
-        return chart::has_helm().then(|| chart::template("isthmus", &[text]).err()).flatten().into_iter().collect();
+    if is_for_helm(text) {
+        return chart::template("isthmus", &[text]).err().into_iter().collect();
     }
     let mut all: Vec<Json> = match document::parse(text) {
         Ok(nodes) => nodes.iter().map(document::Node::to_json).collect(),
@@ -85,15 +89,27 @@ fn check(text: &str, args: &[&str]) -> Vec<String> {
 
 #[test]
 fn every_yaml_example_is_valid() {
+    assert_valid(|text| !is_for_helm(text), 20);
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn every_example_of_chart_values_is_valid() {
+    assert_valid(is_for_helm, 1);
+}
+
+fn assert_valid(is_selected: fn(&str) -> bool, count_min: usize) {
     let mut invalid = Vec::new();
     let mut count = 0;
     for page in pages() {
         for block in split(&read(&page)).1.iter().filter(|block| ["yaml", "yml"].contains(&block.language.as_str())) {
-            count += 1;
-            invalid.extend(problems(&block.text).iter().map(|problem| format!("{page}:{}: {problem}", block.line)));
+            if is_selected(&block.text) {
+                count += 1;
+                invalid.extend(problems(&block.text).iter().map(|problem| format!("{page}:{}: {problem}", block.line)));
+            }
         }
     }
-    assert!(count >= 20, "only {count} examples were found");
+    assert!(count >= count_min, "only {count} examples were found");
     assert!(invalid.is_empty(), "\n{}", invalid.join("\n"));
 }
 

@@ -4,7 +4,7 @@
 //! ports in later commands. The last token that was printed replaces `isthmus1-...`. No cluster is contacted, so a
 //! `kubectl` command is only checked, and `helm install` only renders the chart.
 use super::{read, root, split};
-use crate::manifests::{chart, tool};
+use crate::manifests::tool;
 use crate::process;
 use clap::CommandFactory;
 use isthmus::cli::Cli;
@@ -87,11 +87,9 @@ impl Reader {
             }
             ["aws", "--endpoint-url", endpoint, ..] => {
                 let real = self.endpoints.get(endpoint).expect("a site was started at this endpoint");
-                if has_aws() {
-                    let arguments = words[3..].join(" ");
-                    let aws = root().join(AWS);
-                    self.shell(&format!("'{}' --endpoint-url {real} {arguments}", aws.display()), 0).await;
-                }
+                let arguments = words[3..].join(" ");
+                let aws = root().join(AWS);
+                self.shell(&format!("'{}' --endpoint-url {real} {arguments}", aws.display()), 0).await;
             }
             ["isthmus" | "echo", ..] => {
                 let code = if comment.starts_with("REFUSED") { isthmus::exit::USAGE } else { 0 };
@@ -108,11 +106,9 @@ impl Reader {
     fn render_chart(&mut self, args: &[&str]) {
         let args: Vec<&str> = args.iter().map(|arg| arg.trim_matches('\'')).collect();
         self.chart_values = args.windows(2).filter(|pair| pair[0] == "--set").map(|pair| pair[1].into()).collect();
-        if chart::has_helm() {
-            let output = tool("helm").arg("template").args(&args).current_dir(root()).output().expect("run helm");
-            assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-            self.output += &String::from_utf8_lossy(&output.stdout);
-        }
+        let output = tool("helm").arg("template").args(&args).current_dir(root()).output().expect("run helm");
+        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        self.output += &String::from_utf8_lossy(&output.stdout);
     }
 
     /// Runs a command in bash, checks its exit code, and returns its standard output.
@@ -194,7 +190,7 @@ impl Reader {
                 let name = format!("name: {:?}\n", service.trim_start_matches("svc/"));
                 let wanted = ["\nkind: Service\n", &name, &format!("port: {port}")];
                 let exists = self.output.split("\n---").any(|object| wanted.iter().all(|text| object.contains(text)));
-                assert!(exists || !chart::has_helm(), "the chart has no {service} with port {port}");
+                assert!(exists, "the chart has no {service} with port {port}");
             }
             ["label", "namespace", _, label] => assert!(read("manifests/chart/values.yaml").contains(label), "{label}"),
             _ => panic!("this test cannot check kubectl {args:?}"),
@@ -207,10 +203,6 @@ impl Reader {
     }
 }
 
-fn has_aws() -> bool {
-    root().join(AWS).is_file()
-}
-
 #[tokio::test]
 async fn the_readme_sets_up_replication() {
     let mut reader = Reader::new();
@@ -219,16 +211,13 @@ async fn the_readme_sets_up_replication() {
 }
 
 #[tokio::test]
+#[ignore = "needs the AWS CLI"]
 async fn an_object_written_at_one_site_is_read_at_the_second() {
     let mut reader = Reader::new();
     reader.follow("docs/getting-started/one-site.md").await;
     reader.follow("docs/getting-started/two-sites.md").await;
     reader.assert_printed("REPLICATED");
-    if has_aws() {
-        reader.assert_printed("hello\n");
-    } else {
-        println!("SKIPPED: the aws commands of the getting-started pages: {AWS} is not installed");
-    }
+    reader.assert_printed("hello\n");
 }
 
 #[tokio::test]
@@ -239,6 +228,7 @@ async fn the_kubernetes_page_renders_both_clusters() {
 }
 
 #[tokio::test]
+#[ignore = "needs Helm"]
 async fn the_helm_page_renders_both_clusters() {
     Reader::new().follow("docs/getting-started/helm.md").await;
 }

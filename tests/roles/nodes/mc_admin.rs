@@ -5,11 +5,12 @@ use super::sites::Sites;
 use crate::mc::Mc;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mc"]
 async fn mc_reports_replication_and_nodes_and_its_quota_survives_a_takeover() {
     let sites = Sites::start(false).await;
     let mut cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
     let url = format!("http://127.0.0.1:{}", cluster.s3_port(2));
-    let Some(mc) = Mc::new(&sites.a, &url, &format!("demo:{SECRET}")) else { return };
+    let mc = Mc::new(&sites.a, &url, &format!("demo:{SECRET}")).expect("mc is installed");
     let mut replicator = sites.start_replicator();
     cluster.until_healthy().await;
     cluster.move_primary(0).await;

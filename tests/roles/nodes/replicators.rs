@@ -7,11 +7,9 @@ use std::fs;
 use test_support::postgres::Server;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary() {
-    let server = match Server::start(&[]).await {
-        Ok(server) => server,
-        Err(why) => return println!("SKIPPED: two replicators of a store on four nodes: {why}"),
-    };
+    let server = Server::start(&[]).await.expect("start PostgreSQL");
     let journal = format!(
         "journal: {{postgres: {{url_file: \"{}\", tls: \"off\"}}}}\nadmin_socket: admin.sock\n",
         server.url_file().display()

@@ -1,5 +1,5 @@
 //! Starts a temporary PostgreSQL server for one test or benchmark. The data directory and Unix socket are removed when
-//! the value is dropped. It needs `initdb` and `postgres`; without them the test reports that it is skipped.
+//! the value is dropped. It needs `initdb` and `postgres`.
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -16,7 +16,7 @@ impl Server {
     /// Creates a database cluster and starts it. `more` contains extra settings as `name=value`.
     ///
     /// # Errors
-    /// Returns why PostgreSQL cannot run here, for a SKIPPED message.
+    /// Returns why PostgreSQL cannot run here.
     pub async fn start(more: &[&str]) -> Result<Server, String> {
         let bin = binaries().ok_or("PostgreSQL is not installed (apt-get install postgresql)")?;
         let dir = tempfile::Builder::new().prefix("pg").tempdir().map_err(|e| e.to_string())?;
