@@ -21,7 +21,6 @@ use hyper::Request;
 use hyper_util::rt::TokioExecutor;
 use serde_json::{Value as Json, json};
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::percent::encode_component;
@@ -158,7 +157,7 @@ async fn send(request: Request<String>) -> (u16, String) {
 
 /// Runs a command with only these variables. Returns its exit code and all its output.
 fn isthmus(line: &str, environment: &[(&str, &str)]) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = process::command();
     let output = command.args(line.split(' ')).env_clear().envs(environment.iter().copied()).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
 }

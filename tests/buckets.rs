@@ -1,5 +1,7 @@
 //! Tests incompatible source and destination buckets and the replication of bucket configuration, with two replicators
 //! and real TLS.
+use crate::wait;
+use anyhow::Context;
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;
 use isthmus::journal::sqlite::SqliteJournal;
@@ -125,12 +127,10 @@ impl World {
     async fn recorded(&self, bucket: &str) {
         self.shows(bucket, "nothing waits", |l| l.state == "live" && l.backlog_versions == Some(0)).await;
         let id = self.fra.bucket_info(bucket).await.unwrap().id;
-        let is_known = async {
-            while !self.journal.links(None).await.unwrap().iter().any(|(l, c)| l.bucket == id && c.cursor.is_some()) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), is_known).await.expect("it is recorded");
+        wait::until("it is recorded", async || {
+            self.journal.links(None).await.unwrap().iter().any(|(l, c)| l.bucket == id && c.cursor.is_some())
+        })
+        .await;
     }
 
     /// A person changes the rule of a bucket.
@@ -144,35 +144,27 @@ impl World {
 
     /// Waits until what is shown of the link of a bucket is so.
     async fn shows(&self, bucket: &str, what: &str, is_so: impl Fn(&LinkReport) -> bool) -> LinkReport {
-        let shown = async {
-            loop {
-                match self.replicator.report().links.into_iter().find(|l| l.bucket == bucket) {
-                    Some(link) if is_so(&link) => return link,
-                    _ => tokio::time::sleep(Duration::from_millis(20)).await,
-                }
-            }
-        };
-        let shown = tokio::time::timeout(Duration::from_secs(60), shown).await;
-        shown.unwrap_or_else(|_| panic!("{what}: {:?}", self.replicator.report().links))
+        wait::eventually(async || {
+            let links = self.replicator.report().links;
+            let link = links.iter().find(|link| link.bucket == bucket).filter(|link| is_so(link));
+            link.cloned().with_context(|| format!("{what}: {links:?}"))
+        })
+        .await
     }
 
     async fn arrives(&self, bucket: &str, version: &Version) {
-        let arrived = async {
-            while !matches!(self.ams.stat(bucket, "k", version.id).await, Ok(Some(_))) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), arrived).await.expect("the version arrives");
+        wait::until("the version arrives", async || {
+            matches!(self.ams.stat(bucket, "k", version.id).await, Ok(Some(_)))
+        })
+        .await;
     }
 
     /// Waits until `ams` has this document.
     async fn has(&self, kind: DocumentKind, text: Option<&str>) {
-        let has = async {
-            while self.ams.bucket_document("good", kind).await.unwrap().as_deref() != text {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), has).await.unwrap_or_else(|_| panic!("{kind:?} {text:?}"));
+        wait::until(&format!("{kind:?} is {text:?}"), async || {
+            self.ams.bucket_document("good", kind).await.unwrap().as_deref() == text
+        })
+        .await;
     }
 }
 

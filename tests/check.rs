@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Instant;
 use tempfile::TempDir;
 
@@ -16,7 +16,7 @@ fn root() -> &'static Path {
 }
 
 fn run(dir: &Path, args: &[&str]) -> (i32, String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(dir).arg("check").args(args).output();
+    let output = crate::process::command().current_dir(dir).arg("check").args(args).output();
     read(output.expect("run isthmus"))
 }
 
@@ -54,7 +54,7 @@ impl Site {
         let site = Site(TempDir::new().expect("make a directory"));
         let hosts = ["--site", "fra=127.0.0.1,localhost", "--site", "ams=127.0.0.1"];
         let certs = [&["certs", "certs", "--trust-domain", "example.org"], &hosts[..]].concat();
-        let made = Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(site.dir()).args(certs).output();
+        let made = crate::process::command().current_dir(site.dir()).args(certs).output();
         assert_eq!(read(made.expect("run isthmus")).0, 0);
         for key in ["tls.crt", "tls.key", "ca.crt"] {
             site.copy(&format!("certs/fra/{key}"), &format!("refs/secrets/own-tls/{key}"));
@@ -173,6 +173,7 @@ fn what_is_wrong_with_documents_is_said_at_its_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_wrong_with_a_configuration_is_said_with_its_documents() {
     // What is changed, and what is then said: of the configuration, of what it names, of the documents.
     let table: [(&str, &str, &str, &str, &[&str]); 10] = [
@@ -323,7 +324,7 @@ fn what_kustomize_renders_is_read_from_standard_input() {
     });
     let other = "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\n".to_string();
     let text = [&all[..], &[other]].concat().join("---\n");
-    let mut verb = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut verb = crate::process::command();
     let verb = verb.args(["check", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = verb.spawn().expect("run isthmus");
     child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("write to it");
@@ -335,12 +336,12 @@ fn what_kustomize_renders_is_read_from_standard_input() {
 #[test]
 fn no_colours_are_printed() {
     let site = Site::new();
-    let mut verb = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut verb = crate::process::command();
     for (key, value) in [("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")] {
         let output =
             verb.current_dir(site.dir()).args(["check", "rules"]).env(key, value).output().expect("run isthmus");
         assert!(!output.stdout.contains(&0x1b), "{key}");
-        verb = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        verb = crate::process::command();
     }
 }
 
@@ -416,6 +417,7 @@ fn the_output_in_the_manual_is_what_is_printed() {
 
 /// In a build with debug assertions it takes some times as long as in a release.
 #[test]
+#[ignore = "slow"]
 fn a_thousand_rules_take_seconds_at_most() {
     let site = Site::new();
     let rule = |number: usize| {

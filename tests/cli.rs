@@ -1,14 +1,11 @@
 //! Black-box tests of the CLI: the complete demo with real processes, and the handling of invalid input.
+use crate::process::isthmus;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
 mod help;
 mod terminal;
-
-fn isthmus(dir: &Path, args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(dir).args(args).output().expect("run isthmus")
-}
 
 fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -47,6 +44,7 @@ fn the_demo_converges_through_a_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_demo_on_four_nodes_loses_nothing_when_the_primary_is_killed() {
     let dir = tempfile::tempdir().expect("create a directory");
     for i in 0..20 {
@@ -76,7 +74,7 @@ fn a_verb_whose_reader_is_gone_ends_without_a_word() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (reader, writer) = std::io::pipe().expect("make a pipe");
     drop(reader);
-    let mut verb = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut verb = crate::process::command();
     let output = verb.current_dir(dir.path()).args(["crds", "--dir", "."]).stdout(writer).output();
     let output = output.expect("run isthmus");
     assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(141), ""));
@@ -205,6 +203,7 @@ fn the_manual_has_a_page_for_every_verb_and_says_the_exit_codes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whoever_cannot_be_reached_is_unknown_in_every_verb_that_asks() {
     let dir = tempfile::tempdir().expect("make a directory");
     let asking: [&[&str]; 13] = [

@@ -23,6 +23,7 @@ mod roles;
 mod rules;
 mod trend;
 mod verify;
+mod wait;
 
 /// The source directories of the crates that make up the binary.
 const SOURCE_DIRS: [&str; 6] = [

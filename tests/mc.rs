@@ -1,8 +1,10 @@
 //! Runs MinIO's command-line client against a store, which has the alias `s`.
+use crate::wait;
+use anyhow::ensure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/everyday/bin/mc");
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -47,10 +49,11 @@ impl Mc {
 
     /// Repeats a command until it succeeds and prints all `parts`.
     pub async fn until(&self, args: &str, parts: &[&str]) {
-        let since = Instant::now();
-        while !matches!(self.run(args).await, (0, text) if parts.iter().all(|part| text.contains(part))) {
-            assert!(since.elapsed() < TIMEOUT, "mc {args} does not print {parts:?}");
-            sleep(Duration::from_millis(300)).await;
-        }
+        wait::eventually(async || {
+            let (code, text) = self.run(args).await;
+            ensure!(code == 0 && parts.iter().all(|part| text.contains(part)), "mc {args} lacks {parts:?}: {text}");
+            Ok(())
+        })
+        .await
     }
 }

@@ -1,12 +1,15 @@
 //! Tests a new user's first steps with real processes: creating a site in an empty directory, restarting it with the
 //! same command, and the errors for typing mistakes.
 use crate::process;
+use crate::process::isthmus;
+use crate::wait;
+pub use crate::wait::until;
+use anyhow::Context;
 use isthmus::joining::token::Token;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 
@@ -21,12 +24,6 @@ mod ungranted;
 
 /// Longest wait for something that must happen, on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
-
-fn isthmus(dir: &Path, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
-    command.current_dir(dir).args(args).env_remove("ISTHMUS_ACCESS_KEY").env_remove("ISTHMUS_SECRET_KEY");
-    command.output().expect("run isthmus")
-}
 
 /// A site that was started by its folder, and what it said about itself.
 pub struct Started {
@@ -231,17 +228,13 @@ fn said(dir: &Path, line: &str, code: i32) -> String {
 
 /// Reads an object as soon as it is there.
 async fn arrives(client: &aws_sdk_s3::Client, key: &str) -> Vec<u8> {
-    let since = Instant::now();
-    loop {
-        match client.get_object().bucket("photos").key(key).send().await {
-            Ok(found) => return found.body.collect().await.unwrap().to_vec(),
-            Err(e) => assert!(since.elapsed() < DEADLINE, "{key} does not arrive: {e:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let found =
+        wait::eventually(async || client.get_object().bucket("photos").key(key).send().await.context(key.to_owned()));
+    found.await.body.collect().await.unwrap().to_vec()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -324,14 +317,6 @@ async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Started) {
     assert!(said(dir, "store user disable ann --socket two/ams", 64).contains("comes from peer fra"));
     said(dir, "store user disable ann --socket one/fra", 0);
     until("ann is shut out at ams", async || !reads().await).await;
-}
-
-pub async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
-    let since = Instant::now();
-    while !is_so().await {
-        assert!(since.elapsed() < DEADLINE, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

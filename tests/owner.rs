@@ -1,5 +1,6 @@
 //! Tests link ownership with two replicators that share a store and a journal and replicate over real TLS. Each has its
 //! own thread and runtime, so it can be killed or paused like a process.
+use crate::wait;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -170,12 +171,7 @@ impl World {
 
     async fn all_arrive(&self) {
         let wanted = self.written * BUCKETS.len();
-        let all = async {
-            while self.arrived().await < wanted {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), all).await.expect("every object arrives");
+        wait::until("every object arrives", async || self.arrived().await >= wanted).await;
         assert_eq!(self.arrived().await, wanted, "once each");
     }
 
@@ -264,6 +260,7 @@ fn in_memory() -> OpenJournal {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replicator_knows_how_far_the_others_links_are() {
     let mut world = World::new(in_memory()).await;
     let one = world.start("one", Terms::default());
@@ -284,15 +281,14 @@ async fn a_replicator_knows_how_far_the_others_links_are() {
     let why = Why::new(Reason::Other, "the drives are full");
     *world.spy.answer.lock().unwrap() = Some(Ack::Retry { after_ms: 100, why });
     world.write(1).await;
-    let stuck = async {
-        while !one.replicator.others().await.iter().any(|other| other.retry_versions == 1 && other.waits_for_room()) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), stuck).await.expect("the other's failure is known");
+    wait::until("the other's failure is known", async || {
+        one.replicator.others().await.iter().any(|other| other.retry_versions == 1 && other.waits_for_room())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_there() {
     let mut world = World::new(in_memory()).await;
     let one = world.start("one", Terms::default());
@@ -315,6 +311,7 @@ async fn forgotten(at: &Instance) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_job_works_whoever_pushes_the_link() {
     jobs_work_at_both_owners(in_memory()).await;
 }
@@ -331,12 +328,7 @@ async fn jobs_work_at_both_owners(open: OpenJournal) {
     let mut world = World::with(open, "{existingObjects: Disabled}", BEFORE).await;
     let (one, two) = (world.start("one", Terms::default()), world.start("two", Terms::default()));
     // What is written before a link begins is left where it is too.
-    let shared = async {
-        while (one.owned(), two.owned()) != (1, 1) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), shared).await.expect("each owns one link");
+    wait::until("each owns one link", async || (one.owned(), two.owned()) == (1, 1)).await;
     world.write(5).await;
     world.all_arrive().await;
     for bucket in BUCKETS {
@@ -357,6 +349,7 @@ async fn jobs_work_at_both_owners(open: OpenJournal) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_part_of_a_killed_owner_is_carried_out_by_the_next() {
     let mut world = World::new(in_memory()).await;
     let one = world.start("one", SHORT);
@@ -372,6 +365,7 @@ async fn the_part_of_a_killed_owner_is_carried_out_by_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_suspended_job_waits_where_it_is() {
     let mut world = World::new(in_memory()).await;
     let one = world.start("one", Terms::default());
@@ -413,6 +407,7 @@ async fn links_of_a_killed_owner_move_within_20_s_without_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_owner_that_was_paused_sends_nothing_when_it_wakes() {
     let mut world = World::new(in_memory()).await;
     let one = world.start("one", SHORT);
@@ -436,6 +431,7 @@ async fn an_owner_that_was_paused_sends_nothing_when_it_wakes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_site_whose_journal_was_lost_or_restored_is_not_shut_out() {
     let mut world = World::new(in_memory()).await;
     let mut one = world.start("one", SHORT);

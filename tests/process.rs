@@ -1,11 +1,59 @@
-//! Runs `isthmus` as a child process in a directory, with a log file there. The process is killed when its handle is
-//! dropped.
+//! Runs `isthmus` as a child process, and hands out ports for it.
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpListener;
-use std::path::Path;
-use std::process::Stdio;
-use std::sync::atomic::{AtomicU32, Ordering};
-use tokio::process::{Child, Command};
+use std::net::{Ipv4Addr, UdpSocket};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::Mutex;
+use tokio::net::TcpSocket;
+use tokio::process::Child;
+
+thread_local! {
+    /// The log files of the processes that this thread's test has started.
+    static LOGS: RefCell<BTreeSet<PathBuf>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+/// Returns a command for the binary under test. It does not inherit the developer's credentials or endpoints.
+pub fn command() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    for (name, _) in std::env::vars_os() {
+        if ["ISTHMUS_", "AWS_", "OTEL_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command.env("AWS_EC2_METADATA_DISABLED", "true").stdin(Stdio::null());
+    command
+}
+
+/// Like [`command`], for async tests. The process is killed when its handle is dropped.
+pub fn async_command() -> tokio::process::Command {
+    let mut command = tokio::process::Command::from(command());
+    command.kill_on_drop(true);
+    command
+}
+
+/// Like [`command`], with the output appended to a file that [`logs`] includes.
+pub fn logging_to(log: &Path) -> Command {
+    LOGS.with_borrow_mut(|logs| logs.insert(log.into()));
+    let log = fs::OpenOptions::new().create(true).append(true).open(log).expect("open the log");
+    let mut command = command();
+    command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);
+    command
+}
+
+/// Returns the end of the log of each process that this test has started.
+pub fn logs() -> String {
+    LOGS.with_borrow(|logs| {
+        Vec::from_iter(logs.iter().map(|log| format!("{}:\n{}", log.display(), tail(log)))).join("\n")
+    })
+}
+
+/// Runs a command in `dir` to its end.
+pub fn isthmus(dir: &Path, args: &[&str]) -> Output {
+    command().current_dir(dir).args(args).output().expect("run isthmus")
+}
 
 /// Starts it in `dir` with these arguments; what it says is added to the file `log` there.
 pub fn spawn(dir: &Path, args: &[&str]) -> Child {
@@ -14,17 +62,9 @@ pub fn spawn(dir: &Path, args: &[&str]) -> Child {
 
 /// The same with these variables in its environment.
 pub fn spawn_with(dir: &Path, args: &[&str], environment: &[(String, String)]) -> Child {
-    let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).expect("open the log");
-    Command::new(env!("CARGO_BIN_EXE_isthmus"))
-        .args(args)
-        .envs(environment.iter().map(|(name, value)| (name, value)))
-        .current_dir(dir)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone().expect("a second handle of the log"))
-        .stderr(log)
-        .kill_on_drop(true)
-        .spawn()
-        .expect("start isthmus")
+    let mut command = tokio::process::Command::from(logging_to(&dir.join("log")));
+    command.args(args).envs(environment.iter().cloned()).current_dir(dir);
+    command.kill_on_drop(true).spawn().expect("start isthmus")
 }
 
 /// kill -9, and waits for the end.
@@ -48,19 +88,42 @@ pub fn rewrite(file: &Path, from: &str, to: &str) {
     fs::write(file, text.replace(from, to)).expect("write a file of a site");
 }
 
-/// Returns ports that are free, and that no other call in this process has returned.
+/// Returns ports that are free, and that no other call in any running test process has returned.
 ///
 /// They are below the range from which the kernel assigns ports to connections and to listeners on port 0. Tests that
 /// run at the same time therefore cannot take one before its server starts, or while it restarts.
 pub fn free_ports<const N: usize>() -> [u16; N] {
+    static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut unused = UNUSED.lock().expect("no panic while held");
+    // The probe does not listen, so a child that another thread is starting cannot block the port by inheriting it.
+    let is_free = |port: &u16| {
+        let probe = TcpSocket::new_v4().expect("create a socket");
+        probe.set_reuseaddr(true).and_then(|()| probe.bind((Ipv4Addr::LOCALHOST, *port).into())).is_ok()
+    };
+    std::array::from_fn(|_| {
+        loop {
+            match unused.find(is_free) {
+                Some(port) => return port,
+                None => *unused = claim_ports(),
+            }
+        }
+    })
+}
+
+/// Claims a block of TCP ports until this process ends. The lock is a UDP socket on the block's first port.
+fn claim_ports() -> Range<u16> {
     const FIRST: u32 = 10_000;
-    const COUNT: u32 = 14_000;
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    // Test processes that run at the same time begin far apart.
-    let offset = std::process::id() % COUNT * 997;
-    let next = || (FIRST + (offset + TRIED.fetch_add(1, Ordering::Relaxed)) % COUNT) as u16;
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::array::from_fn(|_| std::iter::repeat_with(next).take(COUNT as usize).find(is_free).expect("a free port"))
+    const BLOCKS: u32 = 200;
+    const SIZE: u16 = 50;
+    // Processes begin at different blocks, so that a port is not reused as soon as its test has ended.
+    for block in (0..BLOCKS).map(|offset| (std::process::id() + offset) % BLOCKS) {
+        let first = (FIRST + block * u32::from(SIZE)) as u16;
+        if let Ok(lock) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) {
+            std::mem::forget(lock);
+            return first..first + SIZE;
+        }
+    }
+    panic!("all test ports are taken");
 }
 
 /// Posts JSON to an admin socket, with more patience than the CLI has. The error is the whole response.

@@ -1,4 +1,5 @@
 //! Tests comparisons over real TLS: the differences found, the traffic used, and what a peer is allowed to see.
+use crate::wait;
 use isthmus::link::project::Projection;
 use isthmus::link::reconcile::{KeyRange, RangeQuestion};
 use isthmus::peer::frame::reconcile::{Answer, Question};
@@ -8,7 +9,6 @@ use isthmus::rule::PeerDoc;
 use isthmus::store;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use storage_engine::version::Origin;
 use storage_engine::wire::Fields;
 use test_support::comparison::{self, Numbered, Rig, key, number, peer, projection};
@@ -39,16 +39,12 @@ async fn equal_sites_cost_a_question_a_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn cost_grows_with_the_difference_and_is_counted() {
     let rig = ten_differences(20_000).await;
     let counted = rig.sides.wire_bytes.load(Ordering::Relaxed);
     // The other end counts an answer after writing it, so its count may lag behind for a moment.
-    let both_have = async {
-        while rig.wire_bytes() < counted {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), both_have).await.expect("both ends count the same bytes");
+    wait::until("both ends count the same bytes", async || rig.wire_bytes() >= counted).await;
     assert!(rig.wire_bytes() < 200_000, "{} bytes", rig.wire_bytes());
     // Apart from questions and answers only Hello and pings cross the line.
     assert!(rig.wire_bytes() < counted + 20_000, "{counted} of {}", rig.wire_bytes());

@@ -17,7 +17,6 @@ use isthmus::exit;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 /// The list, from the root of the repository.
 const LIST: &str = "tests/released/offered.txt";
@@ -33,7 +32,7 @@ const REQUIRED: &str = ", required";
 
 /// Runs isthmus in `dir` and returns its output, whatever the exit code. It must print no errors.
 fn isthmus(dir: &Path, args: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(dir).args(args).output().expect("run isthmus");
+    let output = crate::process::command().current_dir(dir).args(args).output().expect("run isthmus");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(err.is_empty(), "isthmus {args:?}: {err}");
     out.into_owned()

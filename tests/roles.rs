@@ -4,6 +4,8 @@ mod nodes;
 mod volumes;
 
 use crate::process;
+use crate::wait;
+use anyhow::ensure;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::RequestChecksumCalculation::WhenSupported;
 use aws_sdk_s3::config::retry::RetryConfig;
@@ -13,7 +15,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -38,15 +40,8 @@ impl Process {
         Process { role, config, child }
     }
     fn spawn(role: &str, config: &Path) -> Child {
-        let log = fs::OpenOptions::new().create(true).append(true).open(config.with_extension("log")).unwrap();
-        Command::new(env!("CARGO_BIN_EXE_isthmus"))
-            .args(role.split(' '))
-            .arg("--config")
-            .arg(config)
-            .stdin(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("start a role")
+        let mut command = process::logging_to(&config.with_extension("log"));
+        command.args(role.split(' ')).arg("--config").arg(config).spawn().expect("start a role")
     }
     fn kill(&mut self) {
         self.child.kill().expect("kill -9");
@@ -87,14 +82,11 @@ fn get(port: u16, path: &str) -> Option<(u16, String)> {
 
 /// Waits until `fact` holds.
 async fn until(what: &str, logs: &[&Process], mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !fact().await {
-        if Instant::now() > deadline {
-            let logs: Vec<_> = logs.iter().map(|p| format!("{}:\n{}", p.config.display(), p.log())).collect();
-            panic!("not within {}s: {what}\n{}", DEADLINE.as_secs(), logs.join("\n"));
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait::eventually(async || {
+        ensure!(fact().await, "{what}, at {:?}", Vec::from_iter(logs.iter().map(|process| &process.config)));
+        Ok(())
+    })
+    .await
 }
 
 /// A client as applications have it: it tries again, and sends checksums in trailers. With a CA it speaks TLS.
@@ -173,7 +165,7 @@ fn write_site(root: &Path, name: &str, peer: &str, api: u16, peer_port: u16, pee
 }
 
 fn write_certificates(root: &Path) {
-    let certs = Command::new(env!("CARGO_BIN_EXE_isthmus"))
+    let certs = process::command()
         .args(["certs", root.join("certs").to_str().unwrap(), "--trust-domain", "roles.example"])
         .args(["--site", "a=127.0.0.1,localhost", "--site", "b=127.0.0.1,localhost"])
         .status();
@@ -209,6 +201,7 @@ async fn webhook() -> (String, Arc<Mutex<String>>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
@@ -316,7 +309,7 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
 
     // A drill is driven by the replicator, with its canary at a store in another process.
     for plan in [["partition", "2s"], ["switchover", "1s"]] {
-        let mut drill = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut drill = process::command();
         drill.args(["drill", "run", "--peer", "b", "--type", plan[0], "--duration", plan[1]]);
         let said = drill.arg("--socket").arg(a.join("admin.sock")).output().expect("run isthmus");
         assert!(said.status.success(), "{}{}", String::from_utf8_lossy(&said.stdout), replicator.log());
@@ -423,7 +416,7 @@ fn settings_of_a_role_are_refused_before_a_port_is_bound() {
     let dir = tempfile::tempdir().unwrap();
     let run = |role: &str, text: &str| {
         fs::write(dir.path().join("role.yaml"), text).unwrap();
-        let mut isthmus = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut isthmus = process::command();
         let output = isthmus.current_dir(dir.path()).args([role, "--config", "role.yaml"]).output().unwrap();
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };

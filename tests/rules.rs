@@ -1,5 +1,6 @@
 //! Tests replication while a rule is created, changed and deleted, with one replicator sending to another site over
 //! real TLS.
+use crate::wait::until;
 use async_trait::async_trait;
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;
@@ -27,15 +28,6 @@ const COPIES: &str = "copies";
 
 /// Longer than anything here takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn wait_until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let all = async {
-        while !fact().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    assert!(tokio::time::timeout(TIMEOUT, all).await.is_ok(), "in vain: {what}");
-}
 
 /// The receiving end, which answers only while its gate is open.
 struct Gate {
@@ -144,8 +136,7 @@ impl World {
     }
     async fn arrive(&self, bucket: &str, keys: &[&str]) {
         let what = format!("{keys:?} in {bucket}");
-        wait_until(&what, async || self.arrived(bucket).await.iter().map(String::as_str).eq(keys.iter().copied()))
-            .await;
+        until(&what, async || self.arrived(bucket).await.iter().map(String::as_str).eq(keys.iter().copied())).await;
     }
 
     /// What waits behind the one link's recorded place; `None`: there is not one link.
@@ -159,7 +150,7 @@ impl World {
 impl Life {
     async fn is_live(&self) {
         let is_live = async || self.replicator.report().links.iter().any(|l| l.state == "live");
-        wait_until("the link is live", is_live).await;
+        until("the link is live", is_live).await;
     }
     async fn end(self) {
         self.stop.cancel();
@@ -175,9 +166,9 @@ async fn a_stop_lets_what_flies_land_and_records_it() {
     life.is_live().await;
     world.gate.open.send_replace(false);
     world.put("a").await;
-    wait_until("it flies", async || world.gate.heard.load(Ordering::SeqCst) == 1).await;
+    until("it flies", async || world.gate.heard.load(Ordering::SeqCst) == 1).await;
     life.stop.cancel();
-    wait_until("the stop has begun", async || !life.replicator.is_ready()).await;
+    until("the stop has begun", async || !life.replicator.is_ready()).await;
     world.gate.open.send_replace(true);
     life.end().await;
     assert_eq!(world.behind().await, Some(0), "the answer was waited for and recorded");
@@ -191,7 +182,7 @@ async fn a_stop_ends_though_a_push_is_never_answered() {
     life.is_live().await;
     world.gate.open.send_replace(false);
     world.put("a").await;
-    wait_until("it flies", async || world.gate.heard.load(Ordering::SeqCst) == 1).await;
+    until("it flies", async || world.gate.heard.load(Ordering::SeqCst) == 1).await;
     let began = tokio::time::Instant::now();
     life.end().await;
     assert!(began.elapsed() < isthmus::shutdown::DEADLINE, "{:?}", began.elapsed());
@@ -210,10 +201,10 @@ async fn a_new_destination_gets_what_the_former_one_has() {
     world.read_again(&mut life);
     // The change is applied in the background, and until then the former link sends what is written.
     world.arrive(COPIES, &["a", "b"]).await;
-    wait_until("only the new link has a place", async || world.behind().await == Some(0)).await;
+    until("only the new link has a place", async || world.behind().await == Some(0)).await;
     world.put("c").await;
     world.arrive(COPIES, &["a", "b", "c"]).await;
-    wait_until("the new link has saved its position", async || world.behind().await == Some(0)).await;
+    until("the new link has saved its position", async || world.behind().await == Some(0)).await;
     assert_eq!(world.arrived(LOGS).await, ["a", "b"]);
     life.end().await;
     // The same while no process runs.
@@ -232,9 +223,9 @@ async fn a_rule_that_is_gone_is_forgotten_and_begins_anew() {
     world.arrive(LOGS, &["a"]).await;
     std::fs::remove_file(world.folder.of("fra").join("rule.yaml")).unwrap();
     world.read_again(&mut life);
-    wait_until("its place is gone", async || world.journal.links(None).await.unwrap().is_empty()).await;
+    until("its place is gone", async || world.journal.links(None).await.unwrap().is_empty()).await;
     let suspended = async || world.fra.set_versioning(LOGS, Versioning::Suspended).await.is_ok();
-    wait_until("the store keeps nothing for it", suspended).await;
+    until("the store keeps nothing for it", suspended).await;
     world.fra.set_versioning(LOGS, Versioning::Enabled).await.unwrap();
     world.put("b").await;
     world.write_rule("  destinations: [{peer: ams}]");
@@ -276,7 +267,7 @@ async fn a_widened_prefix_brings_what_was_there() {
     world.put("d/1").await;
     world.arrive(LOGS, &["a/1", "b/1", "c/1", "d/1"]).await;
     let is_done = async || life.replicator.report().links.iter().all(|l| l.backlog_versions == Some(0));
-    wait_until("nothing is left of the pass", is_done).await;
+    until("nothing is left of the pass", is_done).await;
     life.end().await;
 }
 
@@ -297,6 +288,7 @@ async fn after_a_restart_a_broken_file_leaves_its_rule_running_and_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_site_tells_of_itself_while_everything_it_tells_changes() {
     const REPORTS: usize = 5_000;
     let world = World::new().await;

@@ -1,6 +1,8 @@
 //! Tests `isthmus verify` with two replicators, real TLS and a change feed that drops changes.
 mod verdicts;
 
+use crate::wait;
+use anyhow::Context;
 use async_trait::async_trait;
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;
@@ -223,15 +225,11 @@ impl World {
 
     /// Waits until what is shown of the link is so.
     async fn shows(&self, what: &str, is_so: impl Fn(&LinkReport) -> bool) -> LinkReport {
-        let shown = async {
-            loop {
-                match self.replicator.report().links.into_iter().next() {
-                    Some(link) if is_so(&link) => return link,
-                    _ => tokio::time::sleep(Duration::from_millis(20)).await,
-                }
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), shown).await.unwrap_or_else(|_| panic!("{what}"))
+        wait::eventually(async || {
+            let links = self.replicator.report().links;
+            links.first().filter(|link| is_so(link)).cloned().with_context(|| format!("{what}: {links:?}"))
+        })
+        .await
     }
 
     /// The counters of the link by their name and a label's value, added up.
@@ -246,22 +244,15 @@ impl World {
 
     /// Waits until `ams` holds the version in the state `fra` holds it in.
     async fn becomes_equal(&self, version: &Version) {
-        let equal = async {
-            while !self.same_state(version).await {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), equal).await.unwrap_or_else(|_| panic!("{}", version.key));
+        wait::until(&format!("{} is equal", version.key), async || self.same_state(version).await).await;
     }
 
     /// Waits until `ams` holds the version as `fra` does.
     async fn arrives(&self, version: &Version) {
-        let arrived = async {
-            while self.ams.stat(BUCKET, &version.key, version.id).await.unwrap().is_none() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), arrived).await.expect("the version arrives");
+        wait::until("the version arrives", async || {
+            self.ams.stat(BUCKET, &version.key, version.id).await.unwrap().is_some()
+        })
+        .await;
     }
 
     async fn verify(&self, repair: bool) -> LinkVerify {
@@ -310,6 +301,7 @@ async fn damage(drives: &[Arc<MemoryDrive>], bucket: &str, version: &Version) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn bytes_lost_under_a_whole_record_are_found_by_content_alone() {
     let world = World::with(Setup::default()).await;
     let mut versions = Vec::new();

@@ -63,7 +63,7 @@ pub struct Report {
 
 /// A property that did not hold, and everything needed to reproduce it.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{property}\n{options:#?}\nthe operations:\n{}\nthe last events:\n{trace}\nSEED={:#x} cargo test --workspace --test simulation sim_replay -- --nocapture", listed(.operations), .options.seed)]
+#[error("{property}\n{options:#?}\nthe operations:\n{}\nthe last events:\n{trace}\nSEED={:#x} cargo test --workspace --test simulation sim_replay -- --ignored --nocapture", listed(.operations), .options.seed)]
 pub struct Failure {
     pub property: String,
     pub options: Box<Options>,

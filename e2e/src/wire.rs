@@ -93,7 +93,7 @@ impl fmt::Display for Failure {
         writeln!(f, "{options:?}: {what}\nThe last lines, by simulated seconds:\n{log}")?;
         write!(
             f,
-            "SEED={:#x} cargo test --workspace --locked --test simulation wire::{test} -- --exact --nocapture",
+            "SEED={:#x} cargo test --workspace --locked --test simulation wire::{test} -- --ignored --exact --nocapture",
             options.seed
         )
     }

@@ -58,6 +58,12 @@ fn worker(next: &AtomicU64, seeds: u64) -> Sum {
 }
 
 #[test]
+fn sim_sites_converge_in_the_first_seeds() {
+    assert!(worker(&AtomicU64::new(0), 8).busy > 0);
+}
+
+#[test]
+#[ignore = "release: many seeds"]
 fn sim_sites_converge_after_any_faults() {
     let (seeds, next) = (seeds(), AtomicU64::new(0));
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -89,6 +95,7 @@ fn sim_sites_converge_after_any_faults() {
 
 /// Runs the seeds in `e2e/seeds/links`, which once found a bug.
 #[test]
+#[ignore = "slow"]
 fn sim_seeds_that_once_failed_hold() {
     for line in include_str!("../seeds/links").lines().filter(|l| !l.starts_with('#')) {
         let word = line.split_whitespace().next().expect("a line begins with its seed");
@@ -109,12 +116,12 @@ fn sim_seeds_that_once_failed_with_null_versions_hold() {
     run_or_panic(&Options::of(0x5eed_071a));
 }
 
-/// `SEED=0x… cargo test --workspace --test simulation sim_replay -- --nocapture`
+/// `SEED=0x… cargo test --workspace --test simulation sim_replay -- --ignored --nocapture`
 #[test]
+#[ignore = "a replay"]
 fn sim_replay() {
-    if let Ok(seed) = std::env::var("SEED") {
-        println!("{:#?}", run_or_panic(&Options::of(parse(&seed))));
-    }
+    let seed = std::env::var("SEED").expect("SEED names the run to repeat");
+    println!("{:#?}", run_or_panic(&Options::of(parse(&seed))));
 }
 
 fn parse(word: &str) -> u64 {

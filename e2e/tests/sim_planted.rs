@@ -17,7 +17,7 @@ fn found(bug: Bug) {
 }
 
 macro_rules! found {
-    ($($name:ident: $bug:expr;)*) => { $(#[test] fn $name() { found($bug) })* };
+    ($($name:ident: $bug:expr;)*) => { $(#[test] #[ignore = "slow"] fn $name() { found($bug) })* };
 }
 
 found! {

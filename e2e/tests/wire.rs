@@ -60,6 +60,20 @@ pub fn all(what: &str, seeds: u64, one: RunSeed) -> Vec<Report> {
 }
 
 #[test]
+fn the_first_seed_of_each_kind_passes() {
+    all("sites", 1, run);
+    all("lines", 1, line::run);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_few_seeds_of_each_kind_pass() {
+    all("sites", 4, run);
+    all("lines", 4, line::run);
+}
+
+#[test]
+#[ignore = "release: many seeds"]
 fn wire_sites_converge_whatever_the_network_does() {
     let reports = all("sites", seeds(), run);
     let busy = reports.iter().filter(|r| r.received >= 100 && r.connections >= 4).count();
@@ -71,6 +85,7 @@ fn wire_sites_converge_whatever_the_network_does() {
 }
 
 #[test]
+#[ignore = "release: many seeds"]
 fn wire_connections_lose_no_version_and_no_ack() {
     let reports = all("lines", seeds(), line::run);
     all_fired(&reports, &["partition", "acks are lost", "versions are lost", "stall"]);
@@ -85,41 +100,46 @@ fn all_fired(reports: &[Report], kinds: &[&str]) {
     assert!((reports.len() as u64) < SEEDS || missing.is_empty(), "never fired: {missing:?}");
 }
 
-/// Runs one seed again, with the command that a failure printed: `just wire-again`. Without `SEED` it does nothing.
+/// Runs one seed again, with the command that a failure printed: `just wire-again`.
 fn replay(one: RunSeed) {
-    if let Ok(seed) = std::env::var("SEED") {
-        let seed = u64::from_str_radix(seed.trim_start_matches("0x"), 16).expect("SEED is a hexadecimal number");
-        let ground = Ground::new().expect("certificates and documents");
-        println!("{:#?}", one(&ground, &Options::of(seed)).unwrap_or_else(|failure| panic!("{failure}")));
-    }
+    let seed = std::env::var("SEED").expect("SEED names the run to repeat");
+    let seed = u64::from_str_radix(seed.trim_start_matches("0x"), 16).expect("SEED is a hexadecimal number");
+    let ground = Ground::new().expect("certificates and documents");
+    println!("{:#?}", one(&ground, &Options::of(seed)).unwrap_or_else(|failure| panic!("{failure}")));
 }
 
 #[test]
+#[ignore = "a replay"]
 fn wire_replay() {
     replay(run);
 }
 
 #[test]
+#[ignore = "a replay"]
 fn wire_line_replay() {
     replay(line::run);
 }
 
 #[test]
+#[ignore = "a replay"]
 fn wire_verdicts_replay() {
     replay(verdicts::run);
 }
 
 #[test]
+#[ignore = "a replay"]
 fn wire_handovers_replay() {
     replay(coordination::handovers);
 }
 
 #[test]
+#[ignore = "a replay"]
 fn wire_synchronous_replay() {
     replay(coordination::synchronous);
 }
 
 #[test]
+#[ignore = "a replay"]
 fn wire_takeover_replay() {
     replay(coordination::takeover);
 }

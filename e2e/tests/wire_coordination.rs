@@ -15,6 +15,7 @@ fn run(what: &str, seeds: u64, one: RunSeed, minimums: &[(&str, u64)]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn conditional_writes_are_linearizable_under_faults_and_handovers() {
     let minimums = [
         ("local win", 20),
@@ -31,6 +32,7 @@ fn conditional_writes_are_linearizable_under_faults_and_handovers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn synchronous_writes_are_at_enough_peers_when_acknowledged() {
     let minimums = [
         ("synchronous object", 20),
@@ -44,6 +46,7 @@ fn synchronous_writes_are_at_enough_peers_when_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forced_takeover_keeps_acknowledged_writes_and_fences_the_old_site() {
     // Five seeds lose the old site in each of the five ways.
     run("takeover", 5, coordination::takeover, &[("forced takeover", 5), ("win without the old site", 5)]);
@@ -51,6 +54,7 @@ fn a_forced_takeover_keeps_acknowledged_writes_and_fences_the_old_site() {
 
 /// In these seeds a forwarded write is stalled, and reaches the old site after the new one has acknowledged later writes.
 #[test]
+#[ignore = "slow"]
 fn a_forwarded_write_that_arrives_after_a_takeover_replaces_nothing() {
     let ground = Ground::new().expect("certificates and documents");
     for seed in [0x31e_001d, 0x31e_004f] {
@@ -80,26 +84,31 @@ mod finds {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_site_that_decides_locally() {
         found(Planted::DecidesLocally, coordination::handovers, "not linearizable");
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_start_before_the_drain() {
         found(Planted::StartsBeforeDrain, coordination::handovers, "not linearizable");
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_site_that_ignores_a_newer_term() {
         found(Planted::IgnoresNewerTerm, coordination::takeover, "no progress");
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_loser_that_does_not_wait() {
         found(Planted::LoserDoesNotWait, coordination::handovers, "a loser cannot read");
     }
 
     #[test]
+    #[ignore = "slow"]
     fn an_acknowledgement_without_a_receipt() {
         found(Planted::AcknowledgesWithoutReceipt, coordination::synchronous, "a synchronous write");
     }

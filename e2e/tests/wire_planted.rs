@@ -18,7 +18,7 @@ fn found(bug: Planted, one: fn(&Ground, &Options) -> Result<Report, Failure>) {
 }
 
 macro_rules! found {
-    ($($name:ident: $bug:ident, $one:path;)*) => { $(#[test] fn $name() { found(Planted::$bug, $one) })* };
+    ($($name:ident: $bug:ident, $one:path;)*) => { $(#[test] #[ignore = "slow"] fn $name() { found(Planted::$bug, $one) })* };
 }
 
 found! {

@@ -31,6 +31,16 @@ const AT_LEAST: [(&str, u64); 18] = [
 ];
 
 #[test]
+#[ignore = "slow"]
+fn the_verdicts_of_two_seeds_are_true() {
+    let ground = Ground::new().expect("certificates and resources");
+    for seed in FIRST..FIRST + 2 {
+        verdicts::run(&ground, &Options::of(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
+#[ignore = "release: many seeds"]
 fn verdicts_claim_only_what_the_peer_has() {
     let seeds = std::env::var("WIRE_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("WIRE_SEEDS is a number"));
     let ground = Ground::new().expect("certificates and resources");
@@ -69,7 +79,7 @@ mod finds {
 
     macro_rules! found {
         ($($name:ident: $bug:ident, $verdict:literal;)*) => {
-            $(#[test] fn $name() { found(Planted::$bug, $verdict) })*
+            $(#[test] #[ignore = "slow"] fn $name() { found(Planted::$bug, $verdict) })*
         };
     }
 

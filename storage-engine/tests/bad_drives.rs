@@ -236,6 +236,7 @@ async fn start_spoiled(whole: &TempDir, acked: &BTreeMap<String, Vec<u8>>, spoil
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_folder_that_holds_something_else_is_named_and_left_as_it_is() {
     let (whole, acked) = stopped_store().await;
     let cases = LEFT_ALONE.map(async |(case, spoil, reason)| {
@@ -260,6 +261,7 @@ async fn a_folder_that_holds_something_else_is_named_and_left_as_it_is() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_drive_that_lost_something_is_filled_from_the_others() {
     let (whole, acked) = stopped_store().await;
     let cases = FILLED.map(async |(case, spoil)| {

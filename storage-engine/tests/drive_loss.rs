@@ -153,6 +153,7 @@ async fn four_drives_read_with_two_and_write_with_three() {
     every_loss_of(4).await;
 }
 #[tokio::test]
+#[ignore = "slow"]
 async fn eight_drives_read_with_four_and_write_with_five() {
     every_loss_of(8).await;
 }
@@ -166,6 +167,7 @@ fn shard_files(drive: &MemoryDrive) -> Vec<(String, u64)> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flipped_byte_is_never_given() {
     let mut set = Set::new(4).await;
     for (key, len) in [("small", 1_000), ("medium", 50_000), ("large", 2_200_000)] {

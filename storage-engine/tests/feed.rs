@@ -324,6 +324,7 @@ async fn the_backlog_counts_versions_once_and_ends_at_zero() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_long_backlog_is_estimated_from_its_oldest_part() {
     let store = store().await;
     let start = SystemClock.now_millis();

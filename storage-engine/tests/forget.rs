@@ -224,6 +224,7 @@ async fn a_write_that_failed_before_the_loss_of_drives_was_noticed_leaves_nothin
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn packed_tombstones_answer_as_their_records_did_wherever_packing_is_cut_off() {
     let store = Store::start(&MemoryBay::format(4, 2));
     let objects = &store.objects;
@@ -349,6 +350,7 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn scattered_deletes_do_not_rewrite_every_pack_for_each_page_of_the_log() {
     const DELETES: u64 = 1_024;
     let store = Store::start(&MemoryBay::format(4, 2));

@@ -368,6 +368,7 @@ fn run(seed: u64) {
 
 /// Set `SEED=7` to repeat a failure, or `DRIVE_SEEDS=500` for a longer run.
 #[test]
+#[ignore = "slow"]
 fn a_store_that_loses_its_write_quorum_is_read_only_and_keeps_no_refused_write() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     number("SEED").map_or(0..number("DRIVE_SEEDS").unwrap_or(15), |seed| seed..seed + 1).for_each(run);
@@ -394,11 +395,13 @@ mod planted {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn finds_writes_that_are_sent_without_a_quorum() {
         assert!(is_found(Planted::WritesWithoutQuorum));
     }
 
     #[test]
+    #[ignore = "slow"]
     fn finds_refused_writes_that_are_not_withdrawn() {
         assert!(is_found(Planted::RefusedWritesStay));
     }

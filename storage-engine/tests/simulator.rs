@@ -579,6 +579,12 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
+fn the_first_seed_loses_nothing() {
+    run(0, false);
+}
+
+#[test]
+#[ignore = "slow"]
 fn drives_that_are_lost_and_healed_lose_nothing() {
     for seed in seeds() {
         println!("seed {seed}");
@@ -587,6 +593,7 @@ fn drives_that_are_lost_and_healed_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tiers_and_packed_tombstones_lose_nothing_either() {
     for seed in seeds().step_by(2) {
         println!("seed {seed}");
@@ -611,13 +618,20 @@ mod planted {
             });
             world.join().is_err()
         };
-        let seed = (0..SEEDS).find(fails);
+        // These seeds have found the rarer bugs. Runs are not exactly reproducible, so the others remain as a fallback.
+        let promising = match bug {
+            Planted::DamageForgotten => Some(27),
+            Planted::TrustedAtStart => Some(5),
+            Planted::ShardsNotMoved => Some(4),
+            _ => None,
+        };
+        let seed = promising.into_iter().chain(0..SEEDS).find(fails);
         println!("{bug:?} was found by seed {seed:?}");
         assert!(seed.is_some(), "{bug:?} was not found within {SEEDS} seeds");
     }
 
     macro_rules! found {
-        ($run:expr => $($name:ident: $bug:expr;)*) => { $(#[test] fn $name() { is_found($bug, $run) })* };
+        ($run:expr => $($name:ident: $bug:expr;)*) => { $(#[test] #[ignore = "slow"] fn $name() { is_found($bug, $run) })* };
     }
     found! { |seed| drop(super::redundancy::run(seed)) =>
         finds_drives_that_are_trusted_after_a_restart: Planted::TrustedAtStart;

@@ -107,6 +107,7 @@ async fn what_is_overwritten_or_deleted_is_freed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn many_keys_that_are_overwritten_again_and_again_take_no_more_space() {
     let store = Store::new();
     store.objects.create_bucket("box", Versioning::Unversioned).await.unwrap();

@@ -85,6 +85,7 @@ async fn without_admin_actions_every_route_is_denied() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_request_needs_exactly_its_actions_and_is_audited() {
     let site = Site::start("  audit_dir: audit\n").await;
     site.until_relaying().await;

@@ -10,6 +10,7 @@ fn expect((code, output): (i32, String), expected: i32, text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     let mut pair = Pair::start().await;
     let _store = pair.split_ams("").await;

@@ -5,11 +5,12 @@ mod under_load;
 mod whole_path;
 
 use super::rig::{self, Endpoint, Minio, Site};
+use crate::wait;
+use anyhow::ensure;
 use aws_sdk_s3::Client;
 use isthmus::cli::socket;
 use isthmus::report::migration::{BucketMigration, MigrationReport};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A key of 32 bytes, in the format that both stores read.
@@ -54,15 +55,12 @@ impl Stores {
 
     /// Waits until the reports of all buckets satisfy a condition.
     async fn until(&self, what: &str, holds: impl Fn(&BucketMigration) -> bool) {
-        let began = Instant::now();
-        loop {
+        wait::eventually(async || {
             let all: Vec<MigrationReport> = socket::get(&self.site.socket(), "/migrations").await.unwrap_or_default();
-            if all.first().is_some_and(|report| report.buckets.iter().all(&holds)) {
-                return;
-            }
-            assert!(began.elapsed() < rig::TIMEOUT, "{what}: {all:#?}\n{}", self.site.log());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            ensure!(all.first().is_some_and(|report| report.buckets.iter().all(&holds)), "{what}: {all:#?}");
+            Ok(())
+        })
+        .await
     }
 
     /// Returns the name of the resource's file without its extension, which is also the name of its Secret.

@@ -6,11 +6,11 @@ pub use crate::foreign::site::{Site, TIMEOUT};
 pub use proxy::{Fault, Proxy, Seen};
 
 use crate::process;
+pub use crate::wait::until;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -112,19 +112,10 @@ pub async fn get(client: &Client, bucket: &str, key: &str) -> Option<String> {
     String::from_utf8(object.body.collect().await.ok()?.to_vec()).ok()
 }
 
-/// Waits until a condition holds, and fails after [`TIMEOUT`].
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let since = Instant::now();
-    while !holds().await {
-        assert!(since.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
 /// Runs `isthmus` in a directory, with an endpoint's keys in the AWS variables. Returns the exit code, and the standard
 /// output followed by the standard error.
 pub async fn isthmus(dir: &Path, keys: &Endpoint, args: &[&str]) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = process::async_command();
     command.args(args).current_dir(dir).envs(keys.environment()).env_remove("AWS_SESSION_TOKEN").kill_on_drop(true);
     let output = tokio::time::timeout(TIMEOUT, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("isthmus {args:?} does not end")).expect("run isthmus");

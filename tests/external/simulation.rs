@@ -340,6 +340,7 @@ fn run(seed: u64) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_sites_converge_without_loops_duplicates_or_losses() {
     let count = std::env::var("ISTHMUS_SEEDS").map_or(12, |count| count.parse().expect("ISTHMUS_SEEDS is a number"));
     let only = std::env::var("SEED").map(|seed| u64::from_str_radix(seed.trim_start_matches("0x"), 16).unwrap());
@@ -350,6 +351,7 @@ fn two_sites_converge_without_loops_duplicates_or_losses() {
 
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn the_simulation_finds_injected_bugs() {
     use isthmus::link::planted::{Planted, plant};
     for bug in [Planted::IntentNotSaved, Planted::LateVersionStaysCurrent, Planted::RacingWriteUnseen] {

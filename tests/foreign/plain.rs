@@ -99,6 +99,7 @@ fn encoded_word(text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn all_that_plain_s3_can_hold_reaches_it_in_order() {
     let pair = Pair::start("AWS").await;
     write_everything(&pair.here).await;
@@ -152,6 +153,7 @@ async fn a_default_retention_at_the_target_keeps_no_canary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_lost_journal_sends_nothing_twice_and_finds_every_version_again() {
     let mut pair = Pair::start("Auto").await;
     write_everything(&pair.here).await;
@@ -174,6 +176,7 @@ pub async fn all_ids(s3: &Client, bucket: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
     let mut pair = Pair::start("AWS").await;
     // Background verification must not repair the differences before the command reports them.
@@ -193,7 +196,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
     purge(&pair.there, "orders", "large", of("large")[0]).await;
     assert_ne!(read(&pair.there, "orders").await, before);
     let verify = |repair: &[&str]| {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         command.args(["verify", "to-ams", "--socket"]).arg(pair.fra.socket()).args(repair);
         async move { command.output().await.expect("it runs") }
     };
@@ -206,6 +209,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn killed_in_the_middle_it_sends_the_rest_and_nothing_twice() {
     let mut pair = Pair::start("AWS").await;
     for round in 0..4 {
@@ -267,6 +271,7 @@ async fn retention_and_legal_hold_stand_there_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn two_sites_that_see_each_other_as_s3_do_not_send_copies_back() {
     let mut pair = Pair::start("AWS").await;
     pair.ams.peer("fra", &pair.fra.s3(), "AWS");
@@ -296,6 +301,7 @@ async fn two_sites_that_see_each_other_as_s3_do_not_send_copies_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (mut fra, _) = sites(dir.path(), VERSIONED);

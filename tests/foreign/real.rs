@@ -11,7 +11,6 @@ use isthmus::report::LinkReport;
 use isthmus::store::s3::Dialect;
 use std::collections::BTreeSet;
 use std::path::Path;
-use tokio::process::Command;
 
 /// `fra` sends `orders` to a new bucket of this user, by the dialect it finds.
 async fn sending(dir: &Path, endpoint: &Endpoint) -> (Site, String) {
@@ -146,7 +145,7 @@ async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3:
 
 /// `isthmus verify` finds no difference, or leaves none.
 async fn verify(fra: &Site, more: &[&str]) {
-    let mut verify = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut verify = crate::process::async_command();
     let said = verify.args(["verify", "to-real"]).args(more).arg("--socket").arg(fra.socket()).output().await;
     let said = said.expect("it runs");
     assert_eq!(said.status.code(), Some(0), "{}", String::from_utf8_lossy(&said.stdout));

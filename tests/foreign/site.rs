@@ -1,6 +1,8 @@
 //! A test fixture that runs one site as a real process, writes its resources and reads its status.
 use crate::foreign::endpoint::Endpoint;
 use crate::process;
+use crate::wait;
+use anyhow::Context;
 use isthmus::certificate;
 use isthmus::cli::{socket, status};
 use isthmus::report::{LinkReport, SiteReport};
@@ -152,15 +154,12 @@ impl Site {
 
     /// Waits until the link of a rule shows this.
     pub async fn shows(&self, rule: &str, what: &str, is_so: impl Fn(&LinkReport) -> bool) -> LinkReport {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        wait::eventually(async || {
             let report = self.report().await.unwrap_or_default();
-            if let Some(link) = report.links.iter().find(|l| l.rule == rule && is_so(l)) {
-                return link.clone();
-            }
-            assert!(Instant::now() < deadline, "{rule}: {what}:\n{}\n{}", status::text(&report), self.log());
-            tokio::time::sleep(LOOK).await;
-        }
+            let link = report.links.iter().find(|link| link.rule == rule && is_so(link));
+            link.cloned().with_context(|| format!("{rule}: {what}:\n{}", status::text(&report)))
+        })
+        .await
     }
 
     /// Waits until a rule's link has nothing left to send, by a measurement that began after the call.

@@ -439,6 +439,7 @@ async fn at_minio(dir: &std::path::Path) -> (Arc<StandIn>, Site) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_a_target_does_not_keep_or_not_allow_yet_waits_and_arrives_once() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, fra) = at_minio(dir.path()).await;
@@ -462,7 +463,7 @@ async fn other_bytes_under_the_same_id_are_found_and_replaced() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, fra) = at_minio(dir.path()).await;
     let verify = async |more: &[&str]| {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         let output = command.args(["verify", "to-far", "--socket"]).arg(fra.socket()).args(more).output().await;
         output.expect("it runs").status.code()
     };

@@ -150,6 +150,7 @@ pub async fn forward_every_kind_of_write(sites: &Sites) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_kind_of_forwarded_write_is_at_both_sites_when_it_is_acknowledged() {
     let _core = cores::reserve().await;
     let sites = Sites::start(decided_by("fra")).await;
@@ -158,6 +159,7 @@ async fn every_kind_of_forwarded_write_is_at_both_sites_when_it_is_acknowledged(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_forwarded_write_gets_the_default_retention_of_either_site_at_both() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -191,6 +193,7 @@ async fn a_forwarded_write_gets_the_default_retention_of_either_site_at_both() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_of_the_racing_writers_at_three_sites_wins_and_the_others_can_read_it_at_once() {
     let sites = Sites::start_as(&[Layout::OneProcess; 3], decided_by("fra")).await;
     for round in 0..10 {
@@ -200,6 +203,7 @@ async fn one_of_the_racing_writers_at_three_sites_wins_and_the_others_can_read_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_conditional_write_sees_the_earlier_unconditional_writes_of_its_own_site() {
     let sites = Sites::start(decided_by("fra")).await;
     let [_, ams] = sites.pair();
@@ -246,6 +250,7 @@ async fn only_conditional_writes_fail_while_the_deciding_site_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn forwarding_gives_a_restricted_user_no_further_permission() {
     let sites = Sites::start(decided_by("fra")).await;
     let [_, ams] = sites.pair();

@@ -9,6 +9,7 @@ use isthmus::report::guarantee::PEER_TOO_OLD;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn both_options_hold_with_store_and_replicator_in_separate_processes() {
     let _core = cores::reserve().await;
     let sites = Sites::start_as(&[Layout::SeparateRoles; 2], both_options()).await;
@@ -20,6 +21,7 @@ async fn both_options_hold_with_store_and_replicator_in_separate_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_store_on_four_nodes_forwards_decides_and_replicates_synchronously() {
     let _core = cores::reserve().await;
     let sites = Sites::start_as(&[Layout::OneProcess, Layout::FourNodes], both_options()).await;

@@ -80,6 +80,7 @@ async fn under_load(sites: &Sites, steps: impl AsyncFnOnce(&Counter)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_handover_by_command_fails_no_request_and_loses_no_update() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, _] = sites.pair();
@@ -94,6 +95,7 @@ async fn a_handover_by_command_fails_no_request_and_loses_no_update() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn editing_the_deciding_site_hands_over_once_all_sites_agree_and_fails_no_request() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -110,6 +112,7 @@ async fn editing_the_deciding_site_hands_over_once_all_sites_agree_and_fails_no_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_forced_takeover_fences_the_old_site_when_it_restarts() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -139,6 +142,7 @@ async fn a_forced_takeover_fences_the_old_site_when_it_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_forced_takeover_fences_the_old_site_when_a_partition_ends() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -166,6 +170,7 @@ async fn until_refused(site: &Site, line: &str, why: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_suspended_link_is_reported_and_refuses_the_moves_that_would_wait_for_it() {
     let sites = Sites::write(&[Layout::OneProcess; 2], decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -184,6 +189,7 @@ async fn a_suspended_link_is_reported_and_refuses_the_moves_that_would_wait_for_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_move_leaves_other_rules_and_the_role_of_a_third_site_alone() {
     let under = |prefix: &str| json!({"conditionalWrites": {"decidingSite": "fra"}, "filter": {"prefix": prefix}});
     let sites = Sites::write(&[Layout::OneProcess; 3], under("orders/")).await;

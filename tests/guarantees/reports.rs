@@ -56,6 +56,7 @@ async fn drill(site: &Site, kind: &str) -> Report {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_site_loss_drill_on_a_synchronous_rule_loses_nothing_and_forces_the_role_away_and_back() {
     let sites = Sites::start(both_options()).await;
     let [fra, ams] = sites.pair();
@@ -75,6 +76,7 @@ async fn a_site_loss_drill_on_a_synchronous_rule_loses_nothing_and_forces_the_ro
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_switchover_drill_hands_the_role_over_and_takes_it_back() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -85,6 +87,7 @@ async fn a_switchover_drill_hands_the_role_over_and_takes_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_site_loss_drill_does_not_force_the_role_of_an_asynchronous_rule() {
     let sites = Sites::start(decided_by("fra")).await;
     let report = drill(sites.pair()[0], "site-loss").await;
@@ -92,6 +95,7 @@ async fn a_site_loss_drill_does_not_force_the_role_of_an_asynchronous_rule() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn without_a_deciding_site_two_conditional_winners_are_a_conflict_of_their_own_kind() {
     let sites = Sites::start(json!({})).await;
     sites.set_network(LineState::Reset);

@@ -50,6 +50,7 @@ pub async fn change_and_check_the_peer(sites: &Sites, here: &Site, peer: &Site) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_peer_has_every_kind_of_change_when_it_is_acknowledged() {
     let sites = Sites::start(synchronous("One", "60s", "Fail")).await;
     let [fra, ams] = sites.pair();
@@ -58,6 +59,7 @@ async fn the_peer_has_every_kind_of_change_when_it_is_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn fail_answers_503_after_the_timeout_and_writes_nothing_while_the_peer_is_down() {
     let sites = Sites::start(synchronous("One", "2s", "Fail")).await;
     let [fra, ams] = sites.pair();
@@ -93,6 +95,7 @@ async fn fail_answers_503_after_the_timeout_and_writes_nothing_while_the_peer_is
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn continue_acknowledges_writes_without_the_peer_reports_it_and_recovers() {
     // The rule recovers only when the link lags by less than half of this timeout.
     let sites = Sites::start(synchronous("One", "5s", "Continue")).await;
@@ -137,6 +140,7 @@ async fn all_needs_every_peer_and_one_needs_any() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restarted_site_does_not_claim_that_the_peer_has_its_acknowledged_writes() {
     let sites = Sites::write(&[Layout::OneProcess; 2], synchronous("One", "100ms", "Continue")).await;
     let [fra, ams] = sites.pair();
@@ -159,6 +163,7 @@ async fn a_restarted_site_does_not_claim_that_the_peer_has_its_acknowledged_writ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_write_that_is_confirmed_too_late_gets_503_is_reported_and_still_replicates() {
     let sites = Sites::start(synchronous("One", "100ms", "Fail")).await;
     let [fra, ams] = sites.pair();

@@ -59,7 +59,7 @@ impl Fleet {
         let root = tempfile::tempdir().expect("make a directory");
         let certs = ["certs-1", "certs-2"].map(|dir| root.path().join(dir));
         for dir in &certs {
-            let made = Command::new(env!("CARGO_BIN_EXE_isthmus"))
+            let made = crate::process::command()
                 .arg("certs")
                 .arg(dir)
                 .args(["--trust-domain", "kube.example"])
@@ -199,7 +199,7 @@ impl Site {
 
     fn spawn(&self) -> Child {
         let log = fs::File::create(self.dir.join("log")).expect("make the log");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::command();
         command.args(["site", "--config"]).arg(self.dir.join("site.yaml"));
         command.stdin(Stdio::null()).stderr(log).spawn().expect("start a site")
     }
@@ -233,7 +233,7 @@ impl Site {
 
     /// What a verb prints that asks this site; it must succeed.
     pub fn isthmus(&self, args: &[&str]) -> String {
-        let output = Command::new(env!("CARGO_BIN_EXE_isthmus")).args(args).arg("--socket").arg(&self.dir).output();
+        let output = crate::process::command().args(args).arg("--socket").arg(&self.dir).output();
         let output = output.expect("run isthmus");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()

@@ -3,7 +3,7 @@ use super::sites::{BUCKET, Site, get};
 use crate::process::free_ports;
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 use test_support::postgres;
 
@@ -82,7 +82,7 @@ impl Split {
 
     fn spawn(&self, role: &str, config: &str, name: &str) -> Child {
         let log = fs::File::create(self.dir.join(format!("{name}.log"))).expect("make the log");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::command();
         command.args([role, "--config"]).arg(self.dir.join(config)).env("HOSTNAME", name);
         command.stdin(Stdio::null()).stderr(log).spawn().expect("start a role")
     }

@@ -2,22 +2,19 @@
 //! is bound, a bad resource does not affect others, and an unauthenticated peer receives nothing.
 use crate::local::documents::configuration;
 use crate::local::site::{Fleet, LOOK, Site};
+use crate::process::isthmus;
 use crate::process::tail;
+use crate::wait;
+use anyhow::ensure;
 use isthmus::certificate;
 use isthmus::report::SiteReport;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
-use std::process::{Command, Output};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// A fact that a running site shows comes true within this time.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-fn isthmus(dir: &Path, args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_isthmus")).current_dir(dir).args(args).output().expect("run isthmus")
-}
 
 /// Starts a site that must not start: exit 64, these words on one line, nothing bound.
 #[track_caller]
@@ -41,17 +38,12 @@ fn edit(site: &Site, from: &str, to: &str) {
 
 /// Waits until the site's status shows it.
 async fn until(site: &Site, what: &str, fact: impl Fn(&SiteReport) -> bool) -> SiteReport {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let report = site.status().await;
-        if let Ok(report) = &report
-            && fact(report)
-        {
-            return report.clone();
-        }
-        assert!(Instant::now() < deadline, "{what}: {report:#?}\n{}", tail(&site.dir.join("log")));
-        tokio::time::sleep(LOOK).await;
-    }
+    wait::eventually(async || {
+        let report = site.status().await?;
+        ensure!(fact(&report), "{what}: {report:#?}");
+        Ok(report)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -154,11 +146,7 @@ async fn a_broken_rule_file_is_shown_with_file_and_line_and_the_others_run_on() 
 }
 
 async fn arrives(peer: &Site, key: &str, id: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while peer.s3().read(key, id).await.is_err() {
-        assert!(Instant::now() < deadline, "{key} {id} does not arrive at {}", peer.name);
-        tokio::time::sleep(LOOK).await;
-    }
+    wait::until(&format!("{key} {id} arrives at {}", peer.name), async || peer.s3().read(key, id).await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,13 +1,13 @@
 //! Tests proxied reads: if the rule allows it, a site serves a version that it does not have yet from a peer and says
 //! so in the response. It never serves a version that it knows is deleted.
 use crate::local::proxy::Fault;
-use crate::local::site::{BUCKET, Fleet, LOOK, Site};
+use crate::local::site::{BUCKET, Fleet, Site};
+use crate::wait::until;
 use aws_sdk_s3::presigning::PresigningConfig;
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// More than one question's answer holds.
@@ -57,14 +57,6 @@ async fn ask(site: &Site, method: &str, key: &str, id: Option<&str>, header_line
 /// Rewrites a document of a running site.
 fn alter(site: &Site, file: &str, from: &str, to: &str) {
     crate::process::rewrite(&site.dir.join(file), from, to);
-}
-
-async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !fact().await {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        tokio::time::sleep(LOOK).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

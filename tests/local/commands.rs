@@ -1,16 +1,16 @@
 //! Tests CLI commands against real sites: their output, exit codes and persistent effects.
-use crate::local::site::{Fleet, LOOK, Site};
+use crate::local::site::{Fleet, Site};
+use crate::wait::until;
 use bytes::Bytes;
 use std::process::Output;
 use std::time::Duration;
-use tokio::process::Command;
 
 /// Longer than anything here takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a verb against a site.
 pub async fn verb(site: &Site, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = crate::process::async_command();
     command.args(args).arg("--socket").arg(site.socket());
     command.output().await.expect("run isthmus")
 }
@@ -32,15 +32,6 @@ async fn json(site: &Site, args: &[&str]) -> serde_json::Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", said(&output)))
 }
 
-async fn wait_until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let all = async {
-        while !fact().await {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    assert!(tokio::time::timeout(TIMEOUT, all).await.is_ok(), "in vain: {what}");
-}
-
 async fn put(site: &Site, key: &str) -> String {
     let body = Bytes::from(format!("{key} of {}", site.name));
     site.s3().put(key, body).await.expect("an acked put")
@@ -52,6 +43,7 @@ fn rewrite(site: &Site, document: &str, from: &str, to: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -60,14 +52,14 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     ended(&verb(fra, &["suspend"]).await, 64);
     let done = ended(&verb(fra, &["suspend", "--rule", "orders", "--peer", "ams"]).await, 0);
     assert!(done.starts_with("SUSPENDED  1 link"), "{done}");
-    wait_until("the link is suspended", async || {
+    until("the link is suspended", async || {
         fra.status().await.is_ok_and(|r| r.links.iter().all(|l| l.state == "suspended"))
     })
     .await;
     let id = put(fra, "a").await;
     fra.stop().await;
     fra.start().await;
-    wait_until("what waits is counted", async || {
+    until("what waits is counted", async || {
         let report = fra.status().await.expect("the site runs");
         report.links.iter().any(|l| l.state == "suspended" && l.backlog_versions == Some(1))
     })
@@ -80,7 +72,7 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let status = ended(&verb(fra, &["status"]).await, 1);
     assert!(status.contains("isthmus suspend --rule orders --peer ams"), "{status}");
     ended(&verb(fra, &["resume", "--rule", "orders"]).await, 0);
-    wait_until("it arrives", async || ams.s3().is_listed("a", &id).await).await;
+    until("it arrives", async || ams.s3().is_listed("a", &id).await).await;
     fleet.drained(TIMEOUT).await;
     ended(&verb(fra, &["backlog"]).await, 0);
     ended(&verb(fra, &["lag"]).await, 0);
@@ -88,11 +80,12 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_document_that_suspends_is_not_overruled_by_resume() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let fra = &fleet.sites[0];
     rewrite(fra, "rule.yaml", "  mode: ActiveActive", "  mode: ActiveActive\n  suspend: true");
-    wait_until("the document is in force", async || {
+    until("the document is in force", async || {
         fra.status().await.is_ok_and(|r| r.links.iter().any(|l| l.suspended.is_some()))
     })
     .await;
@@ -101,11 +94,12 @@ async fn a_document_that_suspends_is_not_overruled_by_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     rewrite(ams, "peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
-    wait_until("the grant is smaller", async || {
+    until("the grant is smaller", async || {
         put(fra, "probe").await;
         json(fra, &["backlog", "--failed"]).await.as_array().is_some_and(|rows| !rows.is_empty())
     })
@@ -115,14 +109,14 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
         let rows = json(fra, &["backlog", "--parked"]).await;
         rows.as_array().into_iter().flatten().find(|row| row["key"] == key).cloned()
     };
-    wait_until("it is parked", async || parked("a").await.is_some()).await;
+    until("it is parked", async || parked("a").await.is_some()).await;
     fra.kill().await;
     fra.start().await;
-    wait_until("it is parked still", async || parked("a").await.is_some()).await;
+    until("it is parked still", async || parked("a").await.is_some()).await;
     let row = parked("a").await.expect("it was just there");
     assert_eq!(row["version_id"], id.as_str());
     assert!(row["reason"].as_str().is_some_and(|r| r.contains("public/")), "{row}");
-    wait_until("it is counted by its reason", async || {
+    until("it is counted by its reason", async || {
         let shown = fra.metrics().await;
         let of = |line: &&str| line.starts_with("isthmus_link_parked_versions{");
         let counts: Vec<_> = shown.lines().filter(of).filter(|line| !line.ends_with(" 0")).collect();
@@ -134,7 +128,7 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
     rewrite(ams, "peer-fra.yaml", "prefix: public/,", "");
     // The grant takes effect within a moment; a version that comes before is parked once more.
     let mut has_retried = false;
-    wait_until("all arrive", async || {
+    until("all arrive", async || {
         has_retried |= verb(fra, &["retry", "orders", "--parked"]).await.status.success();
         tokio::time::sleep(Duration::from_secs(1)).await;
         has_retried && verb(fra, &["backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
@@ -145,20 +139,21 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn keys_written_on_both_sides_are_shown_as_conflicts() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
         ended(&verb(site, &["suspend", "--rule", "orders"]).await, 0);
         let is_suspended = async || site.status().await.is_ok_and(|r| r.links.iter().all(|l| l.state == "suspended"));
-        wait_until("the link is suspended", is_suspended).await;
+        until("the link is suspended", is_suspended).await;
     }
     let (earlier, later) = (put(fra, "a").await, put(ams, "a").await);
     for site in [fra, ams] {
         ended(&verb(site, &["resume", "--rule", "orders"]).await, 0);
     }
     let pairs = async || json(fra, &["conflicts"]).await.as_array().cloned().unwrap_or_default();
-    wait_until("fra sees it", async || !pairs().await.is_empty()).await;
+    until("fra sees it", async || !pairs().await.is_empty()).await;
     let pairs = pairs().await;
     assert_eq!(pairs.len(), 1, "{pairs:?}");
     assert_eq!(
@@ -171,6 +166,7 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_go_on() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -189,12 +185,12 @@ async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_g
     }
     let held = async || fra.status().await.ok().and_then(|r| r.links[0].braked_since.map(|_| r.links[0].clone()));
     let all_held = async || held().await.is_some_and(|l| l.braked_versions > 0 && l.backlog_versions > Some(0));
-    wait_until("the brake engages", all_held).await;
+    until("the brake engages", all_held).await;
     fra.kill().await;
     fra.start().await;
     let put_since = put(fra, "other").await;
-    wait_until("a put goes on", async || ams.s3().is_listed("other", &put_since).await).await;
-    wait_until("it is engaged still", all_held).await;
+    until("a put goes on", async || ams.s3().is_listed("other", &put_since).await).await;
+    until("it is engaged still", all_held).await;
     let status = ended(&verb(fra, &["status"]).await, 1);
     assert!(status.contains("MassDelete"), "{status}");
     let (last, key) = markers.last().expect("ten");
@@ -210,6 +206,7 @@ async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_g
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn explain_says_where_each_version_is_and_why_not() {
     let fleet = Fleet::start(&["fra", "ams", "waw"], 4).await;
     let [fra, ams, waw] = &fleet.sites[..] else { unreachable!("three sites") };
@@ -237,7 +234,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
         let report = fra.status().await.expect("the site runs");
         report.links.iter().any(|l| l.state == "suspended") && report.peers.iter().any(|p| !p.is_up)
     };
-    wait_until("one peer is suspended, one is down", is_so).await;
+    until("one peer is suspended, one is down", is_so).await;
     let id = put(fra, "b").await;
     let found = places(&format!("orders/b?versionId={id}")).await;
     assert_eq!((found[0].0.as_str(), found[0].1.as_str()), ("ams", "suspended"), "{found:?}");

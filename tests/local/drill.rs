@@ -1,7 +1,8 @@
 //! Tests failover drills between real processes: their measurements, their refusals, and cleanup after a crash.
 use crate::local::proxy::Fault;
-use crate::local::site::{Fleet, LOOK, Site};
+use crate::local::site::{Fleet, Site};
 use crate::process::tail;
+use crate::wait::{until, until_within};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::process::{Output, Stdio};
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn drill(site: &Site, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = crate::process::async_command();
     command.arg("drill").args(args).arg("--socket").arg(site.socket());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
@@ -53,15 +54,6 @@ fn rewrite(site: &Site, peer: &str, from: &str, to: &str) {
     crate::process::rewrite(&site.dir.join(format!("rules/peer-{peer}.yaml")), from, to);
 }
 
-pub async fn wait_until(what: &str, patience: Duration, mut fact: impl AsyncFnMut() -> bool) {
-    let all = async {
-        while !fact().await {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    assert!(tokio::time::timeout(patience, all).await.is_ok(), "in vain: {what}");
-}
-
 /// The report as the site shows it now.
 pub async fn shown(site: &Site) -> Option<serde_json::Value> {
     let output = drill(site, &["report", "-o", "json"]).output().await.expect("run isthmus");
@@ -88,18 +80,19 @@ async fn written(site: &Site, bucket: &str) -> BTreeSet<String> {
 async fn nothing_is_left(fleet: &Fleet, key: &str) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        wait_until("the canary is gone", TIMEOUT, async || {
+        until("the canary is gone", async || {
             let links = site.status().await.map(|r| r.links.len());
             canaries(site).await.is_empty() && links.is_ok_and(|links| links == 1)
         })
         .await;
     }
     let id = fra.s3().put(key, Bytes::from("after the drill")).await.expect("an acked put");
-    wait_until("the other link goes on", TIMEOUT, async || ams.s3().is_listed(key, &id).await).await;
+    until("the other link goes on", async || ams.s3().is_listed(key, &id).await).await;
     fleet.drained(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_partition_is_measured_as_an_onlooker_sees_it_and_leaves_nothing() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -109,12 +102,12 @@ async fn a_partition_is_measured_as_an_onlooker_sees_it_and_leaves_nothing() {
     let load = ["--writes-per-second", "30", "--object-bytes", "512"];
     let run = drill(fra, &[&["run", "--peer", "ams", "--duration", "8s", "-o", "json"], &load[..]].concat());
     let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-    wait_until("the canary is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
+    until("the canary is cut", async || is_at(fra, "hold").await).await;
     let bucket = canaries(fra).await.pop().expect("there is a canary");
     let (held, here) = (written(ams, &bucket).await, written(fra, &bucket).await);
     // Another link of the two sites goes on while the canary's is cut.
     let id = fra.s3().put("meanwhile", Bytes::from("not cut")).await.expect("an acked put");
-    wait_until("it arrives", Duration::from_secs(5), async || ams.s3().is_listed("meanwhile", &id).await).await;
+    until_within("it arrives", Duration::from_secs(5), async || ams.s3().is_listed("meanwhile", &id).await).await;
     assert!(is_at(fra, "hold").await, "the drill was not looked at in time");
     assert_eq!(written(ams, &bucket).await, held, "nothing passes while it is cut");
     assert!(written(fra, &bucket).await.len() > here.len(), "this site goes on writing");
@@ -159,17 +152,18 @@ async fn holds(site: &Site, bucket: &str, key: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for (direction, from, to) in [("outbound", fra, ams), ("inbound", ams, fra)] {
         let run = drill(fra, &["run", "--peer", "ams", "--direction", direction, "--duration", "6s", "-o", "json"]);
         let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-        wait_until("the canary is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
+        until("the canary is cut", async || is_at(fra, "hold").await).await;
         let bucket = canaries(fra).await.pop().expect("there is a canary");
         put_into(from, &bucket, "cut-off").await;
         put_into(to, &bucket, "goes-on").await;
-        wait_until("the other way goes on", Duration::from_secs(4), async || holds(from, &bucket, "goes-on").await)
+        until_within("the other way goes on", Duration::from_secs(4), async || holds(from, &bucket, "goes-on").await)
             .await;
         assert!(is_at(fra, "hold").await, "the drill was not looked at in time");
         assert!(!holds(to, &bucket, "cut-off").await, "{direction}: nothing passes where it is cut");
@@ -188,6 +182,7 @@ async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_site_is_lost_and_switched_over_and_back_and_the_reports_outlive_the_process() {
     let fleet = sites().await;
     let fra = &fleet.sites[0];
@@ -205,7 +200,7 @@ async fn the_site_is_lost_and_switched_over_and_back_and_the_reports_outlive_the
     let (code, text) = ended(fra, &["list"]).await;
     assert!(code == 0 && text.contains("site-loss") && text.starts_with("PASS  switchover"), "{text}");
     assert!(text.contains("; 3 of the last 3 passed\n"), "{text}");
-    wait_until("its metrics are those of the last life", TIMEOUT, async || {
+    until("its metrics are those of the last life", async || {
         let shown = fra.metrics().await;
         let of = |line: &&str| {
             line.starts_with("isthmus_drill_last_timestamp_seconds{") && line.contains(r#"result="pass""#)
@@ -219,6 +214,7 @@ async fn the_site_is_lost_and_switched_over_and_back_and_the_reports_outlive_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -233,7 +229,7 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
     refused(&["--peer", "ams", "--duration", "1h", "--deadline", "30m"], 64, "shorter than its deadline").await;
 
     let mut first: Child = drill(fra, &["run", "--peer", "ams", "--duration", "5s"]).spawn().expect("run isthmus");
-    wait_until("a drill runs", TIMEOUT, async || is_at(fra, "baseline").await).await;
+    until("a drill runs", async || is_at(fra, "baseline").await).await;
     refused(&["--peer", "ams"], 1, "is already running").await;
     let there = ended(ams, &["run", "--peer", "fra"]).await;
     assert!(there.0 == 1 && there.1.contains("is still running"), "{there:?}");
@@ -243,16 +239,13 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
     nothing_is_left(&fleet, "aborted").await;
 
     rewrite(ams, "fra", "    drills: Enabled\n", "");
-    wait_until("the grant is gone", TIMEOUT, async || {
+    until("the grant is gone", async || {
         let (code, text) = ended(fra, &["run", "--peer", "ams", "--duration", "1s", "--deadline", "2s"]).await;
         code == 1 && text.contains("set drills: Enabled")
     })
     .await;
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Cut));
-    wait_until("the peer is down", TIMEOUT, async || {
-        fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))
-    })
-    .await;
+    until("the peer is down", async || fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))).await;
     refused(&["--peer", "ams"], 1, "peer ams is down").await;
     fleet.heal();
     nothing_is_left(&fleet, "refused").await;
@@ -263,21 +256,18 @@ async fn a_dry_run_counts_what_is_not_at_the_peer_now_and_says_what_to_do() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let dry_run = async |code: i32, what: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         command.args(["failover", "--dry-run", "--peer", "ams", "--socket"]).arg(fra.socket());
         let output = command.output().await.expect("run isthmus");
         output.status.code() == Some(code) && said(&output).contains(what)
     };
     assert!(dry_run(0, "NOTHING  would be lost now").await);
     ams.kill().await;
-    wait_until("the peer is down", TIMEOUT, async || {
-        fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))
-    })
-    .await;
+    until("the peer is down", async || fra.status().await.is_ok_and(|r| r.peers.iter().all(|p| !p.is_up))).await;
     for key in ["a", "b", "c"] {
         fra.s3().put(key, Bytes::from("only here")).await.expect("an acked put");
     }
-    wait_until("three would be lost", TIMEOUT, async || dry_run(1, "3 VERSIONS").await).await;
+    until("three would be lost", async || dry_run(1, "3 VERSIONS").await).await;
     assert!(dry_run(1, "1. restore the connection to ams first").await);
 }
 
@@ -289,7 +279,7 @@ async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Delay(Duration::from_millis(150))));
     let mut running = drill(fra, &args).spawn().expect("run isthmus");
     let mut began = Instant::now();
-    wait_until(step, TIMEOUT, async || {
+    until(step, async || {
         if let Some(status) = running.try_wait().expect("look at it") {
             // What a site knows of a canary goes a moment after its bucket; until then it takes part in no other drill.
             assert_eq!(status.code(), Some(1), "refused, or nothing");
@@ -306,7 +296,7 @@ async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
         fra.start().await;
     }
     // The peer has its own timer, and asks nobody.
-    wait_until("the peer removes its canary", Duration::from_secs(30), async || canaries(ams).await.is_empty()).await;
+    until_within("the peer removes its canary", Duration::from_secs(30), async || canaries(ams).await.is_empty()).await;
     let log = tail(&ams.dir.join("log"));
     println!("killed at {step}: the peer's canary was gone {:?} after the start\n{log}", began.elapsed());
     assert!(began.elapsed() < Duration::from_secs(14 + 10), "{:?}", began.elapsed());
@@ -317,6 +307,7 @@ async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: a long drill"]
 async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     let fleet = sites().await;
     killed_at(&fleet, "prepare", true).await;
@@ -327,14 +318,14 @@ async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     // And the peer: the drill fails, and its canary goes when it is back.
     let args = ["run", "--peer", "ams", "--duration", "3s", "--deadline", "12s"];
     let running = drill(fra, &args).spawn().expect("run isthmus");
-    wait_until("hold", TIMEOUT, async || is_at(fra, "hold").await).await;
+    until("hold", async || is_at(fra, "hold").await).await;
     ams.kill().await;
     let output = running.wait_with_output().await.expect("it ends");
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     ams.start().await;
     nothing_is_left(&fleet, "peer").await;
     let mut last = (1, "has not been cleaned up yet".to_owned());
-    wait_until("both sites forget the canary", TIMEOUT, async || {
+    until("both sites forget the canary", async || {
         if last.1.contains("has not been cleaned up yet") {
             last = ended(fra, &["run", "--peer", "ams", "--duration", "1s"]).await;
         }

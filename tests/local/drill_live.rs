@@ -1,9 +1,10 @@
 //! Tests live drills between real processes: only clients of the named rule are affected, the cost is reported, and no
 //! test objects remain in user buckets even if a process dies.
-use crate::local::drill::{drill, ended, is_at, let_drill, said, shown, wait_until};
+use crate::local::drill::{drill, ended, is_at, let_drill, said, shown};
 use crate::local::s3::Miss;
 use crate::local::shape::{Shape, Way};
 use crate::local::site::{BUCKET, Fleet, Site};
+use crate::wait::{until, until_within};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,7 +52,7 @@ async fn held(site: &Site, prefix: &str) -> BTreeSet<String> {
 async fn nothing_is_left(fleet: &Fleet, word: &str) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        wait_until("the drill's objects are gone", TIMEOUT, async || {
+        until("the drill's objects are gone", async || {
             held(site, "a/isthmus-drill/").await.is_empty() && held(site, "b/isthmus-drill/").await.is_empty()
         })
         .await;
@@ -60,14 +61,14 @@ async fn nothing_is_left(fleet: &Fleet, word: &str) {
         for rule in ["a", "b"] {
             let key = format!("{rule}/{word}-from-{}", from.name);
             let id = from.s3().put(&key, Bytes::from("after the drill")).await.expect("an acked put");
-            wait_until("every link goes on", TIMEOUT, async || to.s3().is_listed(&key, &id).await).await;
+            until("every link goes on", async || to.s3().is_listed(&key, &id).await).await;
         }
     }
     fleet.drained(TIMEOUT).await;
 }
 
 async fn verified_equal(site: &Site) {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = crate::process::async_command();
     command.args(["verify", "orders-a", "--socket"]).arg(site.socket());
     let output = command.output().await.expect("run isthmus");
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
@@ -93,6 +94,7 @@ fn users(site: &Arc<Site>, bytes: usize, stop: CancellationToken) -> tokio::task
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: a long drill"]
 async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
     // Slower than its users write: something of theirs waits when it is cut.
     let fleet = sites_where("  bandwidthLimit: 100Ki\n").await;
@@ -101,7 +103,7 @@ async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
     let writing = users(fra, 16 << 10, stop.clone());
     let run = drill(fra, &[&LIVE[..], &["--duration", "64s", "--deadline", "3m", "-o", "json"]].concat());
     let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-    wait_until("the link is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
+    until("the link is cut", async || is_at(fra, "hold").await).await;
     stop.cancel();
     let acked = writing.await.expect("no panic");
     let (here, there) = (held(fra, "a/users/").await, held(ams, "a/users/").await);
@@ -113,7 +115,7 @@ async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
             if is_cut {
                 assert!(!to.s3().is_listed(&key, &id).await, "{key} passed");
             } else {
-                wait_until("another rule's link goes on", Duration::from_secs(4), async || {
+                until_within("another rule's link goes on", Duration::from_secs(4), async || {
                     to.s3().is_listed(&key, &id).await
                 })
                 .await;
@@ -169,6 +171,7 @@ async fn turned_away(site: &Site, key: &str) -> [bool; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_live_site_loss_and_switchover_turn_clients_away_at_the_door_for_their_time() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -178,7 +181,7 @@ async fn a_live_site_loss_and_switchover_turn_clients_away_at_the_door_for_their
         assert_eq!(turned_away(fra, "a/before").await, [false, false]);
         let run = drill(fra, &[&LIVE[..], &["--type", kind, "--duration", "5s", "--deadline", "2m"]].concat());
         let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-        wait_until("the peer serves", TIMEOUT, async || is_at(fra, "hold").await).await;
+        until("the peer serves", async || is_at(fra, "hold").await).await;
         assert_eq!(turned_away(fra, "a/during").await, away, "{kind}");
         assert_eq!(turned_away(ams, "a/there").await, [false, false], "{kind}: the peer serves");
         assert!(is_at(fra, "hold").await, "the drill was not looked at in time");
@@ -195,6 +198,7 @@ async fn a_live_site_loss_and_switchover_turn_clients_away_at_the_door_for_their
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     let fleet = sites_where("  brake: {minVersions: 10}\n").await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -209,10 +213,10 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     refused(&[&live[..], &["--rule", "orders-a", "--confirm", "orders-b"]].concat(), 64, "orders-a").await;
     refused(&["--rule", "orders-a"], 64, "--scope live").await;
     refused(&of("nope"), 1, "rule nope is not active").await;
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = crate::process::async_command();
     command.args(["suspend", "--rule", "orders-b", "--socket"]).arg(fra.socket());
     assert!(command.status().await.expect("run isthmus").success());
-    wait_until("it is suspended", TIMEOUT, async || {
+    until("it is suspended", async || {
         ended(fra, &[&["run", "--peer", "ams"], &of("orders-b")[..]].concat())
             .await
             .1
@@ -223,7 +227,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     // And at the peer: what leads back is looked at there.
     rewrite_rule(fra, "a", BRAKE, OBJECTIVE);
     rewrite_rule(ams, "a", OBJECTIVE, BRAKE);
-    wait_until("the brake there is too quick", TIMEOUT, async || {
+    until("the brake there is too quick", async || {
         let (code, text) =
             ended(fra, &[&["run", "--peer", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
         code == 1 && text.contains("prepare: the peer rejected the request: the brake of rule orders-a")
@@ -236,6 +240,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_object() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -245,7 +250,7 @@ async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_ob
     {
         let args = [&LIVE[..], &["--type", kind, "--duration", "6s", "--deadline", "16s"]].concat();
         let (mut running, mut began) = (drill(fra, &args).spawn().expect("run isthmus"), Instant::now());
-        wait_until(step, TIMEOUT, async || {
+        until(step, async || {
             if let Some(status) = running.try_wait().expect("look at it") {
                 // Until both sites have forgotten the one before they take part in no other.
                 assert_eq!(status.code(), Some(1), "refused, or nothing");
@@ -264,7 +269,7 @@ async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_ob
             // A fault lives in memory: what starts anew has none.
             assert_eq!(turned_away(fra, "a/again").await, [false, false], "{kind}");
         }
-        wait_until("the peer removes the drill's objects", Duration::from_secs(40), async || {
+        until_within("the peer removes the drill's objects", Duration::from_secs(40), async || {
             held(ams, "a/isthmus-drill/").await.is_empty()
         })
         .await;

@@ -61,7 +61,7 @@ fn spoil(site: &Site, slot: usize, how: u64) {
 async fn healed(site: &Site) {
     let deadline = Instant::now() + HEALED;
     loop {
-        let mut verb = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut verb = crate::process::command();
         let said =
             verb.args(["store", "heal", "-o", "json", "--socket"]).arg(site.socket()).output().expect("run isthmus");
         let drives: Vec<DriveReport> = serde_json::from_slice(&said.stdout).unwrap_or_default();
@@ -75,6 +75,7 @@ async fn healed(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: many kills"]
 async fn acked_writes_survive_lost_drives_and_kills() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("acked_writes_survive_lost_drives", 0xd15c);

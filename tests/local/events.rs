@@ -1,6 +1,7 @@
 //! Tests that bucket events reach a webhook with the right names and in order, despite rejected deliveries and
 //! `kill -9`.
-use crate::local::site::{BUCKET, Fleet, LOOK, SECRET_KEY, Site};
+use crate::local::site::{BUCKET, Fleet, SECRET_KEY, Site};
+use crate::wait;
 use aws_sdk_s3::types::{
     Event, FilterRule, FilterRuleName, NotificationConfiguration, NotificationConfigurationFilter, QueueConfiguration,
     S3KeyFilter,
@@ -13,10 +14,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::time::Instant;
-
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A webhook that takes events, or refuses them for a while.
 #[derive(Clone, Default)]
@@ -61,11 +59,7 @@ impl Webhook {
 }
 
 pub async fn until(what: &str, site: &Site, holds: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "{what}: {}", crate::process::tail(&site.dir.join("log")));
-        tokio::time::sleep(LOOK).await;
-    }
+    wait::until(&format!("{}: {what}", site.name), holds).await;
 }
 
 pub fn configuration(arn: &str, events: &[&str]) -> NotificationConfiguration {

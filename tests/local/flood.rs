@@ -110,6 +110,7 @@ fn peak_memory_mib(site: &Site) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody() {
     let _core = cores::reserve().await;
     storage_engine::drive::descriptors::raise_limit();

@@ -99,7 +99,7 @@ async fn a_full_disk_is_said_and_loses_nothing_that_was_acked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
+#[ignore = "release: long retry intervals, as root"]
 async fn a_site_whose_disk_is_full_takes_what_its_peer_sent_once_there_is_room() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let (fra, ams, oracle) = (&fleet.sites[0], &fleet.sites[1], Oracle::default());

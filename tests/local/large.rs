@@ -4,7 +4,8 @@
 //! `LARGE_MIB=2048 cargo test --workspace --test system local::large -- --include-ignored --nocapture` runs it with 2 GiB.
 use crate::local::cores;
 use crate::local::proxy::Fault;
-use crate::local::site::{BUCKET, Fleet, LOOK, Site};
+use crate::local::site::{BUCKET, Fleet, Site};
+use crate::wait;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::fs;
@@ -43,12 +44,8 @@ async fn layout(site: &Site, key: &str, id: &str, parts: usize) -> Vec<(Option<i
     layout
 }
 
-async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !fact().await {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        tokio::time::sleep(LOOK).await;
-    }
+async fn until(what: &str, fact: impl AsyncFnMut() -> bool) {
+    wait::until_within(what, TIMEOUT, fact).await;
 }
 
 /// The memory of a site's process, from now on.
@@ -79,6 +76,7 @@ fn resident(process: u32, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: a large object"]
 async fn a_large_object_goes_on_where_a_cut_and_kills_of_both_ends_stopped_it() {
     let _core = cores::reserve().await;
     let size = MIB * std::env::var("LARGE_MIB").map_or(SIZE_MIB, |n| n.parse().expect("LARGE_MIB is a number"));

@@ -65,6 +65,7 @@ async fn has(s3: &S3, bucket: &str, key: &str, id: &str, data: &[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn both_ends_of_a_one_way_rule_restore_from_each_other_and_the_rest_stays_listed() {
     let fleet = Fleet::write_as(&["fra", "ams"], DRIVES, one_way()).await;
     let (fra, ams) = (&*fleet.sites[0], &*fleet.sites[1]);
@@ -118,6 +119,7 @@ async fn both_ends_of_a_one_way_rule_restore_from_each_other_and_the_rest_stays_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_lost_version() {
     let fleet = Fleet::write_as(&["fra", "ams"], DRIVES, one_way()).await;
     let (fra, ams) = (&*fleet.sites[0], &*fleet.sites[1]);
@@ -159,6 +161,7 @@ async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_l
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_store_in_the_same_process_serves_ranges_of_sse_c_versions_as_ciphertext() {
     let store = BundledStore(test_support::pair::objects_with("fra", &[BUCKET]).await);
     let expect = BodyClaims { customer_key: Some(CustomerKey::new([7; 32])), ..BodyClaims::default() };

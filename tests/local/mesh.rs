@@ -10,7 +10,6 @@ use crate::local::s3::Miss;
 use crate::local::site::{BUCKET, Fleet, Site};
 use crate::local::view::{View, nothing};
 use futures::future::join_all;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -24,6 +23,7 @@ const HEAL: Duration = Duration::from_secs(180);
 const BITE: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: many kills"]
 async fn three_sites_converge_after_kills_pauses_and_a_bad_network() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("three_sites_converge", 0x3517);
@@ -104,7 +104,7 @@ pub async fn alike(fleet: &Fleet, oracle: &Oracle) -> Vec<View> {
         nothing(&format!("{} against {}", sites[0].name, site.name), &views[0].differences(view));
     }
     for site in &sites[1..] {
-        let mut diff = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut diff = crate::process::command();
         diff.arg("diff").arg(sites[0].socket()).arg(site.socket()).args(["--bucket", BUCKET]);
         let said = diff.output().expect("run isthmus diff");
         assert_eq!(said.status.code(), Some(0), "{}", String::from_utf8_lossy(&said.stdout));

@@ -14,6 +14,7 @@ use std::time::Duration;
 const LOAD: Settings = Settings { clients: 8, pause: Duration::from_millis(5), prefix: "" };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: many kills"]
 async fn acked_writes_survive_kills_under_load_and_while_recovering() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("acked_writes_survive_kills", 0xdead);
@@ -48,6 +49,7 @@ async fn acked_writes_survive_kills_under_load_and_while_recovering() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("an_upload_killed_in_complete", 0xc0de);
@@ -93,6 +95,7 @@ async fn complete_again(fleet: &Fleet, key: &str, upload: &crate::local::s3::Upl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn deletes_of_versions_survive_kills() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("deletes_of_versions_survive_kills", 0xde1e);

@@ -1,6 +1,6 @@
 //! A site together with outside services: proxies, URLs with secrets, and real NATS, Vault and OpenTofu.
 //!
-//! `just services` installs Vault and OpenTofu into `target/services`.
+//! `just services` installs Vault and OpenTofu below `target`.
 mod nats;
 mod opentofu;
 mod proxies;
@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 
 /// The path of something that `just services` installs.
 fn installed(path: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/services").join(path);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target").join(path);
     assert!(path.exists(), "{} is missing; run `just services`", path.display());
     path
 }

@@ -1,6 +1,8 @@
 //! Tests the status page of real processes, including a peer outage and items that need manual action. If Chromium is
 //! installed, the page is also loaded in the browser.
 use crate::local::site::{Fleet, LOOK, Site};
+use crate::wait;
+use anyhow::ensure;
 use bytes::Bytes;
 use std::fs;
 use std::time::Duration;
@@ -30,16 +32,13 @@ async fn get(site: &Site, path: &str, token: &str) -> (String, String) {
 }
 
 async fn until_it_says(site: &Site, what: &[&str]) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    wait::eventually(async || {
         let (_, body) = get(site, "/", TOKEN).await;
         let missing: Vec<_> = what.iter().filter(|what| !body.contains(**what)).collect();
-        if missing.is_empty() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "no {missing:?} in\n{body}");
-        tokio::time::sleep(LOOK).await;
-    }
+        ensure!(missing.is_empty(), "no {missing:?} in\n{body}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

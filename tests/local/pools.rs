@@ -19,13 +19,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::api::{PoolList, PoolReport};
 use storage_engine::object::pools::PoolState;
-use tokio::process::Command;
 
 const DEADLINE: Duration = Duration::from_secs(180);
 
 /// Runs a command line in a directory, checks its exit code and returns its output.
 async fn isthmus(dir: &Path, line: &str, code: i32) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = crate::process::async_command();
     let output = command.args(line.split(' ')).current_dir(dir).kill_on_drop(true).output();
     let output = tokio::time::timeout(DEADLINE, output).await;
     ended(&output.unwrap_or_else(|_| panic!("{line} does not end:\n{}", tail(&dir.join("log")))).unwrap(), code)
@@ -54,6 +53,7 @@ async fn retire_first_pool(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("a_replicated_store_moves_to_a_new_pool", 0x9001);

@@ -58,6 +58,7 @@ async fn put_objects(site: &Site, prefix: &str) -> Vec<(String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_is_healthy_only_when_returned_and_swapped_drives_hold_the_data() {
     let fleet = Fleet::start(&["fra"], 4).await;
     let site = &fleet.sites[0];
@@ -99,6 +100,7 @@ async fn a_site_is_healthy_only_when_returned_and_swapped_drives_hold_the_data()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_separate_replicator_reports_the_redundancy_of_its_store_only_while_the_store_answers() {
     let fleet = Fleet::write(&["fra"], 1).await;
     let site = &fleet.sites[0];

@@ -4,29 +4,21 @@ use crate::local::oracle::Oracle;
 use crate::local::proxy::Fault;
 use crate::local::s3::{Miss, miss};
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, LOOK, Site};
+use crate::local::site::{BUCKET, Fleet, Site};
 use crate::local::view::{Seen, View, nothing};
 use crate::process::rewrite;
+use crate::wait::until;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Both sites remember within this time how far a store has come.
 const REMEMBERED: Duration = Duration::from_secs(9);
 /// More than one answer of a peer holds.
 const LARGE: usize = 3 << 20;
-
-async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !fact().await {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        tokio::time::sleep(LOOK).await;
-    }
-}
 
 /// The reasons why a site is not healthy, in its own words.
 async fn reasons(site: &Site) -> BTreeMap<&'static str, String> {
@@ -60,7 +52,7 @@ async fn write(site: &Site, round: &str) -> String {
 
 /// Runs a verb; returns its exit code.
 async fn verb(args: &[&str]) -> Option<i32> {
-    let output = Command::new(env!("CARGO_BIN_EXE_isthmus")).args(args).output().await.expect("run isthmus");
+    let output = crate::process::async_command().args(args).output().await.expect("run isthmus");
     println!("isthmus {}\n{}", args.join(" "), String::from_utf8_lossy(&output.stdout));
     output.status.code()
 }
@@ -105,6 +97,7 @@ async fn refilled(fleet: &Fleet, expected: &View) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journal() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);
@@ -143,6 +136,7 @@ async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_set_back_to_an_older_copy_of_its_drives_gets_the_rest_back() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);
@@ -172,6 +166,7 @@ async fn a_site_set_back_to_an_older_copy_of_its_drives_gets_the_rest_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
     let shape = Shape { ways: vec![Way { from: 0, to: 1, prefix: "" }], relays: false };
     let fleet = Fleet::write_as(&["fra", "ams"], 4, shape).await;

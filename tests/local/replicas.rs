@@ -3,8 +3,9 @@
 use crate::local::commands::{ended, verb};
 use crate::local::s3::Miss;
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, LOOK, Site};
+use crate::local::site::{BUCKET, Fleet, Site};
 use crate::process::rewrite;
+use crate::wait;
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use aws_sdk_s3::types::{
     BucketVersioningStatus, DefaultRetention, ObjectLockConfiguration, ObjectLockEnabled, ObjectLockMode,
@@ -101,6 +102,7 @@ fn is_on_disk(dir: &Path, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as_conflicts() {
     let mut fleet = unconnected().await;
     let (fra, ams) = (fleet.sites[0].clone(), fleet.sites[1].clone());
@@ -154,6 +156,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_sites_converge() {
     const SECRET: &str = "plain text that no drive of ams may hold. ";
     let mut fleet = unconnected().await;
@@ -195,12 +198,7 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
     enable_lock(&ams, true).await;
     enable_encryption(&ams).await;
     ended(&verb(&fra, &["resume", "--rule", BUCKET]).await, 0);
-    let resynced = async {
-        while !verb(&fra, &["verify", BUCKET, "--repair"]).await.status.success() {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, resynced).await.expect("the resync ends");
+    wait::until("the resync ends", async || verb(&fra, &["verify", BUCKET, "--repair"]).await.status.success()).await;
     are_protected().await;
 
     // In both directions the retention reaches the source, so that a delete has the same outcome at both sites.
@@ -215,6 +213,7 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_counted_as_excluded() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -253,6 +252,7 @@ async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn tags_stay_behind_when_the_rule_disables_them() {
     let fleet = Fleet::write_as(&["fra", "ams"], 4, one_way()).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -277,12 +277,10 @@ async fn tags_stay_behind_when_the_rule_disables_them() {
     assert_eq!(verified(fra).await, 3, "two versions with tags, and one outside the prefix");
 
     rewrite(&rule, "tags: Disabled", "tags: Enabled");
-    let arrived = async {
-        while at_ams().await != [tags.clone(), tags.clone()] {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, arrived).await.expect("existing tags follow once the rule enables them");
+    wait::until("existing tags follow once the rule enables them", async || {
+        at_ams().await == [tags.clone(), tags.clone()]
+    })
+    .await;
     assert_eq!(verified(fra).await, 1);
     fleet.no_alarm();
 }

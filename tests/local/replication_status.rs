@@ -1,22 +1,11 @@
 //! Tests the replication state that S3 clients see: `x-amz-replication-status` and `GetBucketReplication`.
 use crate::local::s3::{Miss, miss};
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, LOOK, Site};
+use crate::local::site::{BUCKET, Fleet, Site};
 use crate::process::rewrite;
+use crate::wait::until;
 use aws_sdk_s3::types::{Destination, ReplicationConfiguration, ReplicationRule, ReplicationRuleStatus};
 use std::fs;
-use std::time::Duration;
-use tokio::time::Instant;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn until(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !fact().await {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        tokio::time::sleep(LOOK).await;
-    }
-}
 
 async fn put(site: &Site, key: &str) -> String {
     site.s3().put(key, "bytes".into()).await.expect("an acknowledged put")
@@ -55,6 +44,7 @@ async fn sending_to(peers: &[&str]) -> Fleet {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_version_is_completed_only_while_every_peer_has_its_present_state() {
     let fleet = sending_to(&["ams", "waw"]).await;
     let [fra, ams, waw] = &fleet.sites[..] else { unreachable!("three sites") };
@@ -92,6 +82,7 @@ async fn a_version_is_completed_only_while_every_peer_has_its_present_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_refused_version_fails_alone_and_one_that_is_never_sent_has_no_status() {
     let fleet = sending_to(&["ams"]).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -120,6 +111,7 @@ async fn a_refused_version_fails_alone_and_one_that_is_never_sent_has_no_status(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_replication_configuration_follows_the_rules_and_cannot_be_changed_by_clients() {
     let fleet = sending_to(&["ams"]).await;
     let fra = &fleet.sites[0];

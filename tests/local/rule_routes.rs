@@ -11,6 +11,7 @@ const RULE: &str = "ReplicationRule";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn only_a_rule_without_a_manager_is_changed_at_an_api_server() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };

@@ -6,11 +6,11 @@ use crate::local::mesh::{alike, silent};
 use crate::local::oracle::Oracle;
 use crate::local::rng::Rng;
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{Fleet, LOOK};
+use crate::local::site::Fleet;
+use crate::wait;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 const LOAD: Settings = Settings { clients: 2, pause: Duration::from_millis(100), prefix: "" };
 /// Everything is everywhere within this time after the last fault.
@@ -20,11 +20,8 @@ const BEFORE: u64 = 150;
 
 /// Waits until so many more operations were acked.
 async fn more(oracle: &Oracle, operations: u64) {
-    let (deadline, from) = (Instant::now() + HEAL, oracle.counts().acked);
-    while oracle.counts().acked < from + operations {
-        assert!(Instant::now() < deadline, "clients come to no end");
-        tokio::time::sleep(LOOK).await;
-    }
+    let enough = oracle.counts().acked + operations;
+    wait::until("the clients make progress", async || oracle.counts().acked >= enough).await;
 }
 
 /// Clients on the sites of these places.
@@ -61,6 +58,7 @@ async fn settles(fleet: &Fleet, oracle: &Oracle) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: many sites under load"]
 async fn five_sites_that_all_know_each_other_converge() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("five_sites", 0x5517);
@@ -69,6 +67,7 @@ async fn five_sites_that_all_know_each_other_converge() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_in_the_middle_relays_between_sites_without_a_link() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("relay", 0x3e1a);
@@ -77,6 +76,7 @@ async fn a_site_in_the_middle_relays_between_sites_without_a_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: many sites under load"]
 async fn a_site_joins_a_running_mesh_with_all_there_is_and_leaves_it() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("joins_and_leaves", 0x101e);
@@ -106,6 +106,7 @@ async fn a_site_joins_a_running_mesh_with_all_there_is_and_leaves_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn prefixes_go_one_way_to_their_own_peers_and_nothing_comes_back() {
     let ways = vec![Way { from: 0, to: 1, prefix: "eu/" }, Way { from: 0, to: 2, prefix: "us/" }];
     let fleet = Fleet::start_as(&["fra", "ams", "waw"], 4, Shape { ways, relays: false }).await;

@@ -9,7 +9,6 @@ use aws_sdk_s3::types::{
     ObjectLockLegalHold, ObjectLockLegalHoldStatus, ObjectLockRetention, ObjectLockRetentionMode, Tag, Tagging,
 };
 use std::fs;
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 use storage_engine::clock::{Clock, SystemClock};
 
@@ -266,6 +265,7 @@ async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_version_that_failed_stays_in_its_trace_over_a_restart() {
     let collector = Collector::start().await;
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
@@ -309,12 +309,12 @@ async fn a_version_that_failed_stays_in_its_trace_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_collector_that_is_away_stops_nothing_and_without_one_nothing_is_exported() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    // A port that refuses: it was bound a moment ago.
-    let gone = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port");
-    fra.set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{gone}"));
+    let [closed] = crate::process::free_ports();
+    fra.set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://127.0.0.1:{closed}"));
     fra.set("OTEL_BSP_SCHEDULE_DELAY", "50");
     for site in [fra, ams] {
         site.set("OTEL_TRACES_SAMPLER", "always_on");

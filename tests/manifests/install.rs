@@ -7,7 +7,7 @@ use isthmus::rule::judge::judge;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 /// Sites that have little and much.
 pub(super) fn choices() -> Vec<ClusterSite> {
@@ -99,7 +99,7 @@ fn it_prints_what_kustomize_makes_of_the_same_files() {
 }
 
 fn install(dir: &Path, line: &str) -> Output {
-    let mut isthmus = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut isthmus = crate::process::command();
     isthmus.current_dir(dir).arg("install").args(line.split(' ')).output().expect("run isthmus")
 }
 

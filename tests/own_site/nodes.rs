@@ -51,6 +51,7 @@ async fn peer(dir: &Path) -> Started {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -98,6 +99,7 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -127,6 +129,7 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -211,12 +214,13 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         assert!(message.contains(error) && !message.contains(head), "{line}: {message}");
         assert!(files(dir) == before && !dir.join("new").exists(), "{line} has written something");
     }
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = process::command();
     let output = command.current_dir(dir).args(["site", "1/fra"]).env("ISTHMUS_NODE_TOKEN", other).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("another store"));
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_reloads_its_users_and_reports_that_changed_members_need_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut first = start(dir.path(), "1", &format!("fra --listen 127.0.0.1:0 --nodes {}", addresses())).await;

@@ -1,9 +1,9 @@
 //! A fixture with two sites, `fra` and `ams`, joined as in the README, and helpers that run commands against them.
 use super::{Started, process, said};
+use crate::wait;
 use aws_sdk_s3::Client;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tokio::process::Child;
 
 pub struct Pair {
@@ -124,12 +124,8 @@ pub async fn has(client: &Client, bucket: &str, key: &str) -> bool {
 
 /// Waits until an object is present, or absent.
 pub async fn until_has(client: &Client, bucket: &str, key: &str, is_present: bool) {
-    let waiting = async {
-        while has(client, bucket, key).await != is_present {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(super::DEADLINE, waiting).await.unwrap_or_else(|_| panic!("{bucket}/{key}: {is_present}"));
+    wait::until(&format!("{bucket}/{key} exists: {is_present}"), async || has(client, bucket, key).await == is_present)
+        .await;
 }
 
 pub async fn is_versioned(client: &Client, bucket: &str) -> bool {

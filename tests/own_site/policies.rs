@@ -1,24 +1,16 @@
 //! What an administrator sees and decides on a real site: policy warnings, other findings of `isthmus check`, and which
 //! buckets may use a notification target.
-use super::{DEADLINE, Started, isthmus, process};
+use super::{Started, isthmus, process};
+use crate::wait::until;
 use aws_sdk_s3::error::DisplayErrorContext;
 use aws_sdk_s3::types::{NotificationConfiguration, QueueConfiguration};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 fn deny_delete() -> Json {
     json!({"Statement": {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::team-a/*"}})
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let since = Instant::now();
-    while !holds() {
-        assert!(since.elapsed() < DEADLINE, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Creates a site with three buckets, and restarts it with more keys in its `store` section.
@@ -59,7 +51,7 @@ async fn a_policy_warning_reaches_the_administrator_wherever_the_policy_is_set()
     let mut of_bucket = deny_delete();
     of_bucket["Statement"]["Principal"] = "*".into();
     site.client().put_bucket_policy().bucket("team-a").policy(of_bucket.to_string()).send().await.expect("it is valid");
-    until("each policy is logged once", || ["configured", "added", "team-a"].map(logged) == [1; 3]).await;
+    until("each policy is logged once", async || ["configured", "added", "team-a"].map(logged) == [1; 3]).await;
     process::kill(site.process).await;
 
     let user = json!({"keys": [{"secretRef": {"name": "keys"}}], "policy": deny_delete().to_string()});
@@ -98,22 +90,22 @@ async fn only_allowed_buckets_use_a_notification_target_also_after_access_is_wit
         subscribe(bucket).await.expect("the bucket is allowed");
         client.put_object().bucket(bucket).key("1").send().await.unwrap();
     }
-    until("both buckets send events", || has("team-a/1") && has("team-b/1")).await;
+    until("both buckets send events", async || has("team-a/1") && has("team-b/1")).await;
 
     process::rewrite(&dir.join("fra/site.yaml"), "'team-*'", "team-b");
     let is_withdrawn = || fs::read_to_string(dir.join("log")).unwrap().contains("not in allowed_buckets");
     let has_consumer = || String::from_utf8_lossy(&isthmus(dir, &["store", "consumers"]).stdout).contains("team-a");
-    until("the change is applied without a restart", is_withdrawn).await;
-    until("no events of the bucket are kept", || !has_consumer()).await;
+    until("the change is applied without a restart", async || is_withdrawn()).await;
+    until("no events of the bucket are kept", async || !has_consumer()).await;
     subscribe("team-a").await.expect_err("access was withdrawn");
     process::kill(site.process).await;
 
     let site = Started::by(dir, &["fra"]).await;
-    until("the stored configuration is checked at start", is_withdrawn).await;
+    until("the stored configuration is checked at start", async || is_withdrawn()).await;
     for bucket in ["team-a", "team-b"] {
         site.client().put_object().bucket(bucket).key("2").send().await.unwrap();
     }
-    until("the allowed bucket still sends events", || has("team-b/2")).await;
+    until("the allowed bucket still sends events", async || has("team-b/2")).await;
     assert!(!has("team-a/2") && !has_consumer());
 }
 

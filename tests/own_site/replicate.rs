@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 use std::fs;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
     let pair = Pair::start().await;
     let (fra, ams) = (pair.fra.client(), pair.ams.client());
@@ -64,6 +65,7 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
     let pair = Pair::start().await;
     let (fra, ams) = (pair.fra.client(), pair.ams.client());
@@ -101,6 +103,7 @@ async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn sites_with_awkward_names_replicate_again_after_leaving() {
     let long = format!("1e{}", "3".repeat(30));
     let pair = Pair::named(["null", &long]).await;
@@ -185,6 +188,7 @@ async fn create_vault(owner: &Client, admin: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_process() {
     let mut pair = Pair::start().await;
     write_keys(&pair.path("fra", "keys"), &["only-fra", "shared"]);

@@ -37,6 +37,7 @@ fn git(dir: &Path, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_rule_is_previewed_created_and_removed() {
     let pair = Pair::start().await;
     let (fra, ams) = (pair.fra.client(), pair.ams.client());

@@ -304,6 +304,7 @@ impl Caller {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_peer_without_a_grant_can_neither_read_nor_change_anything() {
     let pair = Pair::start().await;
     let (fra, caller) = (pair.fra.client(), Caller::of(&pair).await);

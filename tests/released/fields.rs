@@ -70,15 +70,14 @@ fn read_table() -> Vec<Entry> {
     entries
 }
 
-/// Whether a file of the repository has a test function of this name that CI runs.
+/// Whether a file of the repository has a test function of this name in one of the three tiers.
 fn has_test(file: &str, function: &str) -> bool {
     let source = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap_or_default();
     let Some((before, _)) = source.split_once(&format!("fn {function}(")) else { return false };
     let lines_above = before.rsplit('\n').skip(1).map(str::trim_start);
     let attributes: Vec<&str> = lines_above.take_while(|line| line.starts_with("#[")).collect();
     let has = |start: &str| attributes.iter().any(|attribute| attribute.starts_with(start));
-    (has("#[test") || has("#[tokio::test"))
-        && (!has("#[ignore") || has("#[ignore = \"slow") || has("#[ignore = \"needs "))
+    (has("#[test") || has("#[tokio::test")) && !has("#[ignore = \"a ")
 }
 
 #[test]

@@ -12,7 +12,6 @@ use isthmus::{certificate, config};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 /// Returns a node's configuration. Each node has a port for the other nodes, one for S3 and one for probes.
 fn configuration(node: usize, ports: &[[u16; 3]]) -> Json {
@@ -36,7 +35,7 @@ fn configuration(node: usize, ports: &[[u16; 3]]) -> Json {
 
 /// Runs `isthmus store` against a node, and returns whether it ends with `code` and prints `expected`.
 fn answers(node: &Process, args: &[&str], code: i32, expected: &str) -> bool {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut command = crate::process::command();
     let output = command.arg("store").args(args).arg("--config").arg(&node.config).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     println!("{args:?}: {}\n{text}", output.status);

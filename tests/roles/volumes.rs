@@ -121,6 +121,7 @@ impl Sites {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_volume_is_rebuilt_and_does_not_wait_for_the_replicator() {
     let mut sites = Sites::start(IN_POD).await;
     sites.replicator.kill();
@@ -132,6 +133,7 @@ async fn a_new_volume_is_rebuilt_and_does_not_wait_for_the_replicator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
     let mut sites = Sites::start(IN_POD).await;
     sites.peer.kill();
@@ -154,12 +156,13 @@ async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
     sites.until_readable("old/001").await;
     sites.until_healthy_with(5).await;
     sites.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
-    let mut list = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut list = crate::process::command();
     let users = list.args(["store", "user", "list"]).current_dir(&sites.dir).output().unwrap();
     assert!(String::from_utf8_lossy(&users.stdout).contains("airflow"), "the StoreUser is back: {users:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
     let mut sites = Sites::start(IN_POD).await;
     sites.lose_journal();
@@ -175,6 +178,7 @@ async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
     let mut sites = Sites::start("store").await;
     sites.signal_replicator("-STOP");
@@ -186,6 +190,7 @@ async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_resync_survives_the_loss_of_the_journal_and_ends_despite_a_restart() {
     let mut sites = Sites::start(IN_POD).await;
     sites.peer.kill();
@@ -214,6 +219,7 @@ async fn a_peer_reveals_the_loss_although_the_new_store_lacks_the_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
     let mut sites = Sites::start("store --wait-for-replicator").await;
     sites.replicator.kill();
@@ -227,12 +233,13 @@ async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint() {
     let mut sites = Sites::start(IN_POD).await;
     let (dir, file) = (sites.dir.clone(), sites.store.config.clone());
     let endpoint = format!("--endpoint http://{}", isthmus::config::store(&file).unwrap().store.s3_listen);
     let pool = async |line: &str, expected: &str| {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         command.args(["store", "pool"]).args(line.split(' ')).current_dir(&dir).kill_on_drop(true);
         command.envs([("ISTHMUS_ACCESS_KEY", "demo"), ("ISTHMUS_SECRET_KEY", SECRET)]);
         let output = tokio::time::timeout(DEADLINE, command.output()).await.expect(line).unwrap();

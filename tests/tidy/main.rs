@@ -5,6 +5,7 @@ mod durable;
 mod modules;
 mod replicator;
 mod sources;
+mod tiers;
 
 use sources::{
     CLUSTER, CONSENSUS, STORE, assert_only_in, code_lines, is_within, package_dirs, read_all_sources, read_sources,

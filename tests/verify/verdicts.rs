@@ -1,5 +1,6 @@
 //! Tests the verdicts on versions that were delivered but are no longer at the peer.
 use super::{BUCKET, Pace, Setup, World};
+use crate::wait;
 use isthmus::cli::{explain, lag};
 use isthmus::exit;
 use std::time::Duration;
@@ -15,12 +16,7 @@ async fn a_version_deleted_at_the_peer_is_reported_and_not_counted_as_replicated
         world.put("key").await;
     }
     let is_drained = async || world.replicator.measured_report().await.links[0].backlog_versions == Some(0);
-    let drained = async {
-        while !is_drained().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), drained).await.expect("the link drains");
+    wait::until("the link drains", async || is_drained().await).await;
     let verdict = async || loop {
         let (headline, code) = explain::verdict(&world.replicator.explain(BUCKET, "key", None).await.unwrap());
         // A stalled machine makes the request to the peer time out.

@@ -256,7 +256,7 @@ mod tests {
         (first, second)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn two_rules_to_one_peer_share_its_limit() {
         let (first, second) = two_rules();
         let began = Instant::now();

@@ -356,6 +356,7 @@ fn run(seed: u64) {
 
 /// `SEED=7` runs one seed, and `POOL_SEEDS=500` more of them.
 #[test]
+#[ignore = "slow"]
 fn pools_come_and_go_without_losing_or_reviving_anything() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     for seed in number("SEED").map_or(0..number("POOL_SEEDS").unwrap_or(6), |seed| seed..seed + 1) {
@@ -366,6 +367,7 @@ fn pools_come_and_go_without_losing_or_reviving_anything() {
 
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn the_simulation_finds_injected_bugs() {
     use storage_engine::drive::planted::Planted::*;
     for bug in [LongestPage, SourceKept, TombstonesLeft, MovesRaiseEvents, DrainOvertakesFeed] {

@@ -250,6 +250,7 @@ async fn a_stated_checksum_is_verified_wherever_a_body_is_sent() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_condition_key_has_the_same_value_by_every_path() {
     let store = store().await;
     let grant = |name| [(name, "id=\"plain\"")];

@@ -383,6 +383,7 @@ pub(super) fn run(seed: u64) -> BTreeMap<u32, usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn as_many_drives_as_the_store_reports_may_fail() {
     let mut confirmed = BTreeMap::<u32, usize>::new();
     for seed in seeds() {

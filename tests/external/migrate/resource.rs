@@ -8,6 +8,7 @@ use crate::local::site::{BUCKET, Fleet};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_resource_drives_a_migration_and_reports_it_in_its_status() {
     let dir = tempfile::tempdir().unwrap();
     let mut old_site = Site::write(dir.path(), "old", "{name: photos, versioning: true}").over_tls();
@@ -67,6 +68,7 @@ async fn a_cluster_without_the_crd_or_its_permissions_keeps_working() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_writes_of_a_peer_wait_for_the_cutover() {
     let dir = tempfile::tempdir().unwrap();
     let mut old_site = Site::write(dir.path(), "old", "{name: orders, versioning: true}");

@@ -6,6 +6,7 @@ use std::fs;
 
 /// The external store is another site's S3 API, which behaves as plain S3.
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_fields_of_an_external_store_decide_how_it_is_reached() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Site::write(dir.path(), "store", "").over_tls();

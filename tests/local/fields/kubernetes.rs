@@ -44,6 +44,7 @@ async fn until_phase(site: &Site, api: &Mock, kind: &str, name: &str, phase: &st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_kubernetes_keys_decide_what_is_requested_from_the_api_server() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let fra = &fleet.sites[0];
@@ -64,6 +65,7 @@ async fn the_kubernetes_keys_decide_what_is_requested_from_the_api_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_fields_of_a_job_decide_what_it_sends_and_how_long_it_is_kept() {
     const JOB: &str = "ReplicationJob";
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
@@ -102,6 +104,7 @@ async fn the_fields_of_a_job_decide_what_it_sends_and_how_long_it_is_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_job_waits_for_a_peer_that_is_unavailable() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -128,6 +131,7 @@ pub async fn until_reason(site: &Site, api: &Mock, (kind, name): (&str, &str), c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_store_user_is_ready_only_if_it_works() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let fra = &fleet.sites[0];
@@ -156,6 +160,7 @@ async fn a_store_user_is_ready_only_if_it_works() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_status_of_a_peer_shows_that_a_site_without_drives_and_journal_is_not_new() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -204,6 +209,7 @@ fn drill(change: Json) -> Json {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_drill_writes_its_workload_until_it_is_aborted_and_is_deleted_after_its_ttl() {
     let (fleet, api) = start_for_drills().await;
     let (fra, client) = (&fleet.sites[0], fleet.sites[0].s3().client);
@@ -235,6 +241,7 @@ async fn a_drill_writes_its_workload_until_it_is_aborted_and_is_deleted_after_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_switchover_fails_if_the_backlog_outlasts_its_drain_timeout() {
     let (fleet, api) = start_for_drills().await;
     // With this delay, some writes are always in flight when the drill begins to drain.
@@ -246,6 +253,7 @@ async fn a_switchover_fails_if_the_backlog_outlasts_its_drain_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_live_drill_is_refused_unless_confirm_repeats_its_name() {
     let (fleet, api) = start_for_drills().await;
     let spec = drill(json!({"type": "Partition", "partition": {"duration": "4m", "direction": "Both"},

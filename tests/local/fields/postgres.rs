@@ -1,7 +1,7 @@
 //! Tests the configuration keys of the PostgreSQL journal.
 
 use super::recorder::{Recorder, acceptor, read_bytes};
-use crate::local::drill::wait_until;
+use crate::wait::until_within;
 use futures::FutureExt;
 use isthmus::{certificate, config, journal};
 use serde_json::{Value as Json, json};
@@ -58,7 +58,8 @@ async fn tls_and_ca_file_decide_which_server_is_trusted() {
         let mut keys = json!({"url_file": "url", "tls": tls});
         ca_file.into_iter().for_each(|file| keys["ca_file"] = file.into());
         let settings = settings(dir, keys);
-        let connected = wait_until("the journal connects", Duration::from_secs(60), async || outcomes.has(&["client"]));
+        let connected =
+            until_within("the journal connects", Duration::from_secs(60), async || outcomes.has(&["client"]));
         // The stand-in is not a database, so opening never succeeds; only the handshake matters.
         let opening = journal::open(&settings).then(|_| std::future::pending());
         tokio::select! {
@@ -78,7 +79,7 @@ async fn connections_max_limits_the_connections_to_the_database() {
     futures::future::try_join_all((0..200).map(|_| journal.verb_states())).await.expect("read concurrently");
     let mut observer = sqlx::PgConnection::connect(&server.url()).await.expect("connect to the database");
     // The pool keeps its connections open. Those that `open` used for migrations may take a moment to end.
-    wait_until("three connections are open", Duration::from_secs(30), async || {
+    until_within("three connections are open", Duration::from_secs(30), async || {
         let count = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'isthmus'";
         sqlx::query_scalar::<_, i64>(count).fetch_one(&mut observer).await.expect("count connections") == 3
     })

@@ -14,6 +14,7 @@ use std::fs;
 use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn store_and_replicator_use_their_configured_paths_and_addresses() {
     let fleet = Fleet::write(&["fra"], 1).await;
     let site = &fleet.sites[0];
@@ -50,6 +51,7 @@ async fn store_and_replicator_use_their_configured_paths_and_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoint() {
     let fleet = Fleet::write_as(&["fra", "ams"], 1, Shape::default()).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -70,6 +72,7 @@ async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn proof_pause_seconds_sets_the_time_between_verification_passes() {
     const DEFAULT_PAUSE_MILLIS: u64 = 5_000;
     let fleet = Fleet::write(&["fra", "ams"], 1).await;

@@ -96,6 +96,7 @@ async fn versions(client: &Client, bucket: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn rules_and_grants_decide_which_versions_reach_the_peer() {
     let (fleet, cases) = (Fleet::write(&["fra", "ams"], 1).await, cases());
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
@@ -142,6 +143,7 @@ async fn start_with(file: &str, spec: Json) -> Fleet {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn each_bandwidth_limit_slows_replication_down() {
     let limit = json!({"bandwidthLimit": "64Ki"});
     let cases = [
@@ -165,6 +167,7 @@ async fn each_bandwidth_limit_slows_replication_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_suspended_site_or_peer_sends_nothing_until_it_is_resumed() {
     join_all(["rules/site.yaml", "rules/peer-ams.yaml"].map(async |file| {
         let fleet = start_with(file, json!({"suspend": true})).await;

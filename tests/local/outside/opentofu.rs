@@ -8,8 +8,8 @@ use tokio::process::Command;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: needs OpenTofu's AWS provider"]
 async fn opentofu_applies_every_bucket_resource_plans_no_change_and_destroys_them() {
-    let tofu = installed("bin/tofu");
-    let plugins = installed("plugins");
+    let tofu = installed("aws-provider/bin/tofu");
+    let plugins = installed("aws-provider/plugins");
     let fleet = Fleet::start(&["fra", "cold"], 1).await;
     let (site, cold) = (&fleet.sites[0], format!("http://{}", address(&fleet.sites[1], "s3")));
     site.stop().await;

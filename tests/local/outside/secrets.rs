@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 use std::time::Duration;
-use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Every secret of these tests contains this word.
@@ -88,7 +87,7 @@ async fn errors_about_invalid_urls_do_not_quote_their_secrets() {
     ] {
         let fleet = Fleet::write(&["fra"], 1).await;
         let site = &fleet.sites[0];
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         if store == json!({}) {
             command.env("OTEL_EXPORTER_OTLP_ENDPOINT", &url);
         }

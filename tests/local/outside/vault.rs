@@ -11,7 +11,7 @@ use tokio::process::Command;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Vault"]
 async fn a_key_that_vault_refuses_affects_only_its_own_objects() {
-    let program = installed("bin/vault");
+    let program = installed("services/bin/vault");
     let (fleet, [port]) = (Fleet::write(&["fra"], 1).await, free_ports());
     let (site, url) = (&fleet.sites[0], format!("http://127.0.0.1:{port}"));
     let command = |arguments: &str| {

@@ -71,6 +71,7 @@ async fn versions_sent(site: &Site) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_drain_keeps_versions_locks_keys_uploads_and_users_and_tells_nobody() {
     let _core = cores::reserve().await;
     let (fleet, webhook) = (Fleet::write(&["fra", "ams"], 4).await, Webhook::default());

@@ -23,7 +23,7 @@ pub(super) async fn assert_wait_is_shown_only_to_inspectors(site: &Site) {
     isthmus(&site.dir, "store policy add ops ops.json", 0).await;
     isthmus(&site.dir, "store user add ops --policy ops --access-key ops --secret-key-file ops.key", 0).await;
     let command = |line: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         command.args(line.split(' ')).current_dir(&site.dir).kill_on_drop(true);
         command.envs([("ISTHMUS_ACCESS_KEY", "ops"), ("ISTHMUS_SECRET_KEY", SECRET_KEY)]);
         command
@@ -71,6 +71,7 @@ async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_drained_pool_has_no_workers_and_an_unreadable_one_is_reported() {
     let fleet = Fleet::start(&["fra"], 2).await;
     let site = &fleet.sites[0];

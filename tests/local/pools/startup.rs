@@ -16,6 +16,7 @@ async fn until_active(site: &Site, id: u8) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn configured_pools_are_formatted_once_and_never_because_their_disks_are_missing() {
     let _core = cores::reserve().await;
     let fleet = Fleet::write(&["fra"], 18).await;
@@ -57,6 +58,7 @@ async fn configured_pools_are_formatted_once_and_never_because_their_disks_are_m
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn add_refuses_bad_drives_and_never_reuses_an_id() {
     let _core = cores::reserve().await;
     let fleet = Fleet::start(&["fra", "ams"], 2).await;

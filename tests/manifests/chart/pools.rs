@@ -48,8 +48,7 @@ fn check_configuration(objects: &[Json], set: &Json) {
     let file = tempfile::NamedTempFile::new().expect("create a file");
     fs::write(&file, config.to_string()).expect("write the configuration");
     let check = ["check", "--role", "store", "--without-files", "--config"];
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_isthmus")).args(check).arg(file.path()).output().expect("run isthmus");
+    let output = crate::process::command().args(check).arg(file.path()).output().expect("run isthmus");
     assert!(output.status.success(), "{config}: {output:?}");
 
     let pools = |section: &str| list(&config[section]["pools"]).chain([&config[section]]);

@@ -2,7 +2,6 @@
 use isthmus::rule::resource::REQUEST_KINDS;
 use serde_json::{Value as Json, json};
 use std::fs;
-use std::process::Command;
 
 /// Valid resources that cause no warning. Each case replaces one of them.
 const RESOURCES: [(&str, &str, &str); 7] = [
@@ -183,7 +182,7 @@ fn warnings(object: &str, changes: &[&str]) -> Vec<(Json, String)> {
     fs::write(dir.path().join("site.yaml"), serde_saphyr::to_string(&config).expect("it has string keys"))
         .expect("write it");
     fs::write(dir.path().join("resources.yaml"), resources(object, changes)).expect("write the resources");
-    let mut check = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    let mut check = crate::process::command();
     check.current_dir(dir.path()).args(["check", "--config", "site.yaml", "--without-files", "-o", "json"]);
     let output = check.args((!object.is_empty()).then_some("resources.yaml")).output().expect("run isthmus");
     let report: Json = serde_json::from_slice(&output.stdout).expect("a report");

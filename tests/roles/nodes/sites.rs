@@ -51,7 +51,7 @@ impl Sites {
 
     /// Prepares a command for the replicator of `a`. Its arguments are separated by spaces.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         command.args(line.split(' ')).args(["--socket", "admin.sock"]).current_dir(&self.a);
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         command

@@ -20,6 +20,7 @@ use tokio::net::{TcpListener, TcpSocket};
 type Events = Arc<Mutex<Option<String>>>;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn features_continue_through_handovers_and_the_death_of_the_primary() {
     let sites = Sites::start(true).await;
     let events = Events::default();

@@ -22,6 +22,7 @@ fn with_customer_key(call: Call) -> Call {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn large_bodies_bypass_the_primary_and_are_still_verified() {
     let mut cluster = Cluster::configured().await;
     let keys = cluster.dir.path().join("keys");
@@ -79,6 +80,7 @@ fn only_shard(drive: &Path) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn damage_that_a_follower_meets_is_repaired() {
     let cluster = Cluster::healthy().await;
     cluster.put(0, &["large"]).await;
@@ -92,6 +94,7 @@ async fn damage_that_a_follower_meets_is_repaired() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_fetches_only_the_shards_that_it_lacks() {
     let cluster = Cluster::healthy().await;
     cluster.put(0, &["large"]).await;

@@ -9,6 +9,7 @@ use storage_test_support::s3::Call;
 use tokio::time::timeout;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn writes_continue_without_a_follower_and_it_catches_up() {
     let mut cluster = Cluster::healthy().await;
     let [primary, a, b, c] = cluster.until_healthy().await;
@@ -32,6 +33,7 @@ async fn writes_continue_without_a_follower_and_it_catches_up() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_acknowledged_write_survives_the_primary() {
     let mut cluster = Cluster::healthy().await;
     let [primary, a, b, _] = cluster.until_healthy().await;
@@ -62,6 +64,7 @@ async fn every_acknowledged_write_survives_the_primary() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_primary_that_is_cut_off_is_replaced_and_answers_nothing_stale() {
     let cluster = Cluster::healthy().await;
     let [old, a, ..] = cluster.until_healthy().await;
@@ -84,6 +87,7 @@ async fn a_primary_that_is_cut_off_is_replaced_and_answers_nothing_stale() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_silent_follower_stops_nothing_and_both_halves_of_a_split_read() {
     let cluster = Cluster::healthy().await;
     let [primary, a, b, c] = cluster.until_healthy().await;
@@ -105,6 +109,7 @@ async fn a_silent_follower_stops_nothing_and_both_halves_of_a_split_read() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_and_a_drive_down_leave_the_store_readable() {
     let mut cluster = Cluster::healthy().await;
     cluster.put(0, &["key"]).await;
@@ -120,6 +125,7 @@ async fn a_node_and_a_drive_down_leave_the_store_readable() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_with_a_failed_drive_is_not_ready_unless_no_node_is_intact() {
     let cluster = Cluster::healthy().await;
     cluster.put(0, &["key"]).await;
@@ -142,6 +148,7 @@ async fn a_node_with_a_failed_drive_is_not_ready_unless_no_node_is_intact() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nodes_that_return_empty_or_restored_are_rebuilt() {
     let mut cluster = Cluster::healthy().await;
     cluster.put(0, &["deleted", "large"]).await;
@@ -172,6 +179,7 @@ async fn nodes_that_return_empty_or_restored_are_rebuilt() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn after_all_nodes_stop_two_read_and_two_lost_ones_need_recovery() {
     let mut cluster = Cluster::healthy().await;
     cluster.put(0, &["key", "large"]).await;
@@ -198,6 +206,7 @@ async fn after_all_nodes_stop_two_read_and_two_lost_ones_need_recovery() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn restarts_and_moves_of_the_primary_fail_no_request() {
     let mut cluster = Cluster::healthy().await;
     let (s3, is_done) = (cluster.s3(3), Cell::new(false));
@@ -226,6 +235,7 @@ async fn restarts_and_moves_of_the_primary_fail_no_request() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_nobody_can_dial_is_not_elected() {
     let mut cluster = Cluster::healthy().await;
     for node in 0..NODES {
@@ -244,6 +254,7 @@ async fn a_node_that_nobody_can_dial_is_not_elected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_waiting_feed_reader_passes_the_log_of_a_node_that_returns() {
     let mut cluster = Cluster::healthy().await;
     let [primary, .., away] = cluster.until_healthy().await;

@@ -68,6 +68,7 @@ async fn a_follower_answers_as_the_primary_does() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keys_quotas_and_the_audit_log_outlast_a_primary() {
     let mut cluster = Cluster::configured().await;
     let (old, new) = (format!("old:{}=\n", "A".repeat(43)), format!("new:{}=\n", "E".repeat(43)));
@@ -109,6 +110,7 @@ async fn keys_quotas_and_the_audit_log_outlast_a_primary() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn different_master_keys_of_one_name_are_reported_and_encrypt_nothing() {
     let mut cluster = Cluster::configured().await;
     for (configuration, letter) in cluster.configurations.iter_mut().zip(["A", "E", "I", "M"]) {
@@ -123,6 +125,7 @@ async fn different_master_keys_of_one_name_are_reported_and_encrypt_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_missing_master_key_is_reported_in_any_role_and_rules_out_a_candidate() {
     let mut cluster = Cluster::healthy().await;
     let [primary, a, b, c] = cluster.until_healthy().await;

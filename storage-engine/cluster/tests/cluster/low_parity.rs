@@ -14,6 +14,7 @@ fn newest_shard_bytes(drive: &Path) -> Option<u64> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_converted_store_adds_parity_to_direct_uploads_only_while_a_node_is_down() {
     let mut cluster = Cluster::configured().await;
     cluster.configurations.iter_mut().for_each(|node| node.store.parity = Some(2));

@@ -104,6 +104,7 @@ fn every_set_is_spread_evenly_over_its_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn eight_nodes_with_two_sets_replace_their_primary() {
     let (mut cluster, client) = (Cluster::configured_as(8, 4).await, Client::default());
     cluster.start_all().await;
@@ -120,6 +121,7 @@ async fn eight_nodes_with_two_sets_replace_their_primary() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_of_four_nodes_read_both_sets_and_recover_them() {
     let (mut cluster, client) = (Cluster::configured_as(4, 8).await, Client::default());
     cluster.start_all().await;
@@ -146,6 +148,7 @@ async fn two_of_four_nodes_read_both_sets_and_recover_them() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_store_moves_to_new_nodes_while_clients_write() {
     let (mut cluster, client) = (Cluster::healthy().await, Client::default());
     client.put(cluster.s3(0), &KEYS).await;
@@ -221,6 +224,7 @@ async fn a_store_moves_to_new_nodes_while_clients_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_added_pool_is_formatted_once_and_needed_until_it_is_removed() {
     let (mut cluster, client) = (Cluster::configured_as(4, 1).await, Client::default());
     cluster.configure_pool(1, None).await;
@@ -317,6 +321,7 @@ async fn add_a_pool_during_uploads() -> Option<[u16; 2]> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn adding_a_pool_fails_no_upload() {
     // A loaded machine can cause an election, which does fail uploads.
     for _ in 0..5 {
@@ -329,6 +334,7 @@ async fn adding_a_pool_fails_no_upload() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_pools_report_their_own_redundancy_and_two_leave_at_once() {
     let (mut cluster, client) = (Cluster::configured_as(4, 1).await, Client::default());
     cluster.configure_pool(1, Some(1)).await;

@@ -40,6 +40,7 @@ pub async fn put_on_one_machine(cluster: &Cluster, drives: &[PathBuf], key: &str
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_store_from_one_machine_keeps_its_objects_and_cursors() {
     let mut cluster = Cluster::configured().await;
     let drives: Vec<_> = cluster.configurations.iter().flat_map(|node| node.store.drives.clone()).collect();
@@ -65,6 +66,7 @@ async fn a_store_from_one_machine_keeps_its_objects_and_cursors() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_does_not_match_is_named_and_nothing_is_written() {
     let mut cluster = Cluster::configured().await;
     let right = cluster.configurations[3].clone();
@@ -94,6 +96,7 @@ async fn a_node_that_does_not_match_is_named_and_nothing_is_written() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_running_store_does_not_use_a_foreign_drive_or_a_wrong_clock() {
     let mut cluster = Cluster::healthy().await;
     let foreign: Vec<_> = (0..8).map(|slot| cluster.dir.path().join(format!("foreign{slot}"))).collect();

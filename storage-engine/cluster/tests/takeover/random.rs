@@ -356,16 +356,19 @@ fn for_each_seed_with(pools: u8, schedule: impl AsyncFn(&mut Simulation, Arc<Ser
 }
 
 #[test]
+#[ignore = "slow"]
 fn competing_primaries_lose_nothing_and_stay_linearizable() -> Verdict {
     for_each_seed(async |simulation, primary| simulation.mixed_faults(primary).await)
 }
 
 #[test]
+#[ignore = "slow"]
 fn inherited_writes_are_decided_once() -> Verdict {
     for_each_seed(async |simulation, _| simulation.short_terms().await)
 }
 
 #[test]
+#[ignore = "slow"]
 fn returning_nodes_are_healed_without_a_takeover() -> Verdict {
     for_each_seed(async |simulation, primary| simulation.lasting_term(primary).await)
 }

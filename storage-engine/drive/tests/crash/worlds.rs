@@ -202,6 +202,7 @@ fn overwrite() -> World {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nothing_is_lost_and_nothing_returns_in_any_order() {
     for world in [deletion(1, 2), deletion(2 << 10, 2), overwrite()] {
         let states = world.explore().await.unwrap();
@@ -211,6 +212,7 @@ async fn nothing_is_lost_and_nothing_returns_in_any_order() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn bugs_planted_in_compaction_are_found() {
     let bugs = [
         (Planted::NothingRestated, overwrite()),

@@ -135,6 +135,7 @@ impl Simulation {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pools_are_added_and_drained_without_a_lost_or_stale_write() -> Verdict {
     for_each_seed_with(2, async |simulation, primary| simulation.changing_pools(primary).await)
 }
