@@ -14,7 +14,7 @@ check *BASE:
 only +TESTS:
     bin/check --only {{TESTS}}
 
-# Every test.
+# The quick tests, which need no other programs.
 test:
     cargo test --workspace --locked
 
@@ -47,41 +47,53 @@ s3-suites SUITE *ARGS:
 release binary="":
     bin/release {{binary}}
 
-# What CI runs.
-ci:
-    bash .ci/run
+# Install the third-party programs that tests and linters need (Debian, root, micromamba), or some: `just tools servers`.
+tools *GROUPS:
+    .ci/install {{GROUPS}}
+
+# The tests that CI adds to the quick ones, or those whose name matches: `just slow local::drill`.
+slow name="":
+    python3 .ci/ignored_tests.py 'slow|needs .*' {{quote(name)}}
+
+# What CI runs, or some of its steps: `just ci scripts clippy`.
+ci *STEPS:
+    bash .ci/run {{STEPS}}
+
+# Everything that must pass before a release. It takes hours, and resumes where it stopped: `just release-check --status`.
+release-check *STEPS:
+    bin/release-check {{STEPS}}
 
 # The simulator over many seeds of one simulated hour each, and what went wrong in them: `just world 10000`.
 world seeds="2000":
-    SIM_SEEDS={{seeds}} cargo test --workspace --locked --test simulation sim_links:: -- --nocapture
+    SIM_SEEDS={{seeds}} cargo test --workspace --locked --test simulation sim_links:: -- --include-ignored --nocapture --skip _replay
 
 # One seed again: `just replay 0x5eed`.
 replay seed:
-    SEED={{seed}} cargo test --workspace --locked --test simulation sim_replay -- --nocapture
+    SEED={{seed}} cargo test --workspace --locked --test simulation sim_replay -- --include-ignored --nocapture
 
 # The real shell, frames and TLS of two or three sites under a simulated network: `just wire 500`.
 wire seeds="100":
-    WIRE_SEEDS={{seeds}} cargo test --workspace --locked --test simulation -- --nocapture wire:: wire_verdicts::verdicts
+    WIRE_SEEDS={{seeds}} cargo test --workspace --locked --test simulation -- --include-ignored --nocapture wire:: wire_verdicts::verdicts --skip _replay
 
 # Simulate deciding sites, takeovers and synchronous replication on the real store: `just wire-coordination 100`.
 wire-coordination seeds="30":
-    WIRE_SEEDS={{seeds}} cargo test --workspace --locked --test simulation -- --nocapture wire_coordination:: --skip finds::
+    WIRE_SEEDS={{seeds}} cargo test --workspace --locked --test simulation -- --include-ignored --nocapture wire_coordination:: --skip finds::
 
 # One seed of either again, by the line that a failure printed: `just wire-again 0x31e0003 wire_replay`.
 wire-again seed test:
-    SEED={{seed}} cargo test --workspace --locked --test simulation wire::{{test}} -- --exact --nocapture
+    SEED={{seed}} cargo test --workspace --locked --test simulation wire::{{test}} -- --include-ignored --exact --nocapture
 
 # Changed inputs at every reader of requests, documents, drives and messages, so many seconds each: `just fuzz 600`.
 fuzz seconds="60":
-    FUZZ_SECONDS={{seconds}} cargo test --workspace --locked --lib --test engine --test takeover fuzz -- --nocapture
+    FUZZ_SECONDS={{seconds}} cargo test --workspace --locked --lib --test engine --test takeover fuzz -- --include-ignored --nocapture
 
 # Real processes under kill -9, pauses and a bad network: `just kill 1000`.
 kill kills="200":
-    KILLS={{kills}} cargo test --workspace --locked --test system -- --nocapture --test-threads 1 local::drives:: local::mesh:: local::one_store::
+    KILLS={{kills}} cargo test --workspace --locked --test system -- --include-ignored --nocapture --test-threads 1 local::drives:: local::mesh:: local::one_store::
 
 # A run of kills again, by the seed that a failure printed.
 kill-again seed test:
-    SEED={{seed}} cargo test --workspace --locked --test system {{test}} -- --nocapture
+    SEED={{seed}} cargo test --workspace --locked --test system {{test}} -- --include-ignored --nocapture
 
 # Code of one module (link, journal, version) changed at random; its unit tests must notice (cargo install --locked cargo-mutants).
 # Minutes for each change: `just mutants link --shard 0/50` does a fiftieth; what is changed stands in .cargo/mutants.toml.
@@ -90,16 +102,21 @@ mutants module *ARGS:
 
 # Simulated drives that hang, are pulled, replaced, put back and healed under load: `just drives 1000`.
 drives seeds="200":
-    DRIVE_SEEDS={{seeds}} cargo test --workspace --locked --test engine -- --nocapture simulator::drives_that_are_lost simulator::redundancy::
+    DRIVE_SEEDS={{seeds}} cargo test --workspace --locked --test engine -- --include-ignored --nocapture simulator::drives_that_are_lost simulator::tiers_ simulator::redundancy:: read_only::a_store
 
 # Simulate pools that are added, filled, drained and removed under load and power cuts: `just pools 500`.
 pools seeds="100":
-    POOL_SEEDS={{seeds}} cargo test --workspace --locked --test engine growth::
+    POOL_SEEDS={{seeds}} cargo test --workspace --locked --test engine growth:: -- --include-ignored
+
+# Simulate competing primaries and elections: `just takeover 200`.
+takeover seeds="50":
+    TAKEOVER_SEEDS={{seeds}} CONSENSUS_SEEDS={{seeds}} cargo test --locked -p storage-cluster -p storage-consensus -p test-support -- --include-ignored random:: recovery::
 
 # Bugs planted on purpose; the simulators and the wire ring must find each.
 planted-bugs:
-    cargo test --workspace --locked --test simulation -- --nocapture sim_planted:: wire_planted:: wire_verdicts::finds wire_coordination::finds
-    cargo test --workspace --locked --test engine simulator::planted:: -- --nocapture
+    cargo test --workspace --locked --test simulation -- --include-ignored --nocapture sim_planted:: wire_planted:: wire_verdicts::finds wire_coordination::finds
+    cargo test --workspace --locked --test engine -- --include-ignored --nocapture planted:: finds_injected_bugs
+    cargo test --workspace --locked --test system -- --include-ignored --nocapture finds_injected_bugs
 
 # Test the pods in kind clusters: `just e2e`, `just e2e smoke`, `just e2e list`. See e2e/clusters/README.md.
 e2e *ARGS:
@@ -109,21 +126,25 @@ alias clusters := e2e
 
 # Test migrations and sites on external stores with more seeds and kills: `just external 200 20`.
 external seeds="100" kills="10":
-    ISTHMUS_SEEDS={{seeds}} ISTHMUS_KILLS={{kills}} ISTHMUS_MIGRATE_KILLS={{kills}} cargo test --workspace --locked --test system external:: -- --nocapture
+    ISTHMUS_SEEDS={{seeds}} ISTHMUS_KILLS={{kills}} ISTHMUS_MIGRATE_KILLS={{kills}} cargo test --workspace --locked --test system external:: -- --include-ignored --nocapture --skip ceph
 
 # Test against a real Ceph gateway, in a Debian that the first run makes below FOLDER (root, debootstrap, 1.5 GB).
 ceph FOLDER PORT="7480":
-    ISTHMUS_CEPH=$(tests/foreign/ceph.sh start {{FOLDER}} {{PORT}} | tail -1) cargo test --workspace --locked --test system ceph -- --nocapture; tests/foreign/ceph.sh stop {{FOLDER}}
+    #!/usr/bin/env bash
+    set -euo pipefail
+    trap 'tests/foreign/ceph.sh stop "{{FOLDER}}"' EXIT
+    url=$(tests/foreign/ceph.sh start "{{FOLDER}}" {{PORT}} | tail -1)
+    ISTHMUS_CEPH=$url python3 .ci/ignored_tests.py 'release: needs Ceph'
 
-# Test against real Vault and OpenTofu's AWS provider. The first run installs them into target/services (micromamba, 2 GB).
+# Test against real Vault and OpenTofu's AWS provider. The first run installs them (micromamba, 2 GB).
 services:
-    test -x target/services/bin/tofu || micromamba create -y -p "$PWD/target/services" -c conda-forge opentofu terraform-provider-aws vault
-    cargo test --workspace --locked --test system local::outside:: -- --nocapture
+    .ci/install services aws-provider
+    cargo test --workspace --locked --test system local::outside:: -- --include-ignored --nocapture
 
 # Test conditionalWrites and synchronous with deltalake and OpenTofu under kill -9. The first run installs them (micromamba, 2 GB).
 guarantees commits="600" rounds="100":
-    test -x target/tables/bin/tofu || micromamba create -y -p "$PWD/target/tables" -c conda-forge deltalake pyarrow opentofu
-    ISTHMUS_COMMITS={{commits}} ISTHMUS_LOCK_ROUNDS={{rounds}} cargo test --workspace --locked --test system guarantees:: -- --nocapture
+    .ci/install tables
+    ISTHMUS_COMMITS={{commits}} ISTHMUS_LOCK_ROUNDS={{rounds}} cargo test --workspace --locked --test system guarantees:: -- --include-ignored --nocapture --skip latency:: --skip a_peer_of_a_release
 
 # Measure forwarded conditional writes and synchronous writes of 4 KiB over a link with a round trip of 50 ms.
 guarantees-latency writes="200":
@@ -135,5 +156,5 @@ nodes *ARGS:
 
 # Test the web console in Chromium, and save a screenshot of every page in target/screenshots. The first run installs Playwright (npm).
 console:
-    mkdir -p target/console && cp tests/console/package.json target/console/ && npm install --prefix target/console --silent
+    .ci/install console
     SCREENSHOTS="$PWD/target/screenshots" bin/check --only console

@@ -2,28 +2,30 @@
 
 usage: fixture_pools.py CHECK BINARY
 
-CHECK is a fixture's check-fixture.sh. Those scripts never change, so this one loads their Python code and adds a step before
-their `new_work`, which completes the open uploads, tries to delete locked versions and replicates new writes.
+CHECK is a fixture's check-fixture.sh. Those scripts never change, so this one loads their Python code and adds a step
+before their `new_work`, which completes the open uploads, tries to delete locked versions and replicates new writes.
 """
+
 import pathlib
 import shutil
 import subprocess
 import sys
+from typing import Any
 
 check, binary = (pathlib.Path(argument).resolve() for argument in sys.argv[1:])
 code = check.read_text().split("<<'PYTHON'\n")[1].rsplit("\nPYTHON", 1)[0]
 main = code.index("\nroot = ")
 sys.argv[1:] = [str(check.parent), str(binary)]
-script = {}
+script: dict[str, Any] = {}
 exec(code[:main], script)
 new_work = script["new_work"]
 
 
-def contents(site):
+def contents(site: Any) -> dict[str, Any]:
     return {name.text: script["describe"](site.s3, name.text) for name in site.s3.xml("GET", "/").iter("Name")}
 
 
-def move_to_new_pool(site):
+def move_to_new_pool(site: Any) -> None:
     before = contents(site)
     for command in ("add --drives pool2/{0...3}", "drain 1 --wait", "remove 1"):
         subprocess.run([binary, "store", "pool", *command.split()], cwd=site.dir, check=True, timeout=300)
@@ -33,7 +35,7 @@ def move_to_new_pool(site):
     assert contents(site) == before, f"{site.name} has changed in the drain"
 
 
-def new_work_in_new_pools(*arguments):
+def new_work_in_new_pools(*arguments: Any) -> Any:
     for site in script["sites"]:
         move_to_new_pool(site)
     if "rules_hold" in script:

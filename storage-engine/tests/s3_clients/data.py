@@ -2,10 +2,12 @@
 
 Called by `tests/s3_clients.rs` with ENDPOINT (plain HTTP), ACCESS_KEY and SECRET_KEY.
 """
+
 import os
 import pathlib
 import sys
 import tempfile
+from typing import Any
 
 ENDPOINT, KEY, SECRET = (os.environ[name] for name in ("ENDPOINT", "ACCESS_KEY", "SECRET_KEY"))
 os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL=ENDPOINT)
@@ -15,21 +17,27 @@ for told in ("AWS_REGION", "AWS_DEFAULT_REGION", "AWS_PROFILE"):
     os.environ.pop(told, None)
 
 
-def table():
+def table() -> Any:
     import pyarrow
 
     return pyarrow.table({"id": range(100_000), "name": [f"row {n} ü" for n in range(100_000)]})
 
 
-def pyarrow_():
+def pyarrow_() -> None:
     """A partitioned dataset, read back with a filter: many small files, ranges and a listing."""
     import pyarrow.compute as pc
     import pyarrow.dataset as ds
     from pyarrow import fs
 
     scheme, address = ENDPOINT.split("://")
-    store = fs.S3FileSystem(endpoint_override=address, scheme=scheme, access_key=KEY, secret_key=SECRET,
-                            allow_bucket_creation=True, allow_bucket_deletion=True)
+    store = fs.S3FileSystem(
+        endpoint_override=address,
+        scheme=scheme,
+        access_key=KEY,
+        secret_key=SECRET,
+        allow_bucket_creation=True,
+        allow_bucket_deletion=True,
+    )
     store.create_dir("by-pyarrow")
     parts = table().append_column("day", pc.bit_wise_and(table()["id"], 7))
     ds.write_dataset(parts, "by-pyarrow/events", format="parquet", partitioning=["day"], filesystem=store)
@@ -39,7 +47,7 @@ def pyarrow_():
     store.delete_dir("by-pyarrow")
 
 
-def s3fs_():
+def s3fs_() -> None:
     """Files as on a disk: written in parts, appended to, read from the middle, moved, found by pattern."""
     import s3fs
 
@@ -58,7 +66,7 @@ def s3fs_():
     store.rm("by-s3fs", recursive=True)
 
 
-def duckdb_():
+def duckdb_() -> None:
     """SQL over Parquet in the store, written and read by DuckDB itself."""
     import duckdb
 
@@ -69,17 +77,21 @@ def duckdb_():
         sql.execute(f"SET extension_directory = '{extensions}'")
     sql.execute("LOAD httpfs")
     scheme, address = ENDPOINT.split("://")
-    sql.execute(f"CREATE SECRET (TYPE s3, KEY_ID '{KEY}', SECRET '{SECRET}', ENDPOINT '{address}', URL_STYLE 'path', "
-                f"USE_SSL {scheme == 'https'})")
+    sql.execute(
+        f"CREATE SECRET (TYPE s3, KEY_ID '{KEY}', SECRET '{SECRET}', ENDPOINT '{address}', URL_STYLE 'path', "
+        f"USE_SSL {scheme == 'https'})"
+    )
     import boto3
 
     boto3.client("s3", region_name="us-east-1").create_bucket(Bucket="by-duckdb")
-    sql.execute("COPY (SELECT range AS id, range % 4 AS part FROM range(100000)) TO 's3://by-duckdb/t' "
-                "(FORMAT parquet, PARTITION_BY part)")
+    sql.execute(
+        "COPY (SELECT range AS id, range % 4 AS part FROM range(100000)) TO 's3://by-duckdb/t' "
+        "(FORMAT parquet, PARTITION_BY part)"
+    )
     assert sql.sql("SELECT sum(id) FROM 's3://by-duckdb/t/*/*.parquet' WHERE id < 10").fetchone() == (45,)
 
 
-def mlflow_():
+def mlflow_() -> None:
     """Artifacts of a run: a folder up, listed, down again, deleted."""
     import boto3
     from mlflow.store.artifact.artifact_repository_registry import get_artifact_repository

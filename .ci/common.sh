@@ -1,0 +1,49 @@
+# shellcheck shell=bash
+# The cache directory and the table of results, which the scripts here and bin/release-check share.
+
+ISTHMUS_CI_CACHE=$(realpath -m "${ISTHMUS_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/isthmus-ci}")
+# Debian installs nats-server in /usr/sbin. No S3 client may look for the credentials of the machine.
+export ISTHMUS_CI_CACHE PATH=$PATH:/usr/sbin AWS_EC2_METADATA_DISABLED=true
+
+# require_steps STEP... exits unless each argument is in the caller's array STEPS.
+require_steps() {
+  local name
+  for name; do
+    if [[ " ${STEPS[*]} " != *" $name "* ]]; then
+      echo "unknown step '$name': expected one of ${STEPS[*]}" >&2
+      exit 64
+    fi
+  done
+}
+
+# run_step DIRECTORY STEP runs the function step_STEP up to its first error, and records the result in the directory.
+# Do not call it in a condition, where the shell ignores errors.
+run_step() {
+  local began=$SECONDS code result=passed
+  printf '\n== %s\n' "$2"
+  rm -f "$1/$2.result"
+  set +e
+  (
+    set -e
+    "step_${2//-/_}"
+  )
+  code=$?
+  set -e
+  [ "$code" = 0 ] || result=FAILED
+  echo "$result $((SECONDS - began))" >"$1/$2.result"
+}
+
+has_passed() { grep -qs '^passed' "$1/$2.result"; }
+
+# report DIRECTORY STEP... prints a table, and fails unless every step has passed.
+report() {
+  local name result seconds code=0
+  printf '\n%-16s %-8s %7s\n' STEP RESULT SECONDS
+  for name in "${@:2}"; do
+    result='NOT RUN' seconds=-
+    [ ! -e "$1/$name.result" ] || read -r result seconds <"$1/$name.result"
+    printf '%-16s %-8s %7s\n' "$name" "$result" "$seconds"
+    [ "$result" = passed ] || code=1
+  done
+  return "$code"
+}
