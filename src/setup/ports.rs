@@ -1,7 +1,7 @@
 //! Chooses free ports that are saved in a configuration file, and must therefore still be free after a restart.
 //!
 //! For port 0 the kernel chooses from its ephemeral range, where any outgoing connection can take the port while the site is
-//! stopped. A chosen port is also reserved for a minute, so that sites and demos that start at the same time do not choose
+//! stopped. A chosen port is also reserved for a minute, so that sites that start at the same time do not choose
 //! it again before its server listens.
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
