@@ -72,7 +72,13 @@ mod finds {
             let line = failure.lines().next()?.to_owned();
             (line.contains(&format!("}}: {verdict}")) && line.contains(" is wrong: ")).then_some((seed, line))
         };
-        let found = (FIRST..FIRST + SEEDS_MAX).find_map(contradicted);
+        // These seeds have found the rarer bugs, so trying them first saves time.
+        let promising = match bug {
+            Planted::BackfillAgeForgotten => Some(FIRST + 2),
+            Planted::ChangedDifferenceIgnored => Some(FIRST + 9),
+            _ => None,
+        };
+        let found = promising.into_iter().chain(FIRST..FIRST + SEEDS_MAX).find_map(contradicted);
         let (seed, line) = found.unwrap_or_else(|| panic!("{bug:?} was not found within {SEEDS_MAX} seeds"));
         println!("{bug:?} found by seed {seed:#x}: {line:.200}");
     }

@@ -239,3 +239,35 @@ async fn a_version_that_changes_during_a_rebuild_is_not_skipped() {
         }
     }
 }
+
+/// Tags a version that one drive lacks without the store knowing it. Returns whether that drive then gets the version.
+async fn is_healed_after_a_change() -> bool {
+    let (store, _) = store_with(0, Versioning::Enabled).await;
+    let objects = &store.objects;
+    let bucket = objects.bucket(BUCKET).await.unwrap().id;
+    let empty = Box::pin(futures::stream::empty());
+    let id = objects.put(BUCKET, "template", NewObject::default(), empty).await.unwrap().version.id;
+    objects.settle().await;
+    store.heal_all().await;
+    let mut record = store.slots[1].read_key(bucket, "template").await.unwrap().records[0].clone().into_record();
+    record.version.key = "k".into();
+    for slot in &store.slots[..3] {
+        let op = DriveOp::Insert { record: record.clone().into(), shards: Vec::new() };
+        slot.call(DriveRequest { epoch: slot.epoch(), bucket, key: "k".into(), op }).await.unwrap();
+    }
+    objects.set_tags(BUCKET, "k", Some(id), [("team".to_owned(), "red".to_owned())].into()).await.unwrap();
+    objects.settle().await;
+    store.heal_all().await;
+    store.slots[3].read_key(bucket, "k").await.unwrap().records.iter().any(|record| record.version.birth.is_some())
+}
+
+#[tokio::test]
+async fn a_drive_that_gets_a_change_to_a_version_that_it_lacks_is_healed() {
+    assert!(is_healed_after_a_change().await);
+    #[cfg(debug_assertions)]
+    {
+        use storage_engine::drive::planted::{Planted, plant};
+        plant(Some(Planted::HalfJoined));
+        assert!(!is_healed_after_a_change().await, "the test does not notice the injected bug");
+    }
+}
