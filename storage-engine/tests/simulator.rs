@@ -584,7 +584,7 @@ fn the_first_seed_loses_nothing() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "release: many seeds"]
 fn drives_that_are_lost_and_healed_lose_nothing() {
     for seed in seeds() {
         println!("seed {seed}");

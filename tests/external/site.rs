@@ -50,7 +50,7 @@ async fn the_first_event_of_ceph_after_a_pause_arrives() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: many kills, and needs MinIO"]
 async fn a_site_on_minio_survives_kills_and_the_loss_of_its_journal() {
     let minio = Minio::start().await.expect("MinIO is installed");
     survives_kills(&minio.endpoint, "").await;

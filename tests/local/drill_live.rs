@@ -240,7 +240,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: a long drill"]
 async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_object() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
