@@ -3,6 +3,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# The build context has no .git, so pass --build-arg ISTHMUS_COMMIT=$(git rev-parse --short=8 HEAD).
+ARG ISTHMUS_COMMIT
 RUN cargo build --locked --profile dist -p isthmus
 RUN bin/image-root target/dist/isthmus /out && mv /out/data /data
 

@@ -25,6 +25,10 @@ const BLOCKING_THREADS_MAX: usize = 512;
 const BLOCKING_THREAD_IDLE: Duration = Duration::from_millis(100);
 
 fn main() -> ExitCode {
+    match isthmus_macros::commit!() {
+        "" => {}
+        commit => storage_engine::release::set_commit(commit),
+    }
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .expect("nothing installed a TLS provider before main");
