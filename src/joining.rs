@@ -136,12 +136,18 @@ impl Joining {
 
     /// Sends a request to a peer over mutual TLS. Returns `None` if the peer's version does not support it.
     async fn ask_if_known(&self, peer: &PeerDoc, question: &Question) -> Result<Option<Answer>, Error> {
+        let answer = self.exchange(peer, bytes(question)).await?;
+        if is_unknown_question(&answer) { Ok(None) } else { read(&answer, &peer.name).map(Some) }
+    }
+
+    /// Sends an encoded request to a peer, and returns the encoded response.
+    async fn exchange(&self, peer: &PeerDoc, question: Vec<u8>) -> Result<Vec<u8>, Error> {
         let site = self.own()?;
         let files = self.refs.towards(&site, peer).map_err(Error::unavailable)?;
         let identity = Identity::load(files).await.map_err(Error::unavailable)?;
         let mut settings = (*identity.configs().client).clone();
         settings.alpn_protocols = vec![visit::ASK.into()];
-        let answer = visit::ask(&peer.endpoint, &peer.server_name, settings, |_| bytes(question)).await;
+        let answer = visit::ask(&peer.endpoint, &peer.server_name, settings, |_| question).await;
         let (answer, host) = answer
             .map_err(|e| Error::Unreachable(format!("cannot reach peer {} at {}: {e}", peer.name, peer.endpoint)))?;
         let named =
@@ -152,7 +158,7 @@ impl Joining {
                 peer.endpoint, named.uri, peer.name
             )));
         }
-        if is_unknown_question(&answer) { Ok(None) } else { read(&answer, &peer.name).map(Some) }
+        Ok(answer)
     }
 
     /// Waits until the active resources satisfy `is_so`.
@@ -174,6 +180,9 @@ impl Joining {
 #[async_trait]
 impl Reception for Joining {
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
+        if let Some(answer) = self.answer_account_poll(&visitor, &question).await {
+            return answer;
+        }
         let question = serde_json::from_slice(&question);
         let line = question.as_ref().ok().and_then(|question| audit::begin(self, &visitor, question));
         let answer = match (question, &visitor.peer) {

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
 use std::time::Duration;
+use storage_engine::account::sharing;
 pub use storage_engine::account::{AccountAnswer, AccountRequest, Accounts};
 pub use storage_engine::api::{
     BucketInfo, DrillReply, DrillRequest, LostEntry, LostList, RemoteAnswer, RemoteRead, StoreHealth,
@@ -214,6 +215,11 @@ pub trait Administration: Send + Sync {
     /// Executes an account request. The change is effective on return. After [`Error::Unavailable`] it may still take
     /// effect.
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error>;
+    /// Passes on a message about the accounts that are shared with peers. Returns `None` if the store does not know them.
+    #[doc(hidden)]
+    async fn share(&self, _request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+        Ok(None)
+    }
 }
 
 /// Describes and creates the buckets of the local store.

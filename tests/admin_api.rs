@@ -1,4 +1,5 @@
 //! Tests the admin API with real processes. This file has the fixtures: a site, a signing client and the CLI.
+mod accounts;
 pub mod audit;
 mod authorization;
 mod browser;

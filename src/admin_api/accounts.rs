@@ -1,7 +1,7 @@
 //! The routes for users, groups, policies and keys: which actions each request needs, and why one was refused.
 use super::input::encode;
 use super::route::Intent;
-use super::{ApiError, ErrorCode};
+use super::{ApiError, ErrorCode, escalation};
 use storage_engine::access::canned_policies;
 use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, Holder};
 use storage_engine::object;
@@ -138,7 +138,13 @@ pub fn action_to_list(caller: &Caller) -> &'static str {
     [LIST_USERS, LIST_GROUPS, LIST_POLICIES].into_iter().find(|action| caller.may(action)).unwrap_or(LIST_USERS)
 }
 
-pub async fn whole_list(call: &AdminCall) -> Result<AccountList, ApiError> {
+/// Lists the accounts that a request is about, and the key that signed it.
+pub async fn list_about(call: &AdminCall, request: &AccountRequest) -> Result<AccountList, ApiError> {
+    let name = subject(request).map(|(_, name)| name).unwrap_or_default();
+    Ok(call.accounts.list_about(&[name, &call.caller.access_key]).await?)
+}
+
+async fn whole_list(call: &AdminCall) -> Result<AccountList, ApiError> {
     Ok(call.accounts.carry_out(AccountRequest::List).await?.accounts.unwrap_or_default())
 }
 
@@ -156,9 +162,10 @@ pub async fn list(call: &AdminCall) -> Result<AccountList, ApiError> {
 
 /// Runs an authorized request.
 pub async fn change(call: &AdminCall, request: AccountRequest) -> Result<AccountAnswer, ApiError> {
+    escalation::check_not_self(call, &request).map_err(ApiError::invalid)?;
     match call.accounts.carry_out(request.clone()).await {
         Err(object::Error::Invalid(message)) => {
-            let code = cause_of_refusal(&request, &whole_list(call).await?);
+            let code = cause_of_refusal(&request, &list_about(call, &request).await?);
             let may_list = LIST.iter().all(|action| call.caller.may(action));
             // The store's messages go on to list the names that exist.
             let message = if may_list { &message } else { message.split("; ").next().unwrap_or_default() };
@@ -200,7 +207,15 @@ pub async fn check_access(
     question: &AccessQuestion,
 ) -> Result<Decision, ApiError> {
     let Some(name) = name else { return Ok(call.caller.check_other(None, question).await?) };
-    if whole_list(call).await?.users.iter().find(|user| user.name == name).is_some_and(|user| user.disabled) {
+    if call
+        .accounts
+        .list_about(&[name])
+        .await?
+        .users
+        .iter()
+        .find(|user| user.name == name)
+        .is_some_and(|user| user.disabled)
+    {
         return Ok(Decision { allowed: false, why: format!("{name} is disabled and may do nothing") });
     }
     let user = call.accounts.now().users.by_name(name).cloned();

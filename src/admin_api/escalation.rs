@@ -1,8 +1,9 @@
 //! Keeps a caller from obtaining a key that has more permissions, or lasts longer, than the credentials in use.
+//! Also keeps callers from locking out themselves, or other users whom they may not disable.
 //!
 //! Both admin protocols use these checks. An error is the message of the denial.
 use storage_engine::access::action;
-use storage_engine::account::{AccountList, AccountRequest, ListedUser};
+use storage_engine::account::{AccountList, AccountRequest, ListedKey, ListedUser};
 use storage_engine::s3::admin::AdminCall;
 
 /// Checks that the caller may create or change a key of `owner` that expires at `ends_millis`.
@@ -36,6 +37,33 @@ pub fn check_policy(call: &AdminCall, name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that the caller may remove or disable a key of `owner`. Taking away the key that a user logs in with, or its only
+/// one, amounts to disabling the user.
+pub fn check_revocation(call: &AdminCall, owner: &ListedUser, access_key: &str) -> Result<(), String> {
+    let is_usable =
+        |key: &ListedKey| !key.disabled && key.ends_millis.is_none_or(|ends| call.objects.now_millis() < ends);
+    let has_another = owner.keys.iter().any(|key| key.access_key != access_key && is_usable(key));
+    let may_disable =
+        ["admin:DisableUser", "admin:DeleteUser", "admin:CreateUser"].iter().any(|it| call.caller.may(it));
+    if (access_key == owner.name || !has_another) && owner.name != call.caller.user.name && !may_disable {
+        return Err("Access denied: revoking another user's login key or only key also needs admin:DisableUser.".into());
+    }
+    Ok(())
+}
+
+/// Checks that callers do not lock themselves out. The error is that of an invalid request.
+pub fn check_not_self(call: &AdminCall, request: &AccountRequest) -> Result<(), &'static str> {
+    match request {
+        AccountRequest::RemoveUser { user } | AccountRequest::DisableUser { user, disabled: true }
+            // A configured user may remove the managed user whom it hides.
+            if *user == call.caller.user.name && !call.caller.user.is_unrestricted =>
+        {
+            Err("users cannot remove or disable themselves; ask another administrator")
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Applies the checks to a request of the admin API. The store itself refuses a user or key that does not exist.
 pub fn check_request(call: &AdminCall, request: &AccountRequest, list: &AccountList) -> Result<(), String> {
     match request {
@@ -48,6 +76,10 @@ pub fn check_request(call: &AdminCall, request: &AccountRequest, list: &AccountL
             let key = owner.keys.iter().find(|key| key.access_key == *access_key);
             key.map_or(Ok(()), |key| check_key(call, owner, key.ends_millis))
         }),
+        AccountRequest::RemoveKey { access_key } | AccountRequest::DisableKey { access_key, disabled: true } => {
+            let mut owners = list.users.iter().filter(|user| user.keys.iter().any(|key| key.access_key == *access_key));
+            owners.try_for_each(|owner| check_revocation(call, owner, access_key))
+        }
         AccountRequest::AddPolicy { policy, .. } => check_policy(call, policy),
         _ => Ok(()),
     }

@@ -1,88 +1,162 @@
 //! Copies the users that were created with the CLI at a peer, if that peer has `giveUsers` and this site has
 //! `takeUsers` enabled.
 //!
-//! The receiving site polls, so a peer can never push users. The local store keeps the copies while the peer is
-//! unreachable.
-use super::Joining;
+//! The receiving site polls, so a peer can never push users. The two stores decide what to send, and this module carries
+//! their messages. The local store keeps the copies while the peer is unreachable. `give` answers the polls.
+mod give;
+
 use super::error::Error;
 use super::message::{Answer, Question};
+use super::{Joining, is_unknown_question, read};
 use crate::rule::PeerDoc;
-use crate::store::{AccountAnswer, AccountRequest};
-use futures::future::join_all;
-use std::collections::BTreeSet;
+use crate::store::{AccountRequest, Administration};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use storage_engine::account::sharing::{Poll, Request, Response, Update};
 use storage_engine::worker::{self, Worker};
 
 /// The polling interval, and therefore how long a key that was removed at a peer still works here.
 const EVERY: Duration = Duration::from_secs(5);
+/// The most polls of one refresh. Updates grow, so that 16 polls can carry a full store.
+const ROUNDS_MAX: u32 = 32;
+
+/// The messages between two sites. An earlier release refuses them as an unknown [`Question`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Message {
+    AccountPoll(Poll),
+    AccountUpdate(Update),
+}
 
 impl Joining {
-    /// Polls the peers' users forever. The future is cancel-safe.
+    /// Polls the peers' users forever. A slow peer does not delay the others. The future is cancel-safe.
     pub async fn follow_users(&self) {
         let worker = Worker::start("peer-users");
-        let (mut followed, mut logged) = (None, BTreeSet::new());
+        let mut followed = None;
+        let mut expects_nobody = false;
+        let mut refreshes = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
+        let mut errors: BTreeMap<String, String> = BTreeMap::new();
         loop {
-            worker.pass(self.refresh_users(&mut followed, &mut logged)).await;
-            tokio::time::sleep(EVERY).await;
+            let peers = self.peers_where(|peer| peer.take_users);
+            errors.retain(|site, _| peers.iter().any(|peer| peer.site_id == *site && !peer.suspend));
+            let idle = peers.into_iter().filter(|peer| busy.insert(peer.site_id.clone()));
+            refreshes.extend(idle.map(|peer| self.refresh_users(peer)));
+            let earlier_errors = errors.clone();
+            let announce = worker.pass(async {
+                self.announce_peers(&mut followed, &mut expects_nobody).await;
+                earlier_errors.values().for_each(worker::fail_quietly);
+            });
+            let mut has_left = false;
+            let collect = async {
+                while let Some((site, error)) = refreshes.next().await {
+                    busy.remove(&site);
+                    has_left |= self.peers_where(|peer| peer.take_users && peer.site_id == site).is_empty();
+                    let before = errors.remove(&site);
+                    if let Some(why) = error {
+                        if before.as_ref() != Some(&why) {
+                            tracing::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
+                        }
+                        errors.insert(site, why);
+                    }
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                _ = futures::future::join(announce, tokio::time::sleep(EVERY)) => {}
+                () = collect => {}
+            }
+            // A refresh that outlasted the trust in its peer may have brought the users back.
+            followed.take_if(|_| has_left);
         }
     }
 
-    /// Polls each peer once. `followed` holds the peers that the store was last told to follow, and `logged` the errors of the
-    /// previous round.
-    async fn refresh_users(&self, followed: &mut Option<Vec<String>>, logged: &mut BTreeSet<String>) {
-        let (peers, is_complete): (Vec<PeerDoc>, _) = {
+    fn peers_where(&self, selects: impl Fn(&PeerDoc) -> bool) -> Vec<PeerDoc> {
+        self.rules.borrow().rules.peers.values().filter(|peer| selects(peer)).cloned().collect()
+    }
+
+    /// Tells the store which peers share users with it. `followed` holds the peers whose users it was last told to keep.
+    /// The expected peers are repeated unless there are none, because a store forgets them when it restarts.
+    async fn announce_peers(&self, followed: &mut Option<Vec<String>>, expects_nobody: &mut bool) {
+        let Some(store) = &self.accounts else { return };
+        let (takes, gives, is_complete) = {
             let snapshot = self.rules.borrow();
-            (snapshot.rules.peers.values().filter(|peer| peer.take_users).cloned().collect(), snapshot.is_complete())
+            let sites = |selects: fn(&&PeerDoc) -> bool| {
+                Vec::from_iter(snapshot.rules.peers.values().filter(selects).map(|peer| peer.site_id.clone()))
+            };
+            (sites(|peer| peer.take_users), sites(|peer| peer.give_users), snapshot.is_complete())
         };
-        let names: Vec<String> = peers.iter().map(|peer| peer.site_id.clone()).collect();
+        let warn = |error| worker::fail("Cannot tell the store which peers' users to keep; will retry.", error);
+        let is_empty = takes.is_empty() && gives.is_empty();
+        if !(is_empty && *expects_nobody) {
+            let told = store.share(Request::Expect { takes: takes.clone(), gives }).await;
+            *expects_nobody = told.map_err(warn).is_ok() && is_empty;
+        }
         if !is_complete {
             // An unreadable resource may be a Peer whose users are still needed.
             *followed = None;
-        } else if self.accounts.is_some() && followed.as_ref() != Some(&names) {
-            // A store that does not answer is asked again in the next round.
-            let told = self.administer(AccountRequest::FollowOnly { peers: names.clone() }).await;
-            let warning = "Cannot tell the store which peers' users to keep; will retry.";
-            *followed = told.map_err(|error| worker::fail(warning, error)).ok().map(|_| names);
+        } else if followed.as_ref() != Some(&takes) {
+            let told = store.administer(AccountRequest::FollowOnly { peers: takes.clone() }).await;
+            *followed = told.map_err(warn).ok().map(|_| takes);
         }
-        let taken = join_all(peers.iter().filter(|peer| !peer.suspend).map(|peer| self.take_users(peer))).await;
-        let troubles: BTreeSet<String> =
-            taken.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect();
-        for why in troubles.difference(logged) {
-            tracing::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
-        }
-        troubles.iter().for_each(worker::fail_quietly);
-        *logged = troubles;
     }
 
-    async fn take_users(&self, peer: &PeerDoc) -> Result<(), Error> {
+    /// Refreshes the users of one peer. Returns its site ID, and the error unless an operator suspended it.
+    async fn refresh_users(&self, peer: PeerDoc) -> (String, Option<String>) {
+        let error = if peer.suspend {
+            Some(format!("Peer {} is suspended", peer.name))
+        } else {
+            self.take_users(&peer).await.err().map(|error| error.to_string())
+        };
+        // A store that misses this reports the copy as out of date.
+        _ = self.share(Request::Refreshed { peer: peer.site_id.clone(), error: error.clone() }).await;
+        (peer.site_id, error.filter(|_| !peer.suspend))
+    }
+
+    async fn take_users(&self, doc: &PeerDoc) -> Result<(), Error> {
+        let peer = || doc.site_id.clone();
+        for round in 0..ROUNDS_MAX {
+            let Some(Response::Poll(poll)) = self.share(Request::Begin { peer: peer(), round }).await? else {
+                return self.take_users_at_once(doc).await;
+            };
+            let answer = self.exchange(doc, Message::AccountPoll(poll).to_bytes()).await?;
+            if is_unknown_question(&answer) {
+                return self.take_users_at_once(doc).await;
+            }
+            let Ok(Message::AccountUpdate(update)) = serde_json::from_slice(&answer) else {
+                return read(&answer, &doc.name).and(Err(Error::unexpected_response(&doc.name)));
+            };
+            if let Some(Response::Done) = self.share(Request::Take { peer: peer(), update }).await? {
+                return Ok(());
+            }
+        }
+        Err(Error::Unavailable(format!("{} did not send all of its users in {ROUNDS_MAX} responses", doc.name)))
+    }
+
+    /// Uses the request of earlier releases, for a peer or a local store that knows no other.
+    async fn take_users_at_once(&self, peer: &PeerDoc) -> Result<(), Error> {
         let Answer::Users(accounts) = self.ask(peer, &Question::Users).await? else {
             return Err(Error::unexpected_response(&peer.name));
         };
-        self.administer(AccountRequest::Follow { peer: peer.site_id.clone(), accounts }).await.map(drop)
+        self.administration()?.administer(AccountRequest::Follow { peer: peer.site_id.clone(), accounts }).await?;
+        Ok(())
     }
 
-    /// Answers a peer that asks for the users of this site.
-    pub(super) async fn give_users(&self, peer: &str) -> Result<Answer, Error> {
-        let (doc, own) = (self.peer(peer)?, self.own()?.site_id);
-        if !doc.give_users {
-            return Err(Error::Denied(format!(
-                "{own} does not share its users with {peer}; set `giveUsers: Enabled` in Peer {peer} at {own}"
-            )));
-        }
-        if doc.suspend {
-            return Err(Error::Denied(format!("{peer} is suspended at {own}")));
-        }
-        let exported = self.administer(AccountRequest::Export).await?.export;
-        exported
-            .map(Answer::Users)
-            .ok_or_else(|| Error::Unavailable("the store's users cannot be read at the moment; try again later".into()))
+    async fn share(&self, request: Request) -> Result<Option<Response>, Error> {
+        Ok(self.administration()?.share(request).await?)
     }
 
-    async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
-        let accounts = self
-            .accounts
-            .as_ref()
-            .ok_or_else(|| Error::Unsupported("this site's store does not support user management".into()))?;
-        Ok(accounts.administer(request).await?)
+    fn administration(&self) -> Result<&dyn Administration, Error> {
+        let unsupported = || Error::Unsupported("this site's store does not support user management".into());
+        self.accounts.as_deref().ok_or_else(unsupported)
+    }
+}
+
+impl Message {
+    fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a message has plain fields")
     }
 }

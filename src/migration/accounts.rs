@@ -17,7 +17,7 @@ pub use export::EXPORT_BYTES_MAX;
 use export::{Export, Root};
 use hyper::Method;
 use serde::{Deserialize, Serialize};
-use storage_engine::account::{ACCOUNTS_BYTES_MAX, AccountList};
+use storage_engine::account::{ACCOUNTS_CAPACITY_BYTES, AccountList, MIGRATION_SOURCE};
 
 /// The subject of findings about the accounts as a whole.
 pub(super) const SUBJECT: &str = "accounts";
@@ -39,7 +39,7 @@ pub struct Summary {
 /// Makes the imported accounts equal to those in `export`, or to MinIO's current ones. Other accounts are not changed.
 ///
 /// # Errors
-/// The accounts could not be read completely, or the store refused them. The previous import then stays active.
+/// The accounts could not be read completely, or the store refused them. A refused import still applies revocations.
 pub async fn import(rest: &Rest, export: Option<&[u8]>, store: &dyn Administration) -> Result<Summary, Error> {
     let Some(export) = read(rest, export).await? else { return Ok(not_minio()) };
     let from = source_name(&rest.endpoint().url);
@@ -62,12 +62,12 @@ pub async fn release(url: &str, store: &dyn Administration) -> Result<(), Error>
 pub(super) async fn preview(rest: &Rest, export: Option<&[u8]>) -> Result<Summary, Error> {
     let Some(export) = read(rest, export).await? else { return Ok(not_minio()) };
     let (accounts, mut summary) = convert(&export, &AccountList::default(), &source_name(&rest.endpoint().url));
-    let size_bytes = serde_json::json!(accounts).to_string().len();
-    if size_bytes > ACCOUNTS_BYTES_MAX {
+    let size_bytes = accounts.size_bytes();
+    if size_bytes > ACCOUNTS_CAPACITY_BYTES {
         let message = format!(
             "they take {} KiB, and a store holds {} KiB; remove unused users, service accounts and policies at MinIO",
             size_bytes >> 10,
-            ACCOUNTS_BYTES_MAX >> 10
+            ACCOUNTS_CAPACITY_BYTES >> 10
         );
         summary.findings.push(Finding::blocker("TooManyAccounts", SUBJECT, message));
     }
@@ -75,7 +75,7 @@ pub(super) async fn preview(rest: &Rest, export: Option<&[u8]>) -> Result<Summar
 }
 
 fn source_name(url: &str) -> String {
-    format!("MinIO at {}", url.trim_end_matches('/'))
+    format!("{MIGRATION_SOURCE}{}", url.trim_end_matches('/'))
 }
 
 fn not_minio() -> Summary {

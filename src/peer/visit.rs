@@ -27,8 +27,10 @@ pub const JOIN: &[u8] = b"isthmus-join/1";
 pub const ASK: &[u8] = b"isthmus-ask/1";
 /// The maximum size of a request, which unauthenticated clients may send. A join request with its CA takes a few KiB.
 const QUESTION_BYTES_MAX: u32 = 64 << 10;
-/// Longest message: an answer may have all users of a store, 384 KiB.
+/// The maximum size of a peer's request, and of the response to a join request.
 const MESSAGE_BYTES_MAX: u32 = 512 << 10;
+/// The maximum size of an authenticated peer's response, which may have all accounts of its store.
+const RESPONSE_BYTES_MAX: u32 = 40 << 20;
 /// The timeout for one exchange. The responder may have to connect back and wait for a resource to become active.
 pub const VISIT_MAX: Duration = Duration::from_secs(30);
 /// The timeout for connecting back to a site, short enough to try two addresses in one exchange.
@@ -185,9 +187,10 @@ pub async fn ask(
         let certificates = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         let channel = connection.export_keying_material(Channel::default(), EXPORTER, None);
         let channel = channel.map_err(|e| NoAnswer(e.to_string()))?;
+        let bytes_max = if connection.alpn_protocol() == Some(ASK) { RESPONSE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let cut = |e: io::Error| NoAnswer(format!("the connection failed: {e}"));
-        write_message(&mut line, &question(&channel)).await.map_err(cut)?;
-        let answer = read_message(&mut line, MESSAGE_BYTES_MAX).await.map_err(cut)?;
+        write_message(&mut line, &question(&channel), MESSAGE_BYTES_MAX).await.map_err(cut)?;
+        let answer = read_message(&mut line, bytes_max).await.map_err(cut)?;
         Ok((answer, Host { channel, certificates }))
     };
     let late = |_| NoAnswer(format!("no response within {}s", VISIT_MAX.as_secs()));
@@ -207,13 +210,13 @@ pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     let bytes_max = if peer.is_some() { MESSAGE_BYTES_MAX } else { QUESTION_BYTES_MAX };
     let question = tokio::time::timeout(HANDSHAKE_MAX, read_message(&mut line, bytes_max)).await??;
     let answer = reception.answer(Visitor { from, peer, channel }, question).await;
-    write_message(&mut line, &answer).await?;
+    write_message(&mut line, &answer, RESPONSE_BYTES_MAX).await?;
     line.shutdown().await
 }
 
 /// A message is its length in four bytes, big-endian, and its bytes.
-async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(message.len()).ok().filter(|length| *length <= MESSAGE_BYTES_MAX);
+async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8], bytes_max: u32) -> io::Result<()> {
+    let length = u32::try_from(message.len()).ok().filter(|length| *length <= bytes_max);
     line.write_u32(length.ok_or_else(|| io::Error::other("the message exceeds the size limit"))?).await?;
     line.write_all(message).await?;
     line.flush().await

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What the store calls them, where somebody wants to change one by hand.
-const SOURCE: &str = "a StoreUser document";
+const SOURCE: &str = storage_engine::account::RESOURCE_SOURCE;
 
 /// Syncs the StoreUser resources to the store after every change, until `stop`. Cancel-safe.
 pub async fn bring(

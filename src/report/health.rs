@@ -181,7 +181,7 @@ impl SiteReport {
             format!("{full} of {of} drives are full or nearly full: delete objects, enlarge the disks or add a pool");
         all.add("DriveFull", full, "drives full", status, message);
         if let Some(trouble) = &store.accounts_trouble {
-            let message = format!("users, groups or policies are invalid: {trouble}");
+            let message = format!("users, groups or policies are invalid or out of date: {trouble}");
             all.add("AccountsBroken", 1, "invalid user, group or policy configurations", status, message);
         }
         // A file that cannot be read causes the same error for accounts and pools.

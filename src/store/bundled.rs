@@ -10,6 +10,7 @@ use super::{
 };
 use async_trait::async_trait;
 use std::ops::Range;
+use storage_engine::account::sharing;
 use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::audit::AuditEntry;
@@ -27,6 +28,10 @@ pub struct BundledStore(pub Objects);
 impl Administration for Accounts {
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
         self.carry_out(request).await
+    }
+
+    async fn share(&self, request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+        Accounts::share(self, request).await.map(Some)
     }
 }
 

@@ -5,6 +5,10 @@
 //! the CLI, StoreUser resources and peers (`commands`, `follow`). An invalid change leaves the snapshot as it was. A
 //! `transaction` makes several changes at once, and can give a configured user more keys (`added_keys`).
 //!
+//! Each account is an `entry` of a `table`. A transaction edits only the entries in its `scope`, and `commit` writes those that
+//! changed (`stored`) and audits them (`describe`). `sharing` and `import` bring the accounts of other sites, whose names
+//! `source` keeps apart from local ones.
+//!
 //! `assume` issues temporary credentials (`session`), also for web identities (`issuer`, `jwt`). `history` and `recreated`
 //! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
 //! whose behalf long-running work runs. Authorization is in `access`.
@@ -13,9 +17,13 @@ mod as_sent;
 mod assume;
 mod bearer;
 mod commands;
+mod commit;
+mod describe;
+mod entry;
 mod follow;
 mod fresh;
 mod history;
+mod import;
 mod issuer;
 mod jwt;
 mod list;
@@ -24,7 +32,13 @@ mod policy_warnings;
 mod principal;
 mod recreated;
 mod roster;
+mod scope;
 mod session;
+#[doc(hidden)]
+pub mod sharing;
+mod source;
+mod stored;
+mod table;
 mod transaction;
 
 pub use assume::{AssumeError, SessionKeys, SignerError};
@@ -33,11 +47,14 @@ pub use fresh::ReadAgain;
 pub use issuer::{ReadUrl, TokenError};
 pub use list::{AccountList, ListedGroup, ListedKey, ListedPolicy, ListedUser};
 pub use managed::{
-    ACCOUNTS_BYTES_MAX, KeyRestriction, ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser, Secret,
+    ACCOUNTS_BYTES_MAX, ACCOUNTS_CAPACITY_BYTES, KeyRestriction, ManagedAccounts, ManagedGroup, ManagedKey,
+    ManagedPolicy, ManagedUser, Secret,
 };
 pub(crate) use principal::{Credentials, Principal};
 pub(crate) use recreated::RecreatedUsers;
 pub use roster::{Declaration, Roster};
+pub(crate) use source::unqualified;
+pub use source::{MIGRATION_SOURCE, RESOURCE_SOURCE};
 pub use transaction::{KeyChange, Transaction};
 
 use crate::config::{self, SECRET_BYTES_MIN, Settings};
@@ -45,12 +62,13 @@ use crate::entropy;
 use crate::object::{Error, Objects};
 use crate::version::Hlc;
 use issuer::IssuerKeys;
-use managed::Kept;
 use recreated::Moment;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use stored::Stored;
+use table::{Draft, Table};
 
 /// The former name of [`ManagedAccounts`].
 #[deprecated(note = "renamed to `ManagedAccounts`")]
@@ -72,9 +90,6 @@ pub type MadeKey = ManagedKey;
 #[deprecated(note = "renamed to `ManagedPolicy`")]
 pub type MadePolicy = ManagedPolicy;
 
-/// How often a change is tried again because somebody else changed the accounts in between.
-const RACES_MAX: usize = 16;
-
 /// The error for a secret key file that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the secret key in {}", .file.display())]
@@ -95,17 +110,25 @@ pub struct Accounts {
     read_url: OnceLock<ReadUrl>,
     /// One change at a time: the state must not go back.
     changing: tokio::sync::Mutex<()>,
+    sharing: sharing::State,
 }
 
 /// What the present state is made of.
+#[derive(Default)]
 struct Parts {
     declared: Declaration,
     /// When `declared` took effect.
     declared_at: Moment,
     /// The managed accounts as they are stored; `None`: they could not be read yet.
-    made: Option<ManagedAccounts>,
-    /// A write failed but may still take effect, so `made` must be read again.
-    is_uncertain: bool,
+    made: Option<Arc<Stored>>,
+    /// The stored accounts with the present configuration recorded in their history.
+    active: Draft,
+    /// The source of a write that has not succeeded but may still take effect, so that `made` must be read again.
+    unconfirmed: Option<String>,
+    /// Counts the changes of the roster.
+    revision: u64,
+    /// The last revision that may have affected the accounts of other sources.
+    bulk_revision: u64,
     /// Why the configuration was not taken when it was last read; `None`: it was.
     refused: Option<String>,
 }
@@ -115,12 +138,12 @@ impl Accounts {
     /// [`Accounts::read_made`] loads them.
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
         // Settings with problems are refused before; without users nobody is let in.
-        let roster = Roster::new(&declared, &ManagedAccounts::default()).unwrap_or_default();
+        let roster = Roster::of_configuration(&declared).unwrap_or_default();
         policy_warnings::log(&Default::default(), &roster.users);
         let now = RwLock::new(Arc::new(roster));
         let millis = objects.now_millis();
         let declared_at = Moment { millis, hlc: Hlc::from_millis(millis).bits() };
-        let parts = Mutex::new(Parts { declared, declared_at, made: None, is_uncertain: false, refused: None });
+        let parts = Mutex::new(Parts { declared, declared_at, ..Parts::default() });
         Accounts {
             objects,
             now,
@@ -129,6 +152,7 @@ impl Accounts {
             issuer_keys: IssuerKeys::default(),
             read_url: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
+            sharing: sharing::State::default(),
         }
     }
 
@@ -175,41 +199,8 @@ impl Accounts {
         if parts.declared == declared {
             return Ok(false);
         }
-        let now = self.moment();
-        self.enter(roster_of(&declared, now, parts.made.clone().unwrap_or_default())?);
-        (parts.declared, parts.declared_at) = (declared, now);
+        self.activate(&mut parts, declared, self.moment())?;
         Ok(true)
-    }
-
-    /// Loads the accounts created at run time from the drives, unless they are already loaded. Also records added and removed
-    /// configured users, so that reused user names are detected.
-    ///
-    /// # Errors
-    /// Too few drives answered, or the stored accounts are corrupt. Managed users are denied until a call succeeds.
-    pub async fn read_made(&self) -> Result<(), Error> {
-        self.load().await?;
-        let is_recorded = {
-            let parts = self.parts();
-            parts.made.as_ref().is_none_or(|made| parts.with_configuration(made.clone()) == *made)
-        };
-        if !is_recorded && let Err(error) = self.change_made(|made| Ok((made.clone(), ()))).await {
-            crate::worker::fail("Cannot record the names of the configured users; retrying.", error);
-        }
-        Ok(())
-    }
-
-    /// Loads the accounts created at run time, and writes nothing.
-    pub(crate) async fn load(&self) -> Result<(), Error> {
-        let _turn = self.changing.lock().await;
-        let is_known = {
-            let parts = self.parts();
-            parts.made.is_some() && !parts.is_uncertain
-        };
-        if !is_known {
-            let kept = Kept::read(&self.objects).await?;
-            self.take(kept.made)?;
-        }
-        Ok(())
     }
 
     fn moment(&self) -> Moment {
@@ -223,96 +214,29 @@ impl Accounts {
     /// the write; the change may still take effect.
     pub async fn carry_out(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
         self.load().await?;
-        if request == AccountRequest::List {
-            let parts = self.parts();
-            let accounts =
-                list::list(&parts.declared, parts.made.as_ref().unwrap_or(&ManagedAccounts::default()), self.place());
-            return Ok(AccountAnswer { accounts: Some(accounts), ..AccountAnswer::default() });
-        }
-        if request == AccountRequest::Export {
-            let export = self.parts().made.as_ref().map(ManagedAccounts::exported);
-            return Ok(AccountAnswer { export, ..AccountAnswer::default() });
-        }
-        let key = self.change_made(|made| self.changed(made, &request)).await?;
-        Ok(AccountAnswer { key, ..AccountAnswer::default() })
-    }
-
-    /// Replaces the managed accounts with the result of `change`.
-    async fn change_made<T>(
-        &self,
-        change: impl Fn(&ManagedAccounts) -> Result<(ManagedAccounts, T), String>,
-    ) -> Result<T, Error> {
-        let _turn = self.changing.lock().await;
-        for _ in 0..RACES_MAX {
-            let kept = Kept::read(&self.objects).await?;
-            let before = self.parts().with_configuration(kept.made.clone());
-            let (mut made, done) = change(&before).map_err(Error::Invalid)?;
-            made.drop_unused_generated_policies();
-            made.record_changes(&before, self.moment());
-            let made = self.parts().with_configuration(made);
-            let replaced = kept.replace(&self.objects, made).await;
-            if replaced.is_err() {
-                self.parts().is_uncertain = true;
+        let mut answer = AccountAnswer::default();
+        let apply = |steps: &mut Transaction<'_>| steps.apply(request.clone());
+        match &request {
+            AccountRequest::List => {
+                let (declared, table) = self.snapshot();
+                answer.accounts = Some(list::list(&declared, &table.whole(), self.place()));
             }
-            if let Some(kept) = replaced? {
-                self.take(kept.made)?;
-                return Ok(done);
+            AccountRequest::Export => answer.export = Some(self.export().await?),
+            AccountRequest::Replace { from, accounts, .. } => Box::pin(self.import(&request, from, accounts)).await?,
+            AccountRequest::Follow { peer, accounts } => {
+                Box::pin(self.import(&request, &follow::source_of_peer(peer), accounts)).await?;
             }
+            AccountRequest::Adopt { from } => _ = self.commit(from, apply).await?,
+            AccountRequest::FollowOnly { .. } => _ = self.commit("a Peer resource", apply).await?,
+            _ => answer.key = self.transact(apply).await?,
         }
-        Err(Error::Unavailable("the accounts are being modified concurrently; retry the request".into()))
+        Ok(answer)
     }
 
-    /// What shall be after a request, and the key it makes.
-    fn changed(
-        &self,
-        before: &ManagedAccounts,
-        request: &AccountRequest,
-    ) -> Result<(ManagedAccounts, Option<NewKey>), String> {
-        let declared = self.parts().declared.clone();
-        if let Some(why) = declared.forbids(request, before, self.place()) {
-            return Err(why);
-        }
-        let mut made = before.clone();
-        let key = made.change(request.clone(), dice(), self.objects.now_millis())?;
-        if let Some(key) = &key {
-            config::check_access_key(&key.access_key)?;
-        }
-        let misfits = |made: &ManagedAccounts| Roster::new(&declared, made).map(|roster| roster.misfits);
-        let after = misfits(&made).map_err(|problems| problems.join("; "))?;
-        let is_partial = matches!(
-            request,
-            AccountRequest::Replace { kept: Some(_), .. }
-                | AccountRequest::Follow { .. }
-                | AccountRequest::FollowOnly { .. }
-        );
-        if is_partial {
-            return Ok((made, key));
-        }
-        let before = misfits(before).unwrap_or_default();
-        match after.into_iter().find(|misfit| !before.contains(misfit)) {
-            Some(misfit) => Err(misfit),
-            None => Ok((made, key)),
-        }
-    }
-
-    /// Activates these managed accounts.
-    fn take(&self, made: ManagedAccounts) -> Result<(), Error> {
-        let mut parts = self.parts();
-        self.enter(roster_of(&parts.declared, parts.declared_at, made.clone()).map_err(Error::Invalid)?);
-        (parts.made, parts.is_uncertain) = (Some(made), false);
-        drop(parts);
-        self.show_trouble();
-        Ok(())
-    }
-
-    fn enter(&self, mut roster: Roster) {
-        // Cached bucket policies are read again whenever this pointer changes.
-        let recreated = self.now().recreated.clone();
-        if recreated == roster.recreated {
-            roster.recreated = recreated;
-        }
-        policy_warnings::log(&self.now().users, &roster.users);
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(roster);
+    /// Returns the configured and the managed accounts of one moment.
+    fn snapshot(&self) -> (Declaration, Table) {
+        let parts = self.parts();
+        (parts.declared.clone(), parts.active.table.clone())
     }
 
     /// Keeps why the configuration was not taken. Returns what was kept before.
@@ -326,7 +250,7 @@ impl Accounts {
     fn show_trouble(&self) {
         let refused = self.parts().refused.clone();
         let misfits = self.now().misfits.clone();
-        let all: Vec<String> = refused.into_iter().chain(misfits).collect();
+        let all: Vec<String> = refused.into_iter().chain(misfits).chain(self.sharing.problems()).collect();
         self.objects.set_accounts_trouble((!all.is_empty()).then(|| all.join("; ")));
     }
 
@@ -336,26 +260,12 @@ impl Accounts {
     }
 }
 
-impl Parts {
-    /// `made` with the present configuration recorded in its history.
-    fn with_configuration(&self, mut made: ManagedAccounts) -> ManagedAccounts {
-        made.record_configuration(&self.declared, self.declared_at);
-        made
-    }
-}
-
 fn dice() -> commands::Dice {
     commands::Dice {
         access_key: entropy::access_key("ISTK"),
         secret_key: entropy::secret_key(),
         user_id: entropy::id().as_simple().to_string(),
     }
-}
-
-/// Builds the roster. A configuration takes effect at once, with the history that is stored shortly afterwards.
-fn roster_of(declared: &Declaration, declared_at: Moment, mut made: ManagedAccounts) -> Result<Roster, String> {
-    made.record_configuration(declared, declared_at);
-    Roster::new(declared, &made).map_err(|problems| problems.join("; "))
 }
 
 impl Declaration {

@@ -26,7 +26,7 @@ pub async fn update(request: &Request) -> Answer {
     let Update { group, members, is_remove } = request.json()?;
     let members = Vec::from_iter(members.unwrap_or_default());
     request.name_target(&format!("{group}: {} {}", if is_remove { "remove" } else { "add" }, members.join(",")));
-    let change = request.change(|steps, accounts| {
+    let change = request.change(members.iter().chain([&group]).map(String::as_str).collect(), |steps, accounts| {
         if let Err(missing) = lookup::group(accounts, &group) {
             if is_remove {
                 return Err(missing);
@@ -76,7 +76,9 @@ pub async fn set_status(request: &Request) -> Answer {
     let disabled = request.disables()?;
     let name = request.required("group")?;
     request.name_target(&format!("{name}: {}", status(disabled)));
-    request.change(|steps, accounts| Ok(steps.disable_group(&lookup::group(accounts, name)?.name, disabled)?)).await?;
+    request
+        .change(vec![name], |steps, accounts| Ok(steps.disable_group(&lookup::group(accounts, name)?.name, disabled)?))
+        .await?;
     empty(StatusCode::OK)
 }
 

@@ -73,7 +73,7 @@ pub async fn add(request: &Request) -> Answer {
     let ends_millis = change.ends_millis.flatten();
     let name = given(&fields.target_user).unwrap_or_else(|| request.call.caller.user.name.clone());
     let key = GivenKey { access_key: given(&fields.access_key), secret_key: change.secret_key.clone(), ends_millis };
-    let added = request.change(|steps, accounts| {
+    let added = request.change(vec![&name, key.access_key.as_deref().unwrap_or_default()], |steps, accounts| {
         let owner = lookup::user(accounts, &name)?;
         escalation::check_key(&request.call, owner, ends_millis).map_err(MinioError::denied)?;
         if accounts.users.iter().any(|user| Some(&user.name) == key.access_key.as_ref()) {
@@ -97,9 +97,11 @@ pub async fn update(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
     let (change, as_sent) = request.decrypted::<KeyFields>().await?.change()?;
     let only_disables = change == KeyChange { disabled: Some(true), ..KeyChange::default() };
-    let updated = request.change(|steps, accounts| {
+    let updated = request.change(vec![access_key], |steps, accounts| {
         let (owner, key) = lookup::service_key(accounts, access_key)?;
-        if !only_disables {
+        if only_disables {
+            escalation::check_revocation(&request.call, owner, access_key).map_err(MinioError::denied)?;
+        } else {
             escalation::check_key(&request.call, owner, change.ends_millis.unwrap_or(key.ends_millis))
                 .map_err(MinioError::denied)?;
         }
@@ -120,8 +122,9 @@ pub async fn update(request: &Request) -> Answer {
 
 pub async fn remove(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    let removed = request.change(|steps, accounts| {
-        lookup::service_key(accounts, access_key)?;
+    let removed = request.change(vec![access_key], |steps, accounts| {
+        let (owner, _) = lookup::service_key(accounts, access_key)?;
+        escalation::check_revocation(&request.call, owner, access_key).map_err(MinioError::denied)?;
         Ok(steps.apply(AccountRequest::RemoveKey { access_key: access_key.to_owned() })?)
     });
     removed.await?;
@@ -130,7 +133,7 @@ pub async fn remove(request: &Request) -> Answer {
 
 pub async fn info(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    let accounts = request.accounts().await?;
+    let accounts = request.accounts_about(&[access_key]).await?;
     let (owner, key) = lookup::service_key(&accounts, access_key)?;
     let policy = match &key.policy {
         Some(name) => lookup::document(&request.call.accounts, &accounts, name).unwrap_or_default(),

@@ -20,12 +20,12 @@ pub async fn add(request: &Request) -> Answer {
         Ok(received) => received,
         Err(why) => {
             // A migration imports such policies with a warning, and the job that created them must be able to run again.
-            let held = lookup::document(&request.call.accounts, &request.accounts().await?, name);
+            let held = lookup::document(&request.call.accounts, &request.accounts_about(&[name]).await?, name);
             let is_unchanged = held.is_some_and(|held| exchange::is_same(&held, &sent));
             return if is_unchanged { empty(StatusCode::OK) } else { Err(MinioError::invalid_policy(why)) };
         }
     };
-    let change = request.change(|steps, _| {
+    let change = request.change(Vec::new(), |steps, _| {
         steps.apply(AccountRequest::AddPolicy {
             policy: name.to_owned(),
             document: document.clone(),
@@ -45,7 +45,7 @@ pub async fn list(request: &Request) -> Answer {
 
 pub async fn info(request: &Request) -> Answer {
     let name = request.target("name")?;
-    let accounts = request.accounts().await?;
+    let accounts = request.accounts_about(&[name]).await?;
     lookup::policy(&accounts, name)?;
     let document = lookup::document(&request.call.accounts, &accounts, name).unwrap_or_default();
     plain(if request.parameter("v") == Some("2") { json!({"PolicyName": name, "Policy": document}) } else { document })
@@ -54,7 +54,7 @@ pub async fn info(request: &Request) -> Answer {
 /// Removes a policy that is not in use. As in MinIO, it need not exist.
 pub async fn remove(request: &Request) -> Answer {
     let name = request.target("name")?;
-    let change = request.change(|steps, accounts| {
+    let change = request.change(vec![name], |steps, accounts| {
         let (users, groups) = holders(accounts, name);
         if let Some(holder) = users.first().or(groups.first()) {
             let message = format!("the policy {name} is in use by {holder}; detach it first");
@@ -116,23 +116,24 @@ async fn associate(request: &Request, association: &Association, mode: Mode) -> 
     }
     let kind = if user.is_empty() { "group" } else { "user" };
     request.name_target(&format!("{kind} {user}{group}: {}", policies.join(",")));
-    let change = request.change(|steps, accounts| {
-        let (holder, held) = if user.is_empty() {
-            (Holder::Group(group.clone()), &lookup::group(accounts, group)?.policies)
-        } else {
-            lookup::user(accounts, user).map(|user| (Holder::User(user.name.clone()), &user.policies))?
-        };
-        let mut removed = lookup::visible(accounts, held);
-        removed.retain(|name| mode == if policies.contains(name) { Mode::Detach } else { Mode::Replace });
-        let added: Vec<_> =
-            policies.iter().filter(|name| mode != Mode::Detach && !held.contains(name)).cloned().collect();
-        added.iter().try_for_each(|name| lookup::policy(accounts, name))?;
-        if !removed.is_empty() || !added.is_empty() {
-            steps.apply(AccountRequest::Detach { from: holder.clone(), policies: removed, groups: Vec::new() })?;
-            steps.apply(AccountRequest::Attach { to: holder, policies: added, groups: Vec::new() })?;
-        }
-        Ok(())
-    });
+    let change =
+        request.change(policies.iter().chain([user, group]).map(String::as_str).collect(), |steps, accounts| {
+            let (holder, held) = if user.is_empty() {
+                (Holder::Group(group.clone()), &lookup::group(accounts, group)?.policies)
+            } else {
+                lookup::user(accounts, user).map(|user| (Holder::User(user.name.clone()), &user.policies))?
+            };
+            let mut removed = lookup::visible(accounts, held);
+            removed.retain(|name| mode == if policies.contains(name) { Mode::Detach } else { Mode::Replace });
+            let added: Vec<_> =
+                policies.iter().filter(|name| mode != Mode::Detach && !held.contains(name)).cloned().collect();
+            added.iter().try_for_each(|name| lookup::policy(accounts, name))?;
+            if !removed.is_empty() || !added.is_empty() {
+                steps.apply(AccountRequest::Detach { from: holder.clone(), policies: removed, groups: Vec::new() })?;
+                steps.apply(AccountRequest::Attach { to: holder, policies: added, groups: Vec::new() })?;
+            }
+            Ok(())
+        });
     change.await
 }
 

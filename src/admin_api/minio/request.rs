@@ -80,13 +80,19 @@ impl Request {
         Ok(self.call.accounts.carry_out(AccountRequest::List).await?.accounts.unwrap_or_default())
     }
 
-    /// Changes the accounts atomically. `steps` also gets the list from before its changes.
+    /// Lists the accounts with these names, as [`Transaction::list_about`] does.
+    pub async fn accounts_about(&self, names: &[&str]) -> Result<AccountList, MinioError> {
+        Ok(self.call.accounts.list_about(names).await?)
+    }
+
+    /// Changes the accounts atomically. `steps` also gets the caller's key and the accounts `names` from before its changes.
     pub async fn change<T>(
         &self,
+        names: Vec<&str>,
         steps: impl Fn(&mut Transaction<'_>, &AccountList) -> Result<T, MinioError>,
     ) -> Result<T, MinioError> {
         let with_list = |transaction: &mut Transaction<'_>| {
-            let accounts = transaction.list();
+            let accounts = transaction.list_about(&[&names[..], &[self.call.caller.access_key.as_str()]].concat());
             steps(transaction, &accounts)
         };
         self.call.accounts.transact(with_list).await

@@ -25,7 +25,7 @@ pub async fn add(request: &Request) -> Answer {
         return Err(MinioError::invalid("a new user cannot have a policy; use `mc admin policy attach` afterwards"));
     }
     let disabled = is_disabled(&new.status)?;
-    let change = request.change(|steps, accounts| {
+    let change = request.change(vec![name], |steps, accounts| {
         let user = name.to_owned();
         let secret_key = Some(new.secret_key.clone());
         let key = GivenKey { access_key: Some(user.clone()), secret_key: secret_key.clone(), ends_millis: None };
@@ -37,6 +37,7 @@ pub async fn add(request: &Request) -> Answer {
             steps.apply(AccountRequest::AddUser { user, policies: Vec::new(), groups: Vec::new(), key })?;
             return Ok(steps.apply(set_status).map(drop)?);
         };
+        escalation::check_not_self(&request.call, &set_status).map_err(MinioError::invalid)?;
         steps.apply(set_status)?;
         // Repeating the command gains nothing, so a caller who could not replace the secret may do it too.
         let roster = request.call.accounts.now();
@@ -51,12 +52,31 @@ pub async fn add(request: &Request) -> Answer {
                 KeyChange { secret_key, disabled: Some(false), ends_millis: Some(None), ..KeyChange::default() };
             steps.change_key(name, usable)?;
         } else {
+            if let Some(access_key) = login_key(lookup::user(&steps.list(), name)?, request.call.objects.now_millis())?
+            {
+                steps.apply(AccountRequest::RemoveKey { access_key })?;
+            }
             steps.add_key(name, key)?;
         }
         Ok(())
     });
     change.await?;
     empty(StatusCode::OK)
+}
+
+/// Returns the key that a new secret replaces, for a user who has none under its own name. Keys with a name or a policy are
+/// service accounts, which stay.
+fn login_key(user: &ListedUser, now_millis: u64) -> Result<Option<String>, MinioError> {
+    let unexpired = user.keys.iter().filter(|key| key.ends_millis.is_none_or(|ends| now_millis < ends));
+    let plain = unexpired.filter(|key| key.name.is_none() && key.policy.is_none());
+    match &Vec::from_iter(plain.map(|key| key.access_key.clone()))[..] {
+        [first, second, ..] => Err(MinioError::invalid(format!(
+            "the user {0} has several keys, such as {first} and {second}; change one with `mc admin accesskey edit`, \
+             or replace all with `isthmus store key rotate {0}`",
+            user.name
+        ))),
+        keys => Ok(keys.first().cloned()),
+    }
 }
 
 /// Lists the users. Configured administrators are left out, as MinIO leaves out its root user.
@@ -70,7 +90,7 @@ pub async fn list(request: &Request) -> Answer {
 
 pub async fn info(request: &Request) -> Answer {
     let name = request.target("accessKey")?;
-    plain(describe(lookup::user(&request.accounts().await?, name)?))
+    plain(describe(lookup::user(&request.accounts_about(&[name]).await?, name)?))
 }
 
 fn describe(user: &ListedUser) -> Value {
@@ -90,11 +110,11 @@ pub async fn remove(request: &Request) -> Answer {
 
 /// Changes any user but the caller, who would be locked out.
 async fn change_other(request: &Request, name: &str, change: impl Fn(String) -> AccountRequest) -> Answer {
-    if name == request.call.caller.user.name {
-        return Err(MinioError::invalid(
-            "users cannot remove, disable or enable themselves; ask another administrator",
-        ));
-    }
-    request.change(|steps, accounts| Ok(steps.apply(change(lookup::user(accounts, name)?.name.clone()))?)).await?;
+    let changed = request.change(vec![name], |steps, accounts| {
+        let change = change(lookup::user(accounts, name)?.name.clone());
+        escalation::check_not_self(&request.call, &change).map_err(MinioError::invalid)?;
+        Ok(steps.apply(change)?)
+    });
+    changed.await?;
     empty(StatusCode::OK)
 }

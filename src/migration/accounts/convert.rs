@@ -49,6 +49,10 @@ struct Converter<'a> {
     policies: BTreeMap<&'a str, String>,
     /// The local name of each of MinIO's groups.
     groups: BTreeMap<&'a str, String>,
+    /// The access keys of each user's service accounts.
+    service_accounts: BTreeMap<&'a str, Vec<&'a String>>,
+    /// The groups of each user.
+    memberships: BTreeMap<&'a str, BTreeSet<&'a String>>,
     access_keys: BTreeSet<String>,
     conflicting_keys: Vec<String>,
     accounts: ManagedAccounts,
@@ -64,7 +68,19 @@ impl<'a> Converter<'a> {
         local.policies.retain(|policy| policy.declared_in != from);
         let policies =
             local.policies.iter().map(|policy| policy.name.clone()).chain(canned_policies().map(String::from));
+        let mut service_accounts: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (access_key, account) in export.service_accounts.iter().filter(|(_, account)| !account.is_external()) {
+            service_accounts.entry(&account.parent).or_default().push(access_key);
+        }
+        let mut memberships: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
+        for (name, group) in &export.groups {
+            for member in group.members.iter().flatten() {
+                memberships.entry(member).or_default().insert(name);
+            }
+        }
         Converter {
+            service_accounts,
+            memberships,
             export,
             from,
             user_names: Names::new(local.users.iter().map(|user| user.name.clone()), export.users.keys()),
@@ -154,10 +170,8 @@ impl<'a> Converter<'a> {
         user.policies =
             if is_root { vec!["consoleAdmin".into()] } else { self.attached(export.user_policies.get(name)) };
         let mut mappings = vec![export.user_policies.get(name)];
-        for (group_name, group) in &export.groups {
-            if !group.members.iter().flatten().any(|member| member == name) {
-                continue;
-            }
+        for group_name in self.memberships.remove(name).unwrap_or_default() {
+            let group = &export.groups[group_name];
             user.groups.extend(self.groups.get(group_name.as_str()).cloned());
             mappings.push(export.group_policies.get(group_name));
             if group.status == Status::Disabled {
@@ -204,10 +218,8 @@ impl<'a> Converter<'a> {
     fn service_keys(&mut self, parent: &str, former_name: Option<&str>) -> Vec<ManagedKey> {
         let export = self.export;
         let mut keys = Vec::new();
-        for (access_key, account) in &export.service_accounts {
-            if account.parent != parent || account.is_external() {
-                continue;
-            }
+        for access_key in self.service_accounts.remove(parent).unwrap_or_default() {
+            let account = &export.service_accounts[access_key];
             let Some(mut key) = self.key(access_key, &account.secret_key) else { continue };
             if let Some(original) = account.policy() {
                 let subject = format!("policy of service account {access_key}");
@@ -261,7 +273,7 @@ impl<'a> Converter<'a> {
     }
 
     /// Keeps the groups and policies that were removed at MinIO while local accounts still use them. Otherwise the store
-    /// would refuse the whole import, including revoked keys.
+    /// would refuse the import.
     fn keep_used(&mut self, existing: &AccountList) {
         let mut kept = Vec::new();
         for group in &existing.groups {

@@ -26,6 +26,7 @@ use line::{AskBody, Failures, Line, Target};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use storage_engine::account::sharing;
 use storage_engine::api::framing::{MessageReader, framed};
 use storage_engine::api::message::{
     AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, UNKNOWN_OPERATION, error_from_bytes,
@@ -88,9 +89,16 @@ impl NetworkStore {
 
     /// Sends a request that is safe to repeat, and repeats it on new connections while `patience` lasts.
     async fn ask(&self, call: ApiCall, patience: Duration) -> Result<Answered, Error> {
+        self.ask_encoded(call.operation(), framed(&ApiRequest::from(call).to_bytes()), patience).await
+    }
+
+    async fn ask_encoded(
+        &self,
+        operation: &str,
+        question: bytes::Bytes,
+        patience: Duration,
+    ) -> Result<Answered, Error> {
         let deadline = Instant::now() + patience;
-        let operation = call.operation();
-        let question = framed(&ApiRequest::from(call).to_bytes());
         let mut broken: Option<(u64, String)> = None;
         loop {
             let (number, sender) = self.line_after(broken, deadline).await?;
@@ -215,6 +223,16 @@ async fn messages<T>(
 
 #[async_trait]
 impl Administration for NetworkStore {
+    async fn share(&self, request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+        let invalid = |error| Error::Invalid(format!("{}: {error}", sharing::OPERATION));
+        let question = framed(&serde_json::to_vec(&request).map_err(invalid)?);
+        let (_, mut reader) = match self.ask_encoded(sharing::OPERATION, question, CONNECT_TIMEOUT).await {
+            Err(error) if lacks(sharing::OPERATION, &error) => return Ok(None),
+            answered => answered?,
+        };
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map(Some).map_err(invalid)
+    }
+
     /// It is asked once: a key that was made twice would leave one that nobody knows.
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
         match self.ask_with_body(ApiCall::Accounts { request }, stream::empty().boxed()).await? {

@@ -1,6 +1,7 @@
 //! The users of a store with their policies.
 use super::policy::{Effect, Owner, Policy};
 use super::{AccessRequest, Verdict, action};
+use rpds::RedBlackTreeMapSync;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,12 +88,12 @@ pub(crate) enum Definition {
     Policy,
 }
 
-/// All users of a store, with their policies resolved.
+/// All users of a store, with their policies resolved. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
-    by_key: BTreeMap<String, Arc<User>>,
-    by_name: BTreeMap<String, Arc<User>>,
-    policies: BTreeMap<String, Arc<NamedPolicy>>,
+    by_key: RedBlackTreeMapSync<String, Arc<User>>,
+    by_name: RedBlackTreeMapSync<String, Arc<User>>,
+    policies: RedBlackTreeMapSync<String, Arc<NamedPolicy>>,
 }
 
 impl Users {
@@ -135,8 +136,8 @@ impl Users {
                 may_bypass: user.may_bypass,
                 ..User::default()
             });
-            users.by_key.extend(user.access_keys.iter().map(|key| ((*key).to_owned(), known.clone())));
-            users.by_name.insert(known.name.clone(), known);
+            user.access_keys.iter().for_each(|key| users.set_key(key, Some(known.clone())));
+            users.set_user(user.name, Some(known));
         }
         for user in &declared.users {
             let unknown = user.groups.iter().filter(|group| !groups.contains_key(group.as_str()));
@@ -147,16 +148,27 @@ impl Users {
                 )
             }));
         }
-        users.policies = policies;
+        users.policies = policies.into_iter().collect();
         if problems.is_empty() { Ok(users) } else { Err(problems) }
     }
 
-    /// Limits an access key to the requests that the named policy also allows. Without that policy, the key is removed.
-    pub(crate) fn restrict_key(&mut self, access_key: &str, policy: &str) {
-        if let Some((user, policy)) = self.by_key.remove(access_key).zip(self.policies.get(policy)) {
-            let restricted = User { session: Some(policy.clone()), ..User::clone(&user) };
-            self.by_key.insert(access_key.to_owned(), Arc::new(restricted));
-        }
+    /// Sets or removes the user of an access key.
+    pub(crate) fn set_key(&mut self, access_key: &str, user: Option<Arc<User>>) {
+        set(&mut self.by_key, access_key, user);
+    }
+
+    /// Sets or removes a user, without changing its keys.
+    pub(crate) fn set_user(&mut self, name: &str, user: Option<Arc<User>>) {
+        set(&mut self.by_name, name, user);
+    }
+
+    /// Sets or removes a policy, without changing the users who have it.
+    pub(crate) fn set_policy(&mut self, name: &str, policy: Option<Arc<NamedPolicy>>) {
+        set(&mut self.policies, name, policy);
+    }
+
+    pub(crate) fn policy(&self, name: &str) -> Option<&Arc<NamedPolicy>> {
+        self.policies.get(name)
     }
 
     /// The user with this access key.
@@ -175,6 +187,13 @@ impl Users {
     /// The user with this name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<User>> {
         self.by_name.get(name)
+    }
+}
+
+fn set<T>(map: &mut RedBlackTreeMapSync<String, T>, name: &str, value: Option<T>) {
+    match value {
+        Some(value) => map.insert_mut(name.to_owned(), value),
+        None => _ = map.remove_mut(name),
     }
 }
 

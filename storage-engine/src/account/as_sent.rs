@@ -2,7 +2,8 @@
 //!
 //! The original never affects a request. It is stored with the SHA-256 of its translation, and counts only while that
 //! matches, because replacing a policy's document preserves its unknown fields, also in older releases.
-use super::{Accounts, ListedPolicy, ManagedPolicy, Transaction};
+use super::entry::{Entry, Id, Kind};
+use super::{Accounts, ListedPolicy, ManagedPolicy, Transaction, scope};
 use crate::object::Error;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -28,7 +29,7 @@ impl ManagedPolicy {
 impl Accounts {
     /// Returns the original that a listed policy was translated from, if there is one.
     pub fn policy_as_sent(&self, listed: &ListedPolicy) -> Option<Value> {
-        self.parts().made.as_ref()?.policies.get(&listed.name)?.original_of(&listed.document).cloned()
+        self.parts().active.table.policy(&listed.name)?.original_of(&listed.document).cloned()
     }
 }
 
@@ -38,8 +39,10 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`] if there is no such policy.
     pub fn set_policy_as_sent(&mut self, name: &str, original: Option<&Value>) -> Result<(), Error> {
-        let policy = self.made.policies.get_mut(name);
-        policy.ok_or_else(|| Error::Invalid(format!("policy {name:?} not found")))?.set_as_sent(original);
+        let policy = self.draft.table.policy(name).cloned();
+        let mut policy = policy.ok_or_else(|| Error::Invalid(format!("policy {name:?} not found")))?;
+        policy.set_as_sent(original);
+        self.draft.set(Id::new(Kind::Policy, name), Some(Entry::Policy(policy)));
         Ok(())
     }
 
@@ -48,7 +51,8 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`] if there is no such key, or if it has no policy.
     pub fn set_key_policy_as_sent(&mut self, access_key: &str, original: &Value) -> Result<(), Error> {
-        let restriction = self.made.key(access_key).map_err(Error::Invalid)?.restriction.clone();
+        let mut part = self.draft.table.part(&scope::of_key(&self.draft.table, access_key));
+        let restriction = part.key(access_key).map_err(Error::Invalid)?.restriction.clone();
         let restriction = restriction.ok_or_else(|| Error::Invalid(format!("the key {access_key} has no policy")))?;
         self.set_policy_as_sent(&restriction.policy, Some(original))
     }

@@ -1,9 +1,10 @@
 //! Issues temporary credentials to users and web identities, and resolves the credentials of a request to a user.
+use super::entry::Id;
 use super::issuer::{self, Subject, TokenError};
-use super::managed::{ManagedAccounts, Secret};
+use super::managed::Secret;
 use super::roster::Roster;
 use super::session::{PREFIX, Session, SessionOwner};
-use super::{Accounts, entropy};
+use super::{Accounts, Transaction, entropy};
 use crate::access::{NamedPolicy, Owner, Policy, User};
 use crate::config::WebIdentity;
 use crate::object::Error;
@@ -126,12 +127,12 @@ impl Accounts {
         let source = self.now().source_of(&owner);
         let source = source.ok_or_else(|| AssumeError::Denied("the access key or issuer has been removed".into()))?;
         if self.now().mint.is_none() {
-            let secret = entropy::secret_key();
-            let with_secret = |made: &ManagedAccounts| {
-                let secret = made.session_secret.clone().unwrap_or_else(|| Secret(secret.clone()));
-                Ok((ManagedAccounts { session_secret: Some(secret), ..made.clone() }, ()))
+            let add_secret = |steps: &mut Transaction<'_>| {
+                let secret = Secret(entropy::secret_key());
+                steps.draft.edit([Id::COMMON].into(), |common| _ = common.session_secret.get_or_insert(secret));
+                Ok::<(), Error>(())
             };
-            self.change_made(with_secret).await?;
+            self.transact(add_secret).await?;
         }
         let now = self.now();
         let mint = now.mint.as_ref().ok_or_else(|| {

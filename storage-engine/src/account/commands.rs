@@ -1,12 +1,17 @@
 //! Requests that change the managed accounts (users, groups and policies created at run time), and the code that applies
 //! them. Pure.
 use super::list::AccountList;
-use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser, Secret};
+use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedUser, Secret};
+use super::roster::Declaration;
+use super::source::Source;
 use crate::config::SECRET_BYTES_MIN;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How many existing names the error for an unknown name lists.
+pub(super) const SUGGESTIONS_MAX: usize = 10;
 
 /// A request to list or change the store's users, groups, policies and access keys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -185,20 +190,27 @@ impl ManagedAccounts {
     /// # Errors
     /// A message for the operator that says why the request was rejected.
     pub fn change(&mut self, request: AccountRequest, dice: Dice, now_millis: u64) -> Result<Option<NewKey>, String> {
+        self.change_with(&Declaration::default(), request, dice, now_millis)
+    }
+
+    /// Like [`ManagedAccounts::change`], and keeps the accounts of other sites apart from those in `declared`.
+    pub(super) fn change_with(
+        &mut self,
+        declared: &Declaration,
+        request: AccountRequest,
+        dice: Dice,
+        now_millis: u64,
+    ) -> Result<Option<NewKey>, String> {
         match request {
             AccountRequest::List | AccountRequest::Export => {}
-            AccountRequest::Replace { from, accounts, kept } => self.replace(&from, accounts, kept)?,
-            AccountRequest::Adopt { from } => {
-                let sources = (self.users.values_mut().map(|user| &mut user.from))
-                    .chain(self.groups.values_mut().map(|group| &mut group.from))
-                    .chain(self.policies.values_mut().map(|policy| &mut policy.from));
-                sources.filter(|source| source.as_ref() == Some(&from)).for_each(|source| *source = None);
+            AccountRequest::Replace { from, mut accounts, kept } => {
+                if Source::of(Some(&from)) == Source::OtherSite {
+                    self.localize(declared, &from, &mut accounts);
+                }
+                self.replace(&from, accounts, kept)?;
             }
-            AccountRequest::Follow { peer, accounts } => {
-                let mut names = accounts.users.keys().chain(accounts.groups.keys()).chain(accounts.policies.keys());
-                names.try_for_each(|name| is_name("user, group or policy", name))?;
-                self.follow(&peer, accounts);
-            }
+            AccountRequest::Adopt { from } => self.adopt(declared, &from),
+            AccountRequest::Follow { peer, accounts } => self.follow(declared, &peer, accounts),
             AccountRequest::FollowOnly { peers } => self.follow_only(&peers),
             AccountRequest::AddUser { user, policies, groups, key } => {
                 is_name("user", &user)?;
@@ -295,7 +307,7 @@ impl ManagedAccounts {
         }
     }
 
-    fn replace(&mut self, from: &str, accounts: ManagedAccounts, kept: Option<Vec<String>>) -> Result<(), String> {
+    fn replace(&mut self, from: &str, mut accounts: ManagedAccounts, kept: Option<Vec<String>>) -> Result<(), String> {
         let source = Some(from.to_owned());
         let is_kept = |user: &String| kept.as_ref().is_some_and(|kept| kept.contains(user));
         let kept_policies: BTreeSet<String> =
@@ -303,12 +315,19 @@ impl ManagedAccounts {
         self.users.retain(|name, user| user.from != source || is_kept(name));
         self.groups.retain(|_, group| group.from != source);
         self.policies.retain(|name, policy| policy.from != source || kept_policies.contains(name));
+        accounts.set_source(from);
         let ManagedAccounts { users, groups, policies, .. } = accounts;
-        let users = users.into_iter().map(|(name, user)| (name, ManagedUser { from: source.clone(), ..user }));
-        let groups = groups.into_iter().map(|(name, group)| (name, ManagedGroup { from: source.clone(), ..group }));
-        let policies =
-            policies.into_iter().map(|(name, policy)| (name, ManagedPolicy { from: source.clone(), ..policy }));
         let wins = kept.is_some();
+        let keys: BTreeSet<&String> = self.keys().map(|key| &key.access_key).collect();
+        let of_new_users = users.iter().filter(|(name, _)| !self.users.contains_key(*name));
+        if !wins
+            && let Some(key) = of_new_users.flat_map(|(_, user)| &user.keys).find(|key| keys.contains(&key.access_key))
+        {
+            return Err(format!(
+                "the access key {} is already in use; remove it here or at the source",
+                key.access_key
+            ));
+        }
         merge("user", &mut self.users, users, wins)?;
         merge("group", &mut self.groups, groups, wins)?;
         merge("policy", &mut self.policies, policies, wins)
@@ -375,7 +394,7 @@ fn is_own(what: &str, name: &str, from: &Option<String>) -> Result<(), String> {
 fn merge<T>(
     what: &str,
     held: &mut BTreeMap<String, T>,
-    brought: impl Iterator<Item = (String, T)>,
+    brought: BTreeMap<String, T>,
     wins: bool,
 ) -> Result<(), String> {
     for (name, one) in brought {
@@ -407,7 +426,10 @@ fn take(held: &mut Vec<String>, names: &[String]) -> Result<(), String> {
 }
 
 fn none<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> String {
-    let there: Vec<&str> = there.map(String::as_str).collect();
+    let mut there: Vec<&str> = there.map(String::as_str).take(SUGGESTIONS_MAX + 1).collect();
+    if let Some(last) = there.get_mut(SUGGESTIONS_MAX) {
+        *last = "and others";
+    }
     match there.is_empty() {
         true => format!("{what} {name:?} not found among those created with the CLI"),
         false => format!("{what} {name:?} not found among those created with the CLI; available: {}", there.join(", ")),

@@ -20,8 +20,14 @@ impl Accounts {
         let stored = Worker::start("accounts");
         let configured = read.map(|read| (read, Worker::start("accounts-reload")));
         let warning = "Cannot read the accounts kept in the store; their users are denied until a retry succeeds.";
+        let mut cleaned = None;
         loop {
-            stored.try_pass(warning, self.read_made()).await;
+            let pass = async {
+                let result = self.read_made().await;
+                self.clean_up(&mut cleaned).await;
+                result
+            };
+            stored.try_pass(warning, pass).await;
             if stop.run_until_cancelled(tokio::time::sleep(READ_INTERVAL)).await.is_none() {
                 return;
             }

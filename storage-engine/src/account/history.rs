@@ -13,8 +13,8 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Removed users that are remembered individually. Each takes about 100 bytes of the accounts object.
-const REMOVED_MAX: usize = 500;
+/// Removed users that are remembered individually, enough for all users of a large peer. Each takes about 150 bytes.
+pub(super) const REMOVED_MAX: usize = 20_000;
 /// Keys per user by which a returning user is recognised.
 const KEYS_MAX: usize = 8;
 /// The source of configured users. It is shorter than a digest, so no other source equals it.
@@ -34,6 +34,24 @@ pub struct History {
     /// Fields of a later version.
     #[serde(flatten)]
     unknown: Map<String, Value>,
+}
+
+/// The part of the history that concerns one name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NameHistory {
+    removed: Option<Removed>,
+    pub recreated: Option<Moment>,
+}
+
+impl NameHistory {
+    pub fn recreated_at(moment: Moment) -> NameHistory {
+        NameHistory { removed: None, recreated: Some(moment) }
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.removed.is_some()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -84,6 +102,25 @@ pub(super) fn digest(parts: &[&str]) -> String {
 impl History {
     pub(super) fn is_empty(&self) -> bool {
         *self == History::default()
+    }
+
+    pub(super) fn has_configuration(&self) -> bool {
+        !self.configured.is_empty()
+    }
+
+    /// Removes and returns what is recorded about single names.
+    pub(super) fn take_names(&mut self) -> BTreeMap<String, NameHistory> {
+        let recreated = std::mem::take(&mut self.recreated).into_iter();
+        let mut names = BTreeMap::from_iter(recreated.map(|(name, since)| (name, NameHistory::recreated_at(since))));
+        for (name, removed) in std::mem::take(&mut self.removed) {
+            names.entry(name).or_default().removed = Some(removed);
+        }
+        names
+    }
+
+    pub(super) fn insert_name(&mut self, name: String, history: NameHistory) {
+        self.removed.extend(history.removed.map(|removed| (name.clone(), removed)));
+        self.recreated.extend(history.recreated.map(|since| (name, since)));
     }
 
     fn record(&mut self, before: &BTreeMap<String, Identity>, after: &BTreeMap<String, Identity>, now: Moment) {

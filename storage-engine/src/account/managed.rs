@@ -1,26 +1,18 @@
-//! The managed accounts: users, groups and policies created while the store runs. They are stored as one system object,
-//! so that each change is validated against all of them.
-//!
-//! The object contains every secret key, because verifying a signature requires it. It is encrypted if the store has
-//! master keys.
+//! The managed accounts: users, groups and policies created while the store runs. They contain every secret key, because
+//! verifying a signature requires it.
 use super::added_keys::AddedKeys;
 use super::follow::Followed;
 use super::history::History;
-use crate::entropy;
-use crate::object::system::document::{DocumentContent, is_race};
-use crate::object::system::secret::{fields_of, text_of};
-use crate::object::{Error, Objects};
-use crate::version::Order;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Where the document is.
-const KEY: &str = "accounts";
-/// The maximum size of the stored accounts, enough for a few thousand users. Every change rewrites all of them.
+/// The maximum size of accounts that earlier releases store, or accept from a peer.
 pub const ACCOUNTS_BYTES_MAX: usize = 384 << 10;
+/// The maximum size of a store's managed accounts, enough for about 70,000 users with one key each.
+pub const ACCOUNTS_CAPACITY_BYTES: usize = 32 << 20;
 
 /// A secret string that is hidden from logs.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -163,50 +155,20 @@ pub struct ManagedPolicy {
     pub unknown: Map<String, Value>,
 }
 
-/// The managed accounts as read from the drives, with the state needed to replace them by compare-and-swap.
-#[derive(Clone, Default)]
-pub struct Kept {
-    pub made: ManagedAccounts,
-    order: Option<Order>,
-}
-
-impl Kept {
-    /// Reads the managed accounts from the drives.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`], [`Error::Corrupt`].
-    pub async fn read(objects: &Objects) -> Result<Kept, Error> {
-        let Some(held) = objects.0.system.document(KEY).await? else { return Ok(Kept::default()) };
-        let text = text_of(objects.keys(), KEY, &held.content.fields)?;
-        let made =
-            serde_json::from_str(&text).map_err(|error| Error::Corrupt(format!("system object {KEY} ({error})")))?;
-        Ok(Kept { made, order: Some(held.order) })
+impl ManagedAccounts {
+    /// Returns how much of [`ACCOUNTS_CAPACITY_BYTES`] these accounts take.
+    pub fn size_bytes(&self) -> usize {
+        super::table::Table::of(self.clone()).size_bytes
     }
 
-    /// Durably replaces the stored accounts. Returns `None` if they were changed concurrently; read them again and retry.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the accounts exceed their size limit. After [`Error::Unavailable`] the change may still take
-    /// effect.
-    pub async fn replace(&self, objects: &Objects, mut made: ManagedAccounts) -> Result<Option<Kept>, Error> {
-        if made == self.made {
-            return Ok(Some(self.clone()));
-        }
-        made.id.get_or_insert_with(|| entropy::id().to_string());
-        let text = serde_json::to_string(&made).expect("its keys are texts");
-        // The history does not count, so that it never prevents the removal of a user.
-        let history = serde_json::to_string(&made.history).expect("its keys are texts");
-        if text.len().saturating_sub(history.len()) > ACCOUNTS_BYTES_MAX {
-            let most = ACCOUNTS_BYTES_MAX >> 10;
-            return Err(Error::Invalid(format!(
-                "users, groups and policies exceed the limit of {most} KiB; move some to the configuration file"
-            )));
-        }
-        let content = DocumentContent { fields: fields_of(objects.keys(), KEY, text)?, ..DocumentContent::default() };
-        match objects.0.system.swap_document(KEY, self.order.as_ref(), Some(&content)).await {
-            Ok(order) => Ok(Some(Kept { made, order: Some(order) })),
-            Err(error) if is_race(&error) => Ok(None),
-            Err(error) => Err(error),
-        }
+    /// Marks all users, groups and policies as managed by the source `from`.
+    pub(super) fn set_source(&mut self, from: &str) {
+        self.sources().for_each(|source| *source = Some(from.to_owned()));
+    }
+
+    pub(super) fn sources(&mut self) -> impl Iterator<Item = &mut Option<String>> {
+        (self.users.values_mut().map(|user| &mut user.from))
+            .chain(self.groups.values_mut().map(|group| &mut group.from))
+            .chain(self.policies.values_mut().map(|policy| &mut policy.from))
     }
 }

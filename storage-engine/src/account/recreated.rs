@@ -6,9 +6,9 @@ use crate::access::Acl;
 use crate::access::acl::Grantee;
 use crate::object::{Bucket, DocumentKind, Error, Objects};
 use crate::version::Hlc;
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// Appended to the name of an earlier user. The CLI and resources do not allow parentheses in names.
 const DELETED: &str = "(deleted)";
@@ -25,8 +25,8 @@ pub struct Moment {
 }
 
 /// The user names that were reused, each with the moment at which it passed to its present user.
-#[derive(Debug, Default, PartialEq)]
-pub struct RecreatedUsers(pub(super) BTreeMap<String, Moment>);
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RecreatedUsers(pub(super) RedBlackTreeMapSync<String, Moment>);
 
 impl RecreatedUsers {
     /// Whether `name`, stored at time `written`, refers to an earlier user who had the same name.
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn an_older_policy_loses_its_grants_and_exemptions_and_keeps_its_denials() {
-        let recreated = RecreatedUsers([("bob".to_owned(), Moment { millis: 0, hlc: 10 })].into());
+        let recreated = RecreatedUsers([("bob".to_owned(), Moment { millis: 0, hlc: 10 })].into_iter().collect());
         let bob = json!({"AWS": ["arn:aws:iam:::user/ann", "arn:aws:iam:::user/bob"]});
         let when = |operator: &str| json!({operator: {"aws:UserName": "bob"}});
         for (effect, field, value, is_marked) in [

@@ -2,12 +2,17 @@
 //!
 //! If both kinds have an account of the same name, the configured one wins. A managed user (one created at run time) is left
 //! out if one of its policies or groups is missing, because the missing policy may have held a Deny.
+mod resolve;
+
 use super::commands::{AccountRequest, Holder};
-use super::managed::{KeyRestriction, ManagedAccounts, ManagedKey, ManagedUser, Secret};
+use super::entry::{Id, Kind};
+use super::managed::{ManagedAccounts, Secret};
 use super::recreated::RecreatedUsers;
 use super::session::{Mint, PREFIX};
-use crate::access::{Owner, Policy, Users, canned_policies};
-use crate::config::{AccessKey, Group, PolicySettings, Settings, User, WebIdentity, users_of};
+use super::table::Table;
+use crate::access::{NamedPolicy, Users, canned_policies};
+use crate::config::{Group, PolicySettings, Settings, User, WebIdentity, users_of};
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -72,7 +77,7 @@ impl Declaration {
         };
         let is_declared = match what {
             _ if is_made => false,
-            "user" => self.users.iter().any(|user| user.name == *name),
+            "user" => self.has_user(name),
             "group" => self.groups.iter().any(|group| group.name == *name),
             "policy" if canned_policies().any(|canned| canned == name) => {
                 return Some(format!("policy {name:?} is built in and cannot be changed; choose another name"));
@@ -83,23 +88,41 @@ impl Declaration {
         is_declared.then(|| format!("the {what} {name} is declared in {place}; change it there"))
     }
 
-    fn has_key(&self, access_key: &str) -> bool {
+    /// Returns the names of the configured users, groups and policies.
+    pub(super) fn ids(&self) -> BTreeSet<Id> {
+        (self.users.iter().map(|user| Id::new(Kind::User, &user.name)))
+            .chain(self.groups.iter().map(|group| Id::new(Kind::Group, &group.name)))
+            .chain(self.policies.iter().map(|policy| Id::new(Kind::Policy, &policy.name)))
+            .collect()
+    }
+
+    pub(super) fn has_user(&self, name: &str) -> bool {
+        self.users.iter().any(|user| user.name == name)
+    }
+
+    pub(super) fn has_key(&self, access_key: &str) -> bool {
         self.users.iter().flat_map(|user| &user.keys).any(|key| key.access_key == access_key)
     }
 }
 
 /// A snapshot of all users and access keys that may sign requests.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Roster {
     pub users: Users,
-    keys: BTreeMap<String, Key>,
+    keys: RedBlackTreeMapSync<String, Key>,
     pub web_identities: Vec<WebIdentity>,
     /// The generator of temporary credentials, or `None` until the first session is issued.
     pub mint: Option<Mint>,
-    /// One message for each managed account that is invalid or conflicts with the configuration.
+    /// Messages about the managed accounts that are invalid or conflict with the configuration.
     pub misfits: Vec<String>,
     pub(crate) recreated: Arc<RecreatedUsers>,
-    disabled: BTreeSet<String>,
+    disabled: RedBlackTreeSetSync<String>,
+    groups: RedBlackTreeMapSync<String, Vec<Arc<NamedPolicy>>>,
+    /// Why each managed account that was left out cannot be used.
+    pub(super) problems: RedBlackTreeMapSync<Id, String>,
+    administrator_keys: RedBlackTreeSetSync<String>,
+    configured: Arc<BTreeSet<Id>>,
+    configured_keys: RedBlackTreeSetSync<String>,
 }
 
 /// A key that signs requests.
@@ -118,30 +141,34 @@ impl Roster {
     /// One message for each problem in the configured accounts. Problems in managed accounts are reported in
     /// [`misfits`](Self::misfits) instead.
     pub fn new(declared: &Declaration, made: &ManagedAccounts) -> Result<Roster, Vec<String>> {
-        let mut fitting = Fitting::of(declared);
-        fitting.add(made);
-        let Fitting { users, groups, policies, secrets, restricted, misfits } = fitting;
-        let mut found = users_of(&users, &groups, &policies)?;
-        for (access_key, policy) in &restricted {
-            found.restrict_key(access_key, policy);
-        }
-        let enabled = users.iter().filter(|user| !user.disabled).flat_map(|user| &user.keys);
-        let managed = made.keys().filter(|key| !declared.secrets.contains_key(&key.access_key));
-        let created: BTreeMap<&str, u64> = managed.map(|key| (key.access_key.as_str(), key.made_millis)).collect();
-        let key = |key: &AccessKey| {
-            let secret = secrets.get(&key.access_key)?.clone();
-            let created_millis = created.get(key.access_key.as_str()).copied().unwrap_or_default();
-            Some((key.access_key.clone(), Key { secret, created_millis, ends_millis: key.expires_millis }))
-        };
-        Ok(Roster {
-            users: found,
-            keys: enabled.filter_map(key).collect(),
+        let table = Table::of(made.clone());
+        Ok(Roster::of_configuration(declared)?.updated(&table, table.ids()))
+    }
+
+    /// Builds the snapshot of the configured accounts alone.
+    pub(super) fn of_configuration(declared: &Declaration) -> Result<Roster, Vec<String>> {
+        let users = users_of(&declared.users, &declared.groups, &declared.policies)?;
+        let groups = declared.groups.iter().filter_map(|it| Some((it.name.clone(), users.policies(&it.policies)?)));
+        let mut roster = Roster {
+            groups: groups.collect(),
+            users,
             web_identities: declared.web_identities.clone(),
-            mint: made.session_secret.clone().map(Mint::new),
-            misfits,
-            recreated: Arc::new(RecreatedUsers(made.history.recreated.clone())),
-            disabled: users.iter().filter(|user| user.disabled).map(|user| user.name.clone()).collect(),
-        })
+            disabled: declared.users.iter().filter(|user| user.disabled).map(|user| user.name.clone()).collect(),
+            configured: Arc::new(declared.ids()),
+            ..Roster::default()
+        };
+        for key in declared.users.iter().flat_map(|user| &user.keys) {
+            roster.configured_keys.insert_mut(key.access_key.clone());
+            if let Some(secret) = declared.secrets.get(&key.access_key).cloned() {
+                roster.activate(&key.access_key, Key { secret, created_millis: 0, ends_millis: key.expires_millis });
+            }
+        }
+        Ok(roster)
+    }
+
+    /// Whether some valid key may create users and attach policies.
+    pub(super) fn has_administrator(&self, now_millis: u64) -> bool {
+        self.administrator_keys.iter().any(|key| self.secret_of_key(key, now_millis).is_some())
     }
 
     pub(super) fn is_disabled(&self, user: &str) -> bool {
@@ -172,119 +199,5 @@ impl Roster {
     pub fn secret_of_key(&self, access_key: &str, now_millis: u64) -> Option<&str> {
         let key = self.keys.get(access_key)?;
         key.ends_millis.is_none_or(|ends| now_millis < ends).then_some(&key.secret)
-    }
-}
-
-/// The configured accounts, plus the managed accounts that are valid and do not conflict with them.
-struct Fitting {
-    users: Vec<User>,
-    groups: Vec<Group>,
-    policies: Vec<PolicySettings>,
-    secrets: BTreeMap<String, String>,
-    /// The name of the policy of each restricted access key.
-    restricted: BTreeMap<String, String>,
-    misfits: Vec<String>,
-}
-
-impl Fitting {
-    fn of(declared: &Declaration) -> Fitting {
-        let Declaration { users, groups, policies, secrets, .. } = declared.clone();
-        Fitting { users, groups, policies, secrets, restricted: BTreeMap::new(), misfits: Vec::new() }
-    }
-
-    fn add(&mut self, made: &ManagedAccounts) {
-        self.misfits.extend(made.followed.values().flat_map(|peer| peer.left_out.clone()));
-        let twice = |what: &str, name: &str| {
-            format!(
-                "the {what} {name} exists both in the store and in the configuration, which takes precedence; remove one"
-            )
-        };
-        let mut policies: BTreeSet<String> = canned_policies().map(str::to_owned).collect();
-        policies.extend(self.policies.iter().map(|policy| policy.name.clone()));
-        for (name, policy) in &made.policies {
-            match Policy::parse(&policy.document, Owner::Users) {
-                _ if policies.contains(name) => self.misfits.push(twice("policy", name)),
-                Ok(_) => {
-                    policies.insert(name.clone());
-                    self.policies.push(PolicySettings { name: name.clone(), document: policy.document.clone() });
-                }
-                Err(why) => self.misfits.push(format!("the policy {name}: {why}")),
-            }
-        }
-        let lacking = |of: String, names: &[String]| {
-            let absent = names.iter().find(|name| !policies.contains(*name))?;
-            Some(format!("{of} has the policy {absent}, which does not exist"))
-        };
-        let mut groups: BTreeSet<String> = self.groups.iter().map(|group| group.name.clone()).collect();
-        for (name, group) in &made.groups {
-            if groups.contains(name) {
-                self.misfits.push(twice("group", name));
-            } else if let Some(why) = lacking(format!("the group {name}"), &group.policies) {
-                self.misfits.push(why);
-            } else {
-                groups.insert(name.clone());
-                self.groups.push(Group { name: name.clone(), policies: group.policies.clone() });
-            }
-        }
-        for (name, added) in &made.added_keys {
-            if let Some(index) = self.users.iter().position(|user| user.name == *name) {
-                let keys = self.add_keys(name, &added.keys, &policies);
-                self.users[index].keys.extend(keys);
-            }
-        }
-        let names: BTreeSet<String> = self.users.iter().map(|user| user.name.clone()).collect();
-        for (name, user) in &made.users {
-            let absent = user.groups.iter().find(|group| !groups.contains(*group));
-            if names.contains(name) {
-                self.misfits.push(twice("user", name));
-            } else if let Some(why) = lacking(format!("the user {name}"), &user.policies) {
-                self.misfits.push(why);
-            } else if let Some(group) = absent {
-                self.misfits.push(format!("the user {name} is in the group {group}, which does not exist"));
-            } else {
-                self.add_user(name, user, &policies);
-            }
-        }
-    }
-
-    /// Records the secrets and restrictions of the usable keys of the user `name`, and returns those keys.
-    fn add_keys(&mut self, name: &str, managed: &[ManagedKey], policies: &BTreeSet<String>) -> Vec<AccessKey> {
-        let mut keys = Vec::new();
-        for key in managed.iter().filter(|key| !key.is_disabled()) {
-            let access_key = &key.access_key;
-            if self.secrets.contains_key(access_key) {
-                self.misfits.push(format!(
-                    "the access key {access_key} of the user {name} is already in use; choose another access key"
-                ));
-                continue;
-            }
-            if let Some(KeyRestriction { policy, .. }) = &key.restriction {
-                if !policies.contains(policy) {
-                    self.misfits
-                        .push(format!("the access key {access_key} has the policy {policy}, which does not exist"));
-                    continue;
-                }
-                self.restricted.insert(access_key.clone(), policy.clone());
-            }
-            self.secrets.insert(access_key.clone(), key.secret_key.0.clone());
-            keys.push(AccessKey {
-                access_key: access_key.clone(),
-                secret_key_file: PathBuf::new(),
-                expires_millis: key.ends_millis,
-            });
-        }
-        keys
-    }
-
-    fn add_user(&mut self, name: &str, user: &ManagedUser, policies: &BTreeSet<String>) {
-        let keys = self.add_keys(name, &user.keys, policies);
-        self.users.push(User {
-            name: name.to_owned(),
-            keys,
-            policies: Some(user.policies.clone()),
-            groups: user.groups.clone(),
-            disabled: user.disabled,
-            ..User::default()
-        });
     }
 }

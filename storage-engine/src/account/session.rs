@@ -49,6 +49,7 @@ pub enum SessionOwner {
 }
 
 /// Derives the secret keys and session tokens of temporary credentials from the store's session secret.
+#[derive(Clone)]
 pub struct Mint(Secret);
 
 impl Mint {

@@ -1,4 +1,8 @@
+mod sites;
+mod storage;
+
 use super::*;
+use crate::access;
 use crate::config::{Group, User};
 use crate::object::fixture::Set;
 use serde_json::{Value, json};
@@ -10,6 +14,55 @@ fn document(action: &str) -> Value {
 fn add_user(user: &str, policies: &[&str]) -> AccountRequest {
     let policies = policies.iter().map(|name| (*name).to_owned()).collect();
     AccountRequest::AddUser { user: user.into(), policies, groups: Vec::new(), key: GivenKey::default() }
+}
+
+const SECRET: &str = "the secret of a test";
+
+/// Returns a policy of about this size.
+fn padded(bytes: usize) -> Value {
+    let mut document = document("s3:GetObject");
+    document["Statement"]["Sid"] = "x".repeat(bytes).into();
+    document
+}
+
+fn set_policy(name: &str, document: Value) -> AccountRequest {
+    AccountRequest::AddPolicy { policy: name.into(), document, replace: true }
+}
+
+fn remove_user(name: &str) -> AccountRequest {
+    AccountRequest::RemoveUser { user: name.into() }
+}
+
+fn import(accounts: ManagedAccounts) -> AccountRequest {
+    AccountRequest::Replace { from: "site fra".into(), accounts, kept: None }
+}
+
+/// Returns users named `PREFIX-N`, each with a key of that name. Every ten share a policy.
+fn many(prefix: &str, users: usize) -> ManagedAccounts {
+    let mut all = ManagedAccounts::default();
+    for number in 0..users {
+        let name = format!("{prefix}-{number}");
+        let policy = format!("{prefix}-{}", number / 10);
+        let key = ManagedKey { access_key: name.clone(), secret_key: Secret(SECRET.into()), ..ManagedKey::default() };
+        all.policies.entry(policy.clone()).or_default().document = document("s3:GetObject");
+        all.users.insert(name, ManagedUser { policies: vec![policy], keys: vec![key], ..ManagedUser::default() });
+    }
+    all
+}
+
+async fn create(store: &Accounts, accounts: ManagedAccounts) {
+    store.carry_out(import(accounts)).await.unwrap();
+    store.carry_out(AccountRequest::Adopt { from: "site fra".into() }).await.unwrap();
+}
+
+fn works(store: &Accounts, access_key: &str) -> bool {
+    store.now().secret(access_key, 0).is_some()
+}
+
+fn allows(user: &access::User, action: &str) -> bool {
+    let resource = access::resource("bucket", Some("key"));
+    let request = access::AccessRequest { user: Some(user), action, resource, facts: &BTreeMap::new() };
+    access::decide(&request, access::Terms::default()).is_allowed()
 }
 
 /// A store whose configuration has the user ann and the group team.
@@ -142,12 +195,11 @@ async fn fields_of_a_later_version_are_carried_along() {
     let objects = Set::new().start();
     let text = json!({"users": {"bob": {"colour": "red", "keys": [{"access_key": "bob", "secret_key": "s3cr3t-of-bob",
         "shape": "round"}]}}, "moons": 2});
-    let kept = Kept::default().replace(&objects, serde_json::from_value(text).unwrap()).await.unwrap();
-    assert!(kept.is_some());
+    storage::write_document(&objects, text.to_string()).await;
     let accounts = accounts(&objects).await;
     assert!(accounts.now().secret("bob", 0).is_some());
     accounts.carry_out(AccountRequest::DisableUser { user: "bob".into(), disabled: true }).await.unwrap();
-    let made = serde_json::to_value(Kept::read(&objects).await.unwrap().made).unwrap();
+    let made = serde_json::to_value(Stored::read(&objects, None).await.unwrap().unwrap().table.whole()).unwrap();
     let bob = &made["users"]["bob"];
     assert_eq!((&made["moons"], &bob["colour"], &bob["keys"][0]["shape"]), (&json!(2), &json!("red"), &json!("round")));
     assert_eq!(bob["disabled"], json!(true));
@@ -237,4 +289,40 @@ async fn a_failed_transaction_changes_nothing_and_a_generated_policy_goes_with_i
     assert!(accounts.now().users.by_key(&access_key).unwrap().session.is_some());
     accounts.carry_out(AccountRequest::RemoveKey { access_key }).await.unwrap();
     assert_eq!(accounts.carry_out(AccountRequest::List).await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn no_command_locks_out_the_last_administrator() {
+    let store = Accounts::new(Set::new().start(), Declaration::default());
+    store.carry_out(set_policy("all", document("admin:*"))).await.unwrap();
+    let access_key = store.carry_out(add_user("bob", &["all"])).await.unwrap().key.unwrap().access_key;
+    for request in [
+        remove_user("bob"),
+        AccountRequest::DisableUser { user: "bob".into(), disabled: true },
+        AccountRequest::Detach { from: Holder::User("bob".into()), policies: vec!["all".into()], groups: Vec::new() },
+        AccountRequest::DisableKey { access_key: access_key.clone(), disabled: true },
+        AccountRequest::RemoveKey { access_key },
+        set_policy("all", document("s3:*")),
+    ] {
+        assert!(refused(&store, request).await.contains("last administrator"));
+    }
+    store.carry_out(add_user("eve", &["consoleAdmin"])).await.unwrap();
+    store.carry_out(remove_user("bob")).await.unwrap();
+}
+
+#[test]
+fn the_audit_log_says_what_changed_and_shows_no_secret() {
+    let before = Table::of(many("app", 3));
+    let mut after = many("app", 2);
+    after.users.get_mut("app-0").unwrap().keys[0].secret_key = Secret("another secret".into());
+    after.users.get_mut("app-1").unwrap().keys[0].disabled = true;
+    assert_eq!(
+        describe::changes(&before, &Table::of(after), &before.ids()),
+        [
+            "removed user app-2",
+            "changed access key app-0 of the user app-0; secret=replaced",
+            "changed access key app-1 of the user app-1; status=disabled",
+            "removed access key app-2 of the user app-2",
+        ]
+    );
 }

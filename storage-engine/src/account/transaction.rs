@@ -3,27 +3,48 @@
 //! The policy of a key and the disabling of a group are stored as ordinary policies with generated names. An older release,
 //! here or at a peer that follows these accounts, therefore enforces them too.
 use super::commands::check_key;
+use super::entry::{Entry, Id, Kind};
+use super::history::REMOVED_MAX;
+use super::recreated::Moment;
+use super::table::{Draft, Table};
 use super::{
-    AccountList, AccountRequest, Accounts, Declaration, GivenKey, Holder, KeyRestriction, ManagedAccounts,
-    ManagedPolicy, NewKey, Roster, Secret, dice, list,
+    ACCOUNTS_CAPACITY_BYTES, AccountList, AccountRequest, Accounts, Declaration, GivenKey, Holder, KeyRestriction,
+    ManagedAccounts, ManagedPolicy, NewKey, Roster, Secret, dice, list, scope,
 };
 use crate::access::{Owner, Policy};
 use crate::object::Error;
 use crate::{config, entropy};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The start of the name of a generated policy that disables a group.
 pub(super) const DISABLING_PREFIX: &str = "group-disabled-";
-/// The maximum length of a key's name and of its description. All accounts share one size limit.
+/// The maximum length of a key's name and of its description.
 const LABEL_BYTES_MAX: usize = 256;
 
 /// A private copy of the accounts. Its methods return [`Error::Invalid`] for a change that is rejected.
 pub struct Transaction<'a> {
-    declared: Declaration,
-    pub(super) made: ManagedAccounts,
+    pub(super) declared: Declaration,
+    declared_at: Moment,
+    pub(super) draft: Draft,
+    /// The accounts and their roster before the transaction.
+    before: (Table, Arc<Roster>),
     place: &'a str,
-    now_millis: u64,
+    pub(super) now: Moment,
+    /// Whether all accounts of some source may have changed.
+    pub(super) is_bulk: bool,
+    pub(super) checks: Checks,
+}
+
+/// The reasons for which a transaction can be refused at its end.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Checks {
+    /// Also broken references and the loss of the last administrator.
+    All,
+    /// Only a full store. The changes were decided elsewhere, and invalid accounts are reported instead.
+    Capacity,
+    None,
 }
 
 /// A change to an access key. A field that is `None` stays as it is, and `Some(None)` removes the value.
@@ -40,30 +61,41 @@ pub struct KeyChange {
 }
 
 impl Accounts {
-    /// Runs `steps`, and stores all of its changes in one write. It runs again after a concurrent change.
+    pub(super) fn begin_transaction(&self) -> Transaction<'_> {
+        let parts = self.parts();
+        Transaction {
+            declared: parts.declared.clone(),
+            declared_at: parts.declared_at,
+            draft: parts.active.clone(),
+            before: (parts.active.table.clone(), self.now()),
+            place: self.place(),
+            now: self.moment(),
+            is_bulk: false,
+            checks: Checks::All,
+        }
+    }
+
+    /// Lists some of the accounts, like [`Transaction::list_about`].
     ///
     /// # Errors
-    /// The error of `steps`, which discards its changes, and those of [`Accounts::carry_out`].
-    pub async fn transact<T, E: From<Error>>(
-        &self,
-        steps: impl Fn(&mut Transaction<'_>) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let change = |before: &ManagedAccounts| {
-            let declared = self.parts().declared.clone();
-            let now_millis = self.objects.now_millis();
-            let mut transaction = Transaction { declared, made: before.clone(), place: self.place(), now_millis };
-            let result = steps(&mut transaction);
-            let made = if result.is_ok() { transaction.validated(before)? } else { before.clone() };
-            Ok((made, result))
-        };
-        self.change_made(change).await?
+    /// The stored accounts cannot be read.
+    pub async fn list_about(&self, names: &[&str]) -> Result<AccountList, Error> {
+        self.load().await?;
+        Ok(self.begin_transaction().list_about(names))
     }
 }
 
 impl Transaction<'_> {
     /// Lists the accounts with the changes so far.
     pub fn list(&self) -> AccountList {
-        list::list(&self.declared, &self.made, self.place)
+        list::list(&self.declared, &self.draft.table.whole(), self.place)
+    }
+
+    /// Lists the configured accounts, and the users, groups, policies and access keys with these names, together with what
+    /// they need. Of a user's other keys, a group's members and a policy's holders, it lists only a few.
+    pub fn list_about(&self, names: &[&str]) -> AccountList {
+        let table = &self.draft.table;
+        list::list(&self.declared, &table.part(&scope::of_names(table, names)), self.place)
     }
 
     /// Applies a request. References between accounts are validated when the transaction ends.
@@ -71,13 +103,48 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`].
     pub fn apply(&mut self, request: AccountRequest) -> Result<Option<NewKey>, Error> {
-        if let Some(why) = self.declared.forbids(&request, &self.made, self.place) {
-            return Err(Error::Invalid(why));
+        use AccountRequest::{AddKey, Adopt, Follow, FollowOnly, Replace};
+        match &request {
+            AddKey { user, key } if self.declared.has_user(user) => return self.add_key(user, key.clone()).map(Some),
+            Replace { kept: None, .. } => self.is_bulk = true,
+            Replace { .. } | Adopt { .. } | Follow { .. } | FollowOnly { .. } => {
+                self.is_bulk = true;
+                self.checks = Checks::Capacity;
+            }
+            _ => {}
         }
-        let key = self.made.change(request, dice(), self.now_millis).map_err(Error::Invalid)?;
-        if let Some(key) = &key {
-            config::check_access_key(&key.access_key).map_err(Error::Invalid)?;
+        let ids = scope::of_request(&self.draft.table, &request);
+        let Transaction { place, now, .. } = *self;
+        self.edit(ids, |part, declared| {
+            declared.forbids(&request, part, place).map_or(Ok(()), Err)?;
+            let before = part.clone();
+            let key = part.change_with(declared, request, dice(), now.millis)?;
+            part.record_changes(&before, now);
+            Ok(key)
+        })
+    }
+
+    /// Runs `change` on the entries `ids`, and validates the key that it creates. An error changes nothing.
+    fn edit(
+        &mut self,
+        ids: BTreeSet<Id>,
+        change: impl FnOnce(&mut ManagedAccounts, &Declaration) -> Result<Option<NewKey>, String>,
+    ) -> Result<Option<NewKey>, Error> {
+        let mut part = self.draft.table.part(&ids);
+        let key = change(&mut part, &self.declared).map_err(Error::Invalid)?;
+        if let Some(NewKey { access_key, .. }) = &key {
+            config::check_access_key(access_key).map_err(Error::Invalid)?;
+            let holders = Vec::from_iter(self.draft.table.referring_to(Kind::AccessKey, access_key));
+            let is_orphaned = |id: &Id| id.kind == Kind::AddedKey && !self.declared.has_user(&id.name);
+            // A rotation drops expired keys, whose IDs it may then use again.
+            let is_unique = part.keys().filter(|key| key.access_key == *access_key).count() == 1;
+            let is_free = holders.iter().all(|id| is_orphaned(id) || (ids.contains(id) && is_unique));
+            if self.declared.has_key(access_key) || !is_free {
+                return Err(Error::Invalid(format!("the access key {access_key} is already in use; choose another")));
+            }
+            holders.into_iter().for_each(|id| self.draft.set(id, None));
         }
+        self.draft.replace(ids, part);
         Ok(key)
     }
 
@@ -86,19 +153,16 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`], also if any user has the key already.
     pub fn add_key(&mut self, user: &str, given: GivenKey) -> Result<NewKey, Error> {
-        let (key, shown) = given.complete(user, dice(), self.now_millis).map_err(Error::Invalid)?;
-        let access_key = &shown.access_key;
-        config::check_access_key(access_key).map_err(Error::Invalid)?;
-        if self.list().users.iter().flat_map(|user| &user.keys).any(|other| other.access_key == *access_key) {
-            return Err(Error::Invalid(format!("the access key {access_key} is already in use; choose another")));
-        }
-        // A user who has left the configuration may still have it.
-        self.made.remove_added_key(access_key);
-        if self.declared.users.iter().any(|declared| declared.name == user) {
-            self.made.add_key_to_configured(user, key);
-        } else {
-            self.made.user(user).map_err(Error::Invalid)?.keys.push(key);
-        }
+        let (key, shown) = given.complete(user, dice(), self.now.millis).map_err(Error::Invalid)?;
+        let ids = [Kind::User, Kind::ConfiguredUser, Kind::History].map(|kind| Id::new(kind, user));
+        self.edit(ids.into(), |part, declared| {
+            if declared.has_user(user) {
+                part.add_key_to_configured(user, key);
+            } else {
+                part.user(user)?.keys.push(key);
+            }
+            Ok(Some(shown.clone()))
+        })?;
         Ok(shown)
     }
 
@@ -108,14 +172,16 @@ impl Transaction<'_> {
     /// [`Error::Invalid`].
     pub fn change_key(&mut self, access_key: &str, change: KeyChange) -> Result<(), Error> {
         let KeyChange { secret_key, disabled, ends_millis, policy, name, description } = change;
-        check_key(secret_key.as_ref(), ends_millis.flatten(), self.now_millis).map_err(Error::Invalid)?;
+        check_key(secret_key.as_ref(), ends_millis.flatten(), self.now.millis).map_err(Error::Invalid)?;
         if name.iter().chain(&description).any(|text| text.len() > LABEL_BYTES_MAX || text.contains(char::is_control)) {
             let why = format!("a key's name and description must each be one line of at most {LABEL_BYTES_MAX} bytes");
             return Err(Error::Invalid(why));
         }
         let replaces_policy = policy.is_some();
         let policy = policy.flatten().map(|document| self.generate_policy("key-", document)).transpose()?;
-        let key = self.made.key(access_key).map_err(Error::Invalid)?;
+        let ids = scope::of_key(&self.draft.table, access_key);
+        let mut part = self.draft.table.part(&ids);
+        let key = part.key(access_key).map_err(Error::Invalid)?;
         let disabled = disabled.unwrap_or(key.is_disabled());
         if replaces_policy {
             key.restriction = policy.map(|policy| KeyRestriction { policy, disabled });
@@ -127,6 +193,7 @@ impl Transaction<'_> {
         key.ends_millis = ends_millis.unwrap_or(key.ends_millis);
         key.name = name.or(key.name.take());
         key.description = description.or(key.description.take());
+        self.draft.replace(ids, part);
         Ok(())
     }
 
@@ -135,7 +202,7 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`].
     pub fn disable_group(&mut self, name: &str, disabled: bool) -> Result<(), Error> {
-        let list = self.list();
+        let list = self.list_about(&[name]);
         let current =
             list.groups.iter().find(|group| group.name == name).and_then(|group| list.disabling_policy(group));
         let group = Holder::Group(name.to_owned());
@@ -156,28 +223,71 @@ impl Transaction<'_> {
     fn generate_policy(&mut self, prefix: &str, document: Value) -> Result<String, Error> {
         Policy::parse(&document, Owner::Users).map_err(|why| Error::Invalid(format!("invalid policy: {why}")))?;
         let name = format!("{prefix}{}", entropy::id().as_simple());
-        self.made
-            .policies
-            .insert(name.clone(), ManagedPolicy { document, is_generated: true, ..ManagedPolicy::default() });
+        let policy = ManagedPolicy { document, is_generated: true, ..ManagedPolicy::default() };
+        self.draft.set(Id::new(Kind::Policy, &name), Some(Entry::Policy(policy)));
         Ok(name)
     }
 
-    /// Returns the changed accounts, unless they have a problem that `before` did not have.
-    fn validated(self, before: &ManagedAccounts) -> Result<ManagedAccounts, String> {
-        let after = Roster::new(&self.declared, &self.made).map_err(|problems| problems.join("; "))?.misfits;
-        let before = Roster::new(&self.declared, before).unwrap_or_default().misfits;
-        after.into_iter().find(|misfit| !before.contains(misfit)).map_or(Ok(self.made), Err)
+    /// Completes and validates the changes, and returns the roster that has them.
+    pub(super) fn finish(&mut self) -> Result<Roster, String> {
+        self.drop_unused_generated_policies();
+        if self.affects_whole_history() {
+            self.draft.edit(self.draft.table.ids(), |all| all.record_configuration(&self.declared, self.declared_at));
+        }
+        let (table, before) = &self.before;
+        let Draft { table: after, changed } = &self.draft;
+        let disables_group = !self.is_bulk
+            && changed.iter().any(|id| {
+                id.name.starts_with(DISABLING_PREFIX) && after.policy(&id.name).is_some_and(|it| it.is_generated)
+            });
+        let is_full = after.size_bytes > table.size_bytes.max(ACCOUNTS_CAPACITY_BYTES);
+        if is_full && self.checks != Checks::None && !disables_group {
+            let most = ACCOUNTS_CAPACITY_BYTES >> 20;
+            return Err(format!("users, keys, groups and policies exceed the limit of {most} MiB; remove unused ones"));
+        }
+        let roster = before.updated(after, changed.clone());
+        if self.checks == Checks::All {
+            if let Some((_, problem)) = roster.problems.iter().find(|(id, it)| before.problems.get(*id) != Some(*it)) {
+                return Err(problem.clone());
+            }
+            // An import passes on the revocations of its source, which nothing may hold back.
+            if !self.is_bulk && before.has_administrator(self.now.millis) && !roster.has_administrator(self.now.millis)
+            {
+                return Err(
+                    "this would lock out the last administrator; give another user the policy consoleAdmin first"
+                        .into(),
+                );
+            }
+        }
+        Ok(roster)
     }
-}
 
-impl ManagedAccounts {
+    /// Whether the history must be compared with the configuration again, or be trimmed. That reads all accounts.
+    fn affects_whole_history(&self) -> bool {
+        let table = &self.draft.table;
+        let is_recorded = table.common().is_some_and(|common| common.history.has_configuration());
+        let is_configured =
+            |name: &str| self.declared.has_user(name) || table.get(&Id::new(Kind::ConfiguredUser, name)).is_some();
+        let starts_history =
+            |id: &Id| !is_recorded && !self.declared.users.is_empty() && id.kind >= Kind::ConfiguredUser;
+        table.removed_users > REMOVED_MAX + REMOVED_MAX / 10
+            || self
+                .draft
+                .changed
+                .iter()
+                .any(|id| starts_history(id) || (id.kind == Kind::User && is_configured(&id.name)))
+    }
+
     /// Removes the policies that this store generated for keys and groups which no longer have them.
-    pub(super) fn drop_unused_generated_policies(&mut self) {
-        let used: BTreeSet<String> = (self.keys().filter_map(|key| Some(&key.restriction.as_ref()?.policy)))
-            .chain(self.groups.values().flat_map(|group| &group.policies))
-            .chain(self.users.values().flat_map(|user| &user.policies))
-            .cloned()
-            .collect();
-        self.policies.retain(|name, policy| !policy.is_generated || policy.from.is_some() || used.contains(name));
+    fn drop_unused_generated_policies(&mut self) {
+        let changed = &self.draft.changed;
+        let released = changed.iter().filter_map(|id| self.before.0.get(id)).flat_map(Entry::references);
+        for id in BTreeSet::from_iter(released.chain(changed.iter().cloned()).filter(|id| id.kind == Kind::Policy)) {
+            let table = &self.draft.table;
+            let is_generated = table.policy(&id.name).is_some_and(|it| it.is_generated && it.from.is_none());
+            if is_generated && table.referring_to(Kind::Policy, &id.name).next().is_none() {
+                self.draft.set(id, None);
+            }
+        }
     }
 }

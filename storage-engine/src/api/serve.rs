@@ -5,6 +5,7 @@
 //! the configured identities are allowed. `node.rs` runs it; `object` and `api/drill.rs` do the work.
 mod answer;
 mod audit;
+mod sharing;
 
 use super::framing::{self, MessageReader};
 use super::message::{
@@ -260,6 +261,7 @@ impl ApiServer {
 
     async fn dispatch(self: Arc<Self>, request: hyper::Request<Incoming>, leaving: CancellationToken) -> HttpAnswer {
         match request.uri().path().strip_prefix(PATH_PREFIX) {
+            Some(crate::account::sharing::OPERATION) => sharing::answer(&self, request.into_body()).await,
             Some(AUDIT_OPERATION) => audit::record(&self, request.into_body()).await,
             // These changes have several steps, so they finish even if the caller goes away.
             Some("Accounts" | "Provision" | "Pools" | "Lifecycle") => {

@@ -23,7 +23,9 @@ async fn changes_through_a_follower_and_a_separate_replicator_are_audited() {
 
     cluster.move_primary(0).await;
     sites.until_prints("store user add ann", 0, "").await;
-    audit.only(json!({"origin": "socket", "operation": "AddUser", "target": "user=ann", "status": 200})).await;
+    let line =
+        audit.only(json!({"origin": "socket", "operation": "AddUser", "target": "user=ann", "status": 200})).await;
+    assert_eq!(line["changes"][0], "added user ann; status=enabled");
     audit.check_disconnects(&format!("http://127.0.0.1:{}", cluster.s3_port(2)), ["demo", SECRET], BUCKET).await;
     assert!(!audit.lines(&json!({"operation": "MovePrimary", "target": "node=n0", "status": 200})).is_empty());
 }

@@ -129,7 +129,7 @@ impl SystemObjects {
 
     /// Returns all system objects under `prefix`, in key order. Only use it for prefixes with a bounded number of
     /// objects.
-    pub(in crate::object) async fn documents(&self, prefix: &str) -> Result<Vec<SystemDocument>, Error> {
+    pub(crate) async fn documents(&self, prefix: &str) -> Result<Vec<SystemDocument>, Error> {
         self.documents_with(prefix, InDoubt::Fail).await
     }
 
@@ -151,7 +151,7 @@ impl SystemObjects {
     }
 
     /// Writes a system object unconditionally. The last writer wins.
-    pub(in crate::object) async fn put_document(&self, key: &str, content: &DocumentContent) -> Result<Order, Error> {
+    pub(crate) async fn put_document(&self, key: &str, content: &DocumentContent) -> Result<Order, Error> {
         self.write_document(key, Some(content), None).await
     }
 
@@ -193,7 +193,7 @@ impl SystemObjects {
     }
 
     /// Deletes a system object, unless it has changed since it was read.
-    pub(in crate::object) async fn delete_document(&self, document: &SystemDocument) -> Result<(), Error> {
+    pub(crate) async fn delete_document(&self, document: &SystemDocument) -> Result<(), Error> {
         match self.swap_document(&document.key, Some(&document.order), None).await {
             Err(err) if !is_race(&err) => Err(err),
             _ => Ok(()),

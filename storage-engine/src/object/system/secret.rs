@@ -40,9 +40,14 @@ pub(crate) fn text_of(keys: &Keyring, name: &str, fields: &BTreeMap<String, Stri
     let (sealed, data_key) = decode(SEALED).zip(decode(DATA_KEY)).ok_or_else(broken)?;
     let seal = Seal::new(fields.get(MASTER_KEY).ok_or_else(broken)?, data_key);
     let data_key = keys.unwrap(&seal, name.as_bytes()).map_err(|why| Error::Unavailable(why.to_string()))?;
-    let mut text = Vec::new();
+    String::from_utf8(decrypt(&data_key, &sealed).ok_or_else(broken)?).map_err(|_| broken())
+}
+
+/// Decrypts all blocks that `data_key` has encrypted.
+pub(crate) fn decrypt(data_key: &DataKey, sealed: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = Vec::new();
     for (number, block) in (0..).zip(sealed.chunks(SEALED_BYTES)) {
-        data_key.open(number, block, &mut text).map_err(|_| broken())?;
+        data_key.open(number, block, &mut plain).ok()?;
     }
-    String::from_utf8(text).map_err(|_| broken())
+    Some(plain)
 }

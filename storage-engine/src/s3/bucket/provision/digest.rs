@@ -1,7 +1,7 @@
 //! Digests that let two stores compare their bucket settings, accounts and keys.
 use super::settings::{Fingerprint, FingerprintKind};
 use crate::access::Ownership;
-use crate::account::{AccountList, Roster};
+use crate::account::{AccountList, Roster, unqualified};
 use crate::object::DocumentKind;
 use crate::s3::request::text::{self, from_xml, to_xml};
 use base64::Engine;
@@ -74,10 +74,17 @@ pub fn fingerprints(
     let mut add = |kind: FingerprintKind, name: &str, definition: Option<Value>| {
         all.entry((kind, name.to_owned())).or_insert_with(|| definition.map(|it| of(&json!([salt, kind, name, it]))));
     };
-    let sorted = |names: &[String]| json!(names.iter().collect::<BTreeSet<_>>());
+    let sorted = |names: &[String], from: &Option<String>| {
+        json!(BTreeSet::from_iter(names.iter().map(|name| unqualified(name, from.as_deref()))))
+    };
     for user in &accounts.users {
         let is_active = !user.disabled && roster.users.by_name(&user.name).is_some();
-        let rights = json!([user.unrestricted, user.may_bypass, sorted(&user.policies), sorted(&user.groups)]);
+        let rights = json!([
+            user.unrestricted,
+            user.may_bypass,
+            sorted(&user.policies, &user.declared_in),
+            sorted(&user.groups, &user.declared_in)
+        ]);
         add(FingerprintKind::User, &user.name, is_active.then_some(rights));
         for key in &user.keys {
             let secret = roster.secret_of_key(&key.access_key, now_millis);
@@ -85,7 +92,7 @@ pub fn fingerprints(
         }
     }
     for group in &accounts.groups {
-        add(FingerprintKind::Group, &group.name, Some(sorted(&group.policies)));
+        add(FingerprintKind::Group, &group.name, Some(sorted(&group.policies, &group.declared_in)));
     }
     for policy in &accounts.policies {
         add(FingerprintKind::Policy, &policy.name, Some(policy.document.clone()));
