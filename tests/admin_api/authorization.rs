@@ -161,18 +161,21 @@ async fn denials_conditions_sessions_and_key_policies_limit_an_administrator() {
         assert_eq!(statuses(&session).await, expected, "a session with {action}");
     }
 
-    site.set_policy("probe", allow(&["admin:ListUsers"])).await;
     let key =
-        json!({"access_key": "limited", "secret_key": SECRET, "disabled": true, "restriction": {"policy": "probe"}});
+        json!({"access_key": "limited", "secret_key": SECRET, "disabled": true, "restriction": {"policy": "limit"}});
     let users = json!({"boss": {"policies": ["consoleAdmin"], "keys": [key]}});
-    site.change(json!({"replace": {"from": "test", "accounts": {"users": users}}})).await;
+    let policies = json!({"limit": {"document": policy(allow(&["admin:ListUsers"]))}});
+    site.change(json!({"replace": {"from": "test", "accounts": {"users": users, "policies": policies}}})).await;
+    site.change(json!({"adopt": {"from": "test"}})).await;
     let limited = site.admin.with_keys("limited", SECRET, None);
     assert_eq!(statuses(&limited).await, [403, 200]);
     let (_, list) = limited.call("GET /accounts").await;
     assert_eq!([&list["policies"], &list["users"][0]["keys"]], [&json!([]); 2], "{list}");
 
     // The right to create keys yields no key with more permissions than the one in use.
-    site.set_policy("probe", allow(&["admin:CreateServiceAccount"])).await;
+    for name in ["probe", "limit"] {
+        site.set_policy(name, allow(&["admin:CreateServiceAccount"])).await;
+    }
     for (client, owner, status) in [(&limited, "boss", 403), (&probe, "boss", 403), (&probe, "probe", 200)] {
         let request = format!("POST /accounts {}", json!({"add_key": {"user": owner, "key": {}}}));
         assert_eq!(client.call(&request).await.0, status, "{owner}");

@@ -15,7 +15,7 @@ pub(super) fn choices() -> Vec<ClusterSite> {
         site: "fra".into(),
         trust_domain: "fra.isthmus.internal".into(),
         address: None,
-        image: "isthmus:0.1.0".into(),
+        image: concat!("isthmus:", env!("CARGO_PKG_VERSION")).into(),
         buckets: Vec::new(),
         components: Vec::new(),
         drive_size: "20Gi".into(),

@@ -63,7 +63,7 @@ mod tests {
     fn adding_and_removing_a_rule_leaves_the_others_as_they_are() {
         let other = "<Rule><Transition><Days>3</Days><StorageClass>COLD</StorageClass></Transition></Rule>";
         let mut form = Params::default();
-        form.extend(b"name=%3C%2FRule%3E&days=7");
+        form.extend(b"name=%3C%2FRule%3E&days=7", 2).unwrap();
         let both = add(&document(other), &form).unwrap();
         let added = &describe(&both).unwrap()[1];
         assert_eq!(added["fields"]["ID"]["$text"], "</Rule>");

@@ -20,7 +20,7 @@ pub(crate) fn status(view: &View<'_>, object: &Object, states: &UserStates) -> S
         Some((user, UserState::Active)) => {
             let warnings =
                 user.policy.iter().flat_map(user_policy_warnings).map(|text| format!("spec.policy: {text}."));
-            verdict("Ready", "True", "Active", &Vec::from_iter(warnings).join(" "))
+            verdict("Ready", "True", "Active", Vec::from_iter(warnings).join(" "))
         }
     }));
     StoreUserStatus {
