@@ -154,6 +154,10 @@ guarantees-latency writes="200":
 nodes *ARGS:
     bash e2e/nodes/run.sh {{ARGS}}
 
+# Measure replication over an emulated long-distance link (root): `just wan backlog --binary PATH`. See e2e/wan/README.md.
+wan *ARGS:
+    bash e2e/wan/run.sh {{ARGS}}
+
 # Test the web console in Chromium, and save a screenshot of every page in target/screenshots. The first run installs Playwright (npm).
 console:
     .ci/install console

@@ -1,0 +1,1 @@
+"""Measures replication over a link that delays, limits and drops IP packets."""

@@ -1,0 +1,278 @@
+"""Sets up the compared systems with their default settings. Each copies a bucket from the source to the destination."""
+
+import json
+import os
+import re
+import shutil
+from abc import ABC, abstractmethod
+from functools import partial
+from pathlib import Path
+
+from failures.store import SECRET_KEY
+from harness.expect import wait
+
+from .client import BUCKET, metric, request
+from .host import Host
+from .network import Network
+from .objects import Objects
+
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+
+
+def set_environment() -> None:
+    """Replaces the user's credentials and proxies with the settings of the benchmark."""
+    for name in list(os.environ):
+        if name.startswith(("AWS_", "ISTHMUS_PROFILE", "ISTHMUS_ENDPOINT")) or name.lower().endswith("_proxy"):
+            del os.environ[name]
+    os.environ.update(
+        dict.fromkeys(["ISTHMUS_ACCESS_KEY", "MINIO_ROOT_USER", "AWS_ACCESS_KEY_ID"], "test")
+        | dict.fromkeys(["ISTHMUS_SECRET_KEY", "MINIO_ROOT_PASSWORD", "AWS_SECRET_ACCESS_KEY"], SECRET_KEY),
+        AWS_REGION="us-east-1",
+        AWS_EC2_METADATA_DISABLED="true",
+        MINIO_UPDATE="off",
+        MINIO_BROWSER="off",
+        MINIO_CI_CD="on",
+        MC_CONFIG_DIR="/run/mc",
+    )
+
+
+def wait_for_s3(host: Host) -> None:
+    wait(f"the {host.name} serves S3", partial(request, host, "GET", "/"), 60, 0.1)
+
+
+def create_bucket(host: Host) -> None:
+    request(host, "PUT", f"/{BUCKET}")
+    request(host, "PUT", f"/{BUCKET}?versioning=", [VERSIONING])
+
+
+def start_minio(host: Host) -> None:
+    host.spawn("minio", "server", "--certs-dir", "/run/certs", host.data)
+    wait_for_s3(host)
+
+
+def add_rule(host: Host, external: Host, direction: dict[str, object]) -> None:
+    """Adds a rule that replicates to or from the S3 endpoint of another host, as the Peer `external`."""
+    secret = host.data / "refs/secrets/external"
+    secret.mkdir()
+    (secret / "accessKeyId").write_text("test")
+    (secret / "secretAccessKey").write_text(SECRET_KEY)
+    specs = {
+        "Peer": {"type": "S3", "s3": {"endpoint": external.endpoint, "credentialsSecretRef": {"name": "external"}}},
+        "ReplicationRule": {"siteRef": {"name": host.name}, "bucket": BUCKET, **direction},
+    }
+    common = {"apiVersion": "replication.isthmus.dev/v1alpha1", "metadata": {"name": "external"}}
+    documents = (json.dumps({**common, "kind": kind, "spec": spec}) for kind, spec in specs.items())
+    (host.data / "rules/external.yaml").write_text("\n---\n".join(documents))
+
+
+class System(ABC):
+    # Whether objects that are written during the copy are replicated, and can be found by a listing.
+    has_lag = True
+
+    def __init__(self, network: Network, binary: Path, objects: Objects) -> None:
+        self.network = network
+        self.source, self.destination = network.hosts
+        self.binary = binary
+        self.objects = objects
+        # The sites that report whether the other host is up.
+        self.replicators: tuple[Host, ...] = ()
+
+    @abstractmethod
+    def prepare(self, count: int) -> None:
+        """Starts the servers, and writes a backlog of so many objects."""
+
+    @abstractmethod
+    def start(self) -> None:
+        """Starts the copy."""
+
+    def arrived(self) -> int:
+        return self.objects.poll(self.destination)
+
+    def verify(self) -> int:
+        """Reads the copies once the source is gone, and so cannot answer in the destination's place."""
+        self.source.kill()
+        return self.objects.verify(self.destination)
+
+    def start_site(self, host: Host) -> None:
+        host.spawn(self.binary, "site", host.data, "--name", host.name, "--address", host.address)
+        wait_for_s3(host)
+
+    def command(self, host: Host, *arguments: str) -> str:
+        return host.run(self.binary, *arguments, "--socket", host.data)
+
+
+class Peers(System):
+    def join(self) -> None:
+        self.replicators = self.network.hosts
+        for host in self.network.hosts:
+            self.start_site(host)
+        create_bucket(self.source)
+        invitation = wait("the source invites", partial(self.command, self.source, "invite", "destination"), 30, 0.2)
+        self.command(self.destination, "join", re.findall(r"isthmus1-\S+", invitation)[0])
+
+    def replicate(self, *options: str) -> None:
+        self.command(self.source, "replicate", BUCKET, "--with", "destination", *options)
+
+
+class Isthmus(Peers):
+    """A suspended link between two sites is resumed."""
+
+    def prepare(self, count: int) -> None:
+        self.join()
+        self.replicate()
+        self.command(self.source, "suspend", "--peer", "destination")
+        self.objects.write(self.source, count)
+
+    def start(self) -> None:
+        self.command(self.source, "resume", "--peer", "destination")
+
+
+class Backfill(Peers):
+    """A new rule replicates the existing objects to another site."""
+
+    def prepare(self, count: int) -> None:
+        self.join()
+        self.objects.write(self.source, count)
+
+    def start(self) -> None:
+        self.replicate("--no-wait")
+
+
+class Resync(Peers):
+    """A wiped site gets back what its peer wrote."""
+
+    def writer_and_reader(self) -> tuple[Host, Host]:
+        return self.source, self.destination
+
+    def prepare(self, count: int) -> None:
+        writer, reader = self.writer_and_reader()
+        self.network.route(bypass=True)
+        self.join()
+        self.replicate()
+        self.objects.write(writer, count)
+        wait("both sites have the objects", lambda: self.objects.poll(reader) == count, interval=0.5)
+        wait("the link is idle", lambda: metric(writer, "link_backlog_versions") == [0], interval=0.5)
+        self.destination.kill()
+        shutil.rmtree(self.destination.data / "drives")
+        self.objects.forget_arrivals()
+        self.network.route(bypass=False)
+
+    def start(self) -> None:
+        self.destination.spawn(self.binary, "site", self.destination.data, "--new-store")
+        wait("the bucket is back", partial(request, self.destination, "GET", f"/{BUCKET}?list-type=2"), interval=0.2)
+
+
+class ResyncOwn(Resync):
+    """A wiped site gets back what it wrote itself."""
+
+    def writer_and_reader(self) -> tuple[Host, Host]:
+        return self.destination, self.source
+
+
+class Minio(System):
+    """MinIO's site replication works through its queue."""
+
+    def prepare(self, count: int) -> None:
+        for host in self.network.hosts:
+            start_minio(host)
+            os.environ[f"MC_HOST_{host.name}"] = host.endpoint.replace("//", f"//test:{SECRET_KEY}@")
+        self.source.run("mc", "admin", "replicate", "add", "source", "destination")
+        request(self.source, "PUT", f"/{BUCKET}")
+        wait("the bucket is replicated", partial(request, self.source, "GET", f"/{BUCKET}?replication="), 60, 0.2)
+        with self.source.tiny_send_buffers():
+            self.objects.write(self.source, count)
+            self.objects.write(self.source, self.arrived())
+            self.arrived()
+
+    def start(self) -> None:
+        """MinIO cannot be suspended, so `prepare` has slowed it down and replaced the objects that arrived early."""
+
+
+class Target(System):
+    """A rule replicates to an external S3 target, which is a site used as plain S3."""
+
+    def start_servers(self) -> None:
+        self.start_site(self.source)
+        self.start_site(self.destination)
+
+    def prepare(self, count: int) -> None:
+        self.start_servers()
+        for host in self.network.hosts:
+            create_bucket(host)
+        self.objects.write(self.source, count)
+
+    def start(self) -> None:
+        self.replicators = (self.source,)
+        add_rule(self.source, self.destination, {"destinations": [{"peer": "external"}]})
+
+
+class Import(Target):
+    """A rule imports a bucket from MinIO."""
+
+    def start_servers(self) -> None:
+        start_minio(self.source)
+        self.start_site(self.destination)
+
+    def start(self) -> None:
+        add_rule(self.destination, self.source, {"source": {"peer": "external"}})
+
+
+class Migration(System):
+    """`isthmus migrate` moves a bucket from MinIO."""
+
+    has_lag = False
+
+    def prepare(self, count: int) -> None:
+        start_minio(self.source)
+        self.start_site(self.destination)
+        create_bucket(self.source)
+        self.objects.write(self.source, count)
+
+    def start(self) -> None:
+        self.command(self.destination, "migrate", "start", "--from", self.source.endpoint, "--no-wait")
+
+    def arrived(self) -> int:
+        """Uses the site's own count, because MinIO answers its listings until the cutover."""
+        return int(sum(metric(self.destination, "link_bytes_total"))) // self.objects.size
+
+    def verify(self) -> int:
+        self.network.route(bypass=True)
+        self.command(self.destination, "migrate", "start", "--from", self.source.endpoint)
+        self.command(self.destination, "migrate", "cutover")
+        self.objects.arrived.update(range(self.objects.written))
+        return super().verify()
+
+
+def start_rclone(host: Host, network: Network) -> None:
+    remotes = [f":s3,provider=Other,env_auth=true,endpoint='{end.endpoint}':{BUCKET}" for end in network.hosts]
+    host.spawn("rclone", "sync", "--config", "", "--transfers", "64", *remotes)
+
+
+class Rclone(Target):
+    """rclone uploads from one site to another, with 64 transfers."""
+
+    has_lag = False
+
+    def start(self) -> None:
+        start_rclone(self.source, self.network)
+
+
+class RclonePull(Import):
+    """rclone downloads from MinIO to a site, with 64 transfers."""
+
+    has_lag = False
+
+    def start(self) -> None:
+        start_rclone(self.destination, self.network)
+
+
+OURS: dict[str, type[System]] = {
+    "isthmus": Isthmus,
+    "backfill": Backfill,
+    "resync": Resync,
+    "resync-own": ResyncOwn,
+    "target": Target,
+    "import": Import,
+    "migration": Migration,
+}
+SYSTEMS: dict[str, type[System]] = {**OURS, "minio": Minio, "rclone": Rclone, "rclone-pull": RclonePull}
