@@ -437,12 +437,8 @@ async fn a_running_link_follows_its_bucket_through_deletion_and_goes_on_where_it
     let former = world.fra.bucket_info("good").await.unwrap().id;
     world.recorded("good").await;
     world.remake("good").await;
-    let is_begun = async {
-        while world.journal.links(None).await.unwrap().iter().all(|(id, _)| id.bucket == former) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), is_begun).await.expect("the link begins anew");
+    let is_begun = async || world.journal.links(None).await.unwrap().iter().any(|(id, _)| id.bucket != former);
+    wait::until_within("the link begins anew", Duration::from_secs(30), is_begun).await;
     let next = world.put("good").await;
     world.arrives("good", &next).await;
     let link = world.shows("good", "nothing waits", |l| l.state == "live" && l.backlog_versions == Some(0)).await;
@@ -496,12 +492,8 @@ async fn a_rule_deleted_while_its_link_cannot_start_leaves_nothing_behind() {
     );
 
     world.rules[0].send_modify(|snapshot| snapshot.rules.rules.clear());
-    let is_forgotten = async {
-        while !world.journal.links(None).await.unwrap().is_empty() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), is_forgotten).await.expect("the journal forgets the link");
+    let is_forgotten = async || world.journal.links(None).await.unwrap().is_empty();
+    wait::until_within("the journal forgets the link", Duration::from_secs(10), is_forgotten).await;
 }
 
 /// The consumers of the store at `fra`, as (bucket, whether a rule needs it).
@@ -542,12 +534,8 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     std::fs::remove_file(world.folder.of("fra").join("quiet.yaml")).unwrap();
     world.rules[0].send_replace(read(&world));
     let _running = world.start_again().await;
-    let are_dropped = async {
-        while consumers(&world).await != [("good".into(), false)] {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), are_dropped).await.expect("both are found");
+    let are_dropped = async || consumers(&world).await == [("good".into(), false)];
+    wait::until_within("both are found", Duration::from_secs(20), are_dropped).await;
     assert_eq!(world.journal.links(None).await.unwrap(), []);
 
     // The third belongs to somebody else, so a person drops it.

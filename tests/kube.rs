@@ -100,10 +100,10 @@ async fn kube_rules_of_an_api_server_run_and_outlive_it() {
         round += 1;
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
-    b.kill();
+    b.kill().await;
     a.put("lost", 5).await;
     api.until(&a.namespace, "ReplicationRule", BUCKET, |s| ready(s) == "False PeerUnreachable").await;
-    b.run();
+    b.spawn();
     b.until_ready().await;
     b.until_holds("lost", 5).await;
     let whole = api.until(&a.namespace, "ReplicationRule", BUCKET, |s| ready(s) == "True Replicating").await;
@@ -124,7 +124,7 @@ async fn kube_sites_join_by_a_token_share_a_bucket_and_part() {
     let (a, b) = (&fleet.sites[0], &fleet.sites[1]);
     b.configure("join_token_file: token");
     fleet.apply_own(&[&api]).await;
-    fleet.sites.iter().for_each(Site::run);
+    fleet.sites.iter().for_each(|site| site.spawn());
     a.until_ready().await;
     b.until_ready().await;
 
@@ -177,13 +177,13 @@ async fn kube_two_replicators_share_a_site_and_its_jobs() {
     let api = Api::of_environment().await;
     let server = postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let mut fleet = Fleet::prepare(&api).await;
-    let mut split = Split::prepare(&mut fleet.sites[0], &server);
+    let split = Split::prepare(&mut fleet.sites[0], &server);
     let (a, b) = (&fleet.sites[0], &fleet.sites[1]);
     split.start_store().await;
     for part in PARTS {
         a.put(part, BEFORE).await;
     }
-    b.run();
+    b.spawn();
     fleet.apply_documents(&api).await;
     for part in PARTS {
         let spec = json!({"siteRef": {"name": "a"}, "bucket": BUCKET, "priority": 1, "filter": {"prefix": format!("{part}/")},
@@ -218,7 +218,7 @@ async fn kube_two_replicators_share_a_site_and_its_jobs() {
     let site = api.until(&a.namespace, "Site", "a", |s| leads(s, "one") || leads(s, "two")).await;
     let (leader, other) = if leads(&site, "one") { ("one", "two") } else { ("two", "one") };
     let killed = Instant::now();
-    split.kill(leader);
+    split.kill(leader).await;
     for round in 0..5 {
         for part in PARTS {
             a.put(&format!("{part}/load-{round}"), 3).await;
@@ -256,7 +256,7 @@ async fn kube_many_rules_are_planned_soon() {
         api.apply(&fleet.sites[0].namespace, "ReplicationRule", &format!("many-{n:04}"), spec).await;
     }
     let began = Instant::now();
-    fleet.sites.iter().for_each(Site::run);
+    fleet.sites.iter().for_each(|site| site.spawn());
     let a = &fleet.sites[0];
     a.until_ready().await;
     println!("{rules} rules planned {:?} after the start", began.elapsed());
@@ -266,7 +266,7 @@ async fn kube_many_rules_are_planned_soon() {
     let altered = Instant::now();
     api.merge(&a.namespace, "ReplicationRule", &last, json!({"spec": {"suspend": true}})).await;
     api.until(&a.namespace, "ReplicationRule", &last, |s| ready(s) == "False Suspended").await;
-    println!("a changed rule was told {:?} after the change; memory {} MiB", altered.elapsed(), a.memory_mib());
+    println!("a changed rule was told {:?} after the change; memory {} MiB", altered.elapsed(), a.memory_mib("VmRSS"));
     fleet.stop().await;
 }
 

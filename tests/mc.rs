@@ -49,7 +49,7 @@ impl Mc {
 
     /// Repeats a command until it succeeds and prints all `parts`.
     pub async fn until(&self, args: &str, parts: &[&str]) {
-        wait::eventually(async || {
+        wait::within(TIMEOUT, async || {
             let (code, text) = self.run(args).await;
             ensure!(code == 0 && parts.iter().all(|part| text.contains(part)), "mc {args} lacks {parts:?}: {text}");
             Ok(())

@@ -1,7 +1,6 @@
 //! Tests a new user's first steps with real processes: creating a site in an empty directory, restarting it with the
 //! same command, and the errors for typing mistakes.
-use crate::process;
-use crate::process::isthmus;
+use crate::process::{self, Process, http, isthmus};
 use crate::wait;
 pub use crate::wait::until;
 use anyhow::Context;
@@ -10,8 +9,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use tokio::process::Child;
+use std::time::Duration;
 
 mod nodes;
 pub mod pair;
@@ -22,46 +20,37 @@ mod rule_routes;
 mod software;
 mod ungranted;
 
-/// Longest wait for something that must happen, on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(60);
-
 /// A site that was started by its folder, and what it said about itself.
 pub struct Started {
-    pub process: Child,
+    pub process: Process,
     /// What stands behind `S3`, `access key`, `secret key` and `status page`.
     said: BTreeMap<String, String>,
-    log: PathBuf,
 }
 
 impl Started {
     /// Types `isthmus site ARGS` in `dir` and reads what it prints.
     pub async fn by(dir: &Path, args: &[&str]) -> Started {
-        let log = dir.join("log");
-        let spawn = || {
-            fs::write(&log, "").expect("begin a log");
-            process::spawn(dir, &[&["site"], args].concat())
-        };
-        let (mut process, since) = (spawn(), Instant::now());
-        loop {
-            let text = fs::read_to_string(&log).expect("read what it says");
-            if text.contains("python3 -c") {
-                let rows = text.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("   "));
-                let said = rows.map(|(name, value)| (name.trim().into(), value.trim().into())).collect();
-                return Started { process, said, log };
-            }
-            assert!(since.elapsed() < 3 * DEADLINE, "it does not start: {text}");
+        let process = Process::new(dir, &[&["site"], args].concat());
+        process.clear_log();
+        process.spawn();
+        wait::until_within("the site prints how to use it", 3 * wait::DEADLINE, async || {
             // While this site was stopped, the site of another test may have chosen one of its ports, until that test ends.
-            if text.contains("Address already in use") {
-                process.wait().await.expect("wait for the failed site");
+            if process.log().contains("Address already in use") {
+                process.ended().await;
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                process = spawn();
+                process.clear_log();
+                process.spawn();
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            process.log().contains("python3 -c")
+        })
+        .await;
+        let log = process.log();
+        let rows = log.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("   "));
+        Started { process, said: rows.map(|(name, value)| (name.trim().into(), value.trim().into())).collect() }
     }
 
     pub fn said(&self, name: &str) -> &str {
-        self.said.get(name).unwrap_or_else(|| panic!("no {name} in {}", fs::read_to_string(&self.log).unwrap()))
+        self.said.get(name).unwrap_or_else(|| panic!("no {name} in {}", self.process.log()))
     }
 
     pub fn client(&self) -> aws_sdk_s3::Client {
@@ -69,16 +58,7 @@ impl Started {
     }
 
     fn client_with(&self, access_key: &str, secret_key: &str) -> aws_sdk_s3::Client {
-        use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region};
-        let keys = Credentials::new(access_key, secret_key, None, None, "test");
-        let config = aws_sdk_s3::Config::builder()
-            .behavior_version(BehaviorVersion::latest())
-            .http_client(aws_smithy_http_client::Builder::new().build_http())
-            .region(Region::new("us-east-1"))
-            .endpoint_url(self.said("S3"))
-            .credentials_provider(keys)
-            .force_path_style(true);
-        aws_sdk_s3::Client::from_conf(config.build())
+        http::s3_client(self.said("S3"), access_key, secret_key, None)
     }
 }
 
@@ -203,12 +183,8 @@ async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
     let elsewhere = format!("    advertisedEndpoint: https://127.0.0.1:{closed}");
     let write = async |text: &str, endpoint: &str| {
         fs::write(&file, text).unwrap();
-        let since = Instant::now();
-        // An invitation has the endpoint that is in force.
-        while !said(dir, "invite waw --socket two/ams", 0).contains(endpoint) {
-            assert!(since.elapsed() < DEADLINE, "{endpoint} does not take effect");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        // An invitation has the endpoint that is in effect.
+        until(endpoint, async || said(dir, "invite waw --socket two/ams", 0).contains(endpoint)).await;
     };
     write(&before.replace(line, &elsewhere), &format!("127.0.0.1:{closed}.")).await;
     let answer = said(dir, &format!("join {token} --socket two/ams"), 64);
@@ -309,7 +285,7 @@ async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Started) {
         process::rewrite(&dir.join(file), "    offers:", &format!("    {switch}: Enabled\n    offers:"));
     };
     enable("two/ams/rules/peer-fra.yaml", "takeUsers");
-    until("fra refuses", async || fs::read_to_string(&ams.log).unwrap().contains("giveUsers: Enabled")).await;
+    until("fra refuses", async || ams.process.log().contains("giveUsers: Enabled")).await;
     assert!(!reads().await, "one site alone does not decide");
     enable("one/fra/rules/peer-ams.yaml", "giveUsers");
     until("ann reads at ams", reads).await;

@@ -1,4 +1,10 @@
 //! Runs `isthmus` as a child process, and hands out ports for it.
+pub mod files;
+mod handle;
+pub mod http;
+
+pub use handle::Process;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +14,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
 use tokio::net::TcpSocket;
-use tokio::process::Child;
+
+/// The binary under test.
+pub const ISTHMUS: &str = env!("CARGO_BIN_EXE_isthmus");
 
 thread_local! {
     /// The log files of the processes that this thread's test has started.
@@ -17,7 +25,11 @@ thread_local! {
 
 /// Returns a command for the binary under test. It does not inherit the developer's credentials or endpoints.
 pub fn command() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+    isolated(Path::new(ISTHMUS))
+}
+
+fn isolated(program: &Path) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if ["ISTHMUS_", "AWS_", "OTEL_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
@@ -34,11 +46,10 @@ pub fn async_command() -> tokio::process::Command {
     command
 }
 
-/// Like [`command`], with the output appended to a file that [`logs`] includes.
-pub fn logging_to(log: &Path) -> Command {
+/// Appends the output of a command to a file that [`logs`] includes.
+pub fn with_log(mut command: Command, log: &Path) -> Command {
     LOGS.with_borrow_mut(|logs| logs.insert(log.into()));
     let log = fs::OpenOptions::new().create(true).append(true).open(log).expect("open the log");
-    let mut command = command();
     command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);
     command
 }
@@ -55,22 +66,33 @@ pub fn isthmus(dir: &Path, args: &[&str]) -> Output {
     command().current_dir(dir).args(args).output().expect("run isthmus")
 }
 
-/// Starts it in `dir` with these arguments; what it says is added to the file `log` there.
-pub fn spawn(dir: &Path, args: &[&str]) -> Child {
-    spawn_with(dir, args, &[])
+/// Returns the standard output followed by the standard error.
+pub fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// The same with these variables in its environment.
-pub fn spawn_with(dir: &Path, args: &[&str], environment: &[(String, String)]) -> Child {
-    let mut command = tokio::process::Command::from(logging_to(&dir.join("log")));
-    command.args(args).envs(environment.iter().cloned()).current_dir(dir);
-    command.kill_on_drop(true).spawn().expect("start isthmus")
+/// Checks the exit code of a command, and returns its [`text`].
+#[track_caller]
+pub fn ended(output: &Output, code: i32) -> String {
+    assert_eq!(output.status.code(), Some(code), "{}", text(output));
+    text(output)
 }
 
-/// kill -9, and waits for the end.
-pub async fn kill(mut child: Child) {
-    child.start_kill().expect("kill -9");
-    child.wait().await.expect("wait for the killed process");
+/// Starts a [`Process`] with its defaults.
+pub fn spawn(dir: &Path, args: &[&str]) -> Process {
+    Process::new(dir, args).spawned()
+}
+
+/// Kills a process that will not be started again.
+pub async fn kill(process: Process) {
+    process.kill().await;
+}
+
+/// Returns a size from `/proc/PID/status`.
+pub fn memory_bytes(id: u32, field: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{id}/status")).expect("the process runs");
+    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1)?.parse::<u64>().ok());
+    kib.expect(field) << 10
 }
 
 /// The last lines of a log.

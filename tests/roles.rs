@@ -3,105 +3,34 @@
 mod nodes;
 mod volumes;
 
-use crate::process;
+use crate::foreign::endpoint::Endpoint;
+use crate::process::http::get;
+use crate::process::{self, Process, files, free_ports, rewrite};
 use crate::wait;
-use anyhow::ensure;
 use aws_sdk_s3::Client;
-use aws_sdk_s3::config::RequestChecksumCalculation::WhenSupported;
 use aws_sdk_s3::config::retry::RetryConfig;
-use isthmus::store::s3::connect::{self, Endpoint, Keys};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-
-use crate::process::{free_ports, rewrite};
+use std::time::Duration;
 
 const BUCKET: &str = "orders";
 const SECRET: &str = "a-secret-key";
 /// Longest wait for something that must happen.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// A role's process; killed with its owner.
-struct Process {
-    /// The command and its flags, separated by spaces.
-    role: &'static str,
-    config: PathBuf,
-    child: Child,
-}
-
-impl Process {
-    fn start(role: &'static str, config: PathBuf) -> Process {
-        let child = Self::spawn(role, &config);
-        Process { role, config, child }
-    }
-    fn spawn(role: &str, config: &Path) -> Child {
-        let mut command = process::logging_to(&config.with_extension("log"));
-        command.args(role.split(' ')).arg("--config").arg(config).spawn().expect("start a role")
-    }
-    fn kill(&mut self) {
-        self.child.kill().expect("kill -9");
-        self.child.wait().expect("wait for the killed");
-    }
-    fn restart(&mut self) {
-        self.child = Self::spawn(self.role, &self.config);
-    }
-    fn log(&self) -> String {
-        process::tail(&self.config.with_extension("log"))
-    }
-    /// Asks it to stop, and says how it ended.
-    fn stop(mut self) -> Option<i32> {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &id]).status().expect("send SIGTERM").success());
-        let status = self.child.wait().expect("wait for the stop");
-        status.code()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Status and body of a GET on an admin listener; `None` while nobody listens.
-fn get(port: u16, path: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").ok()?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).ok()?;
-    let status = text.split(' ').nth(1)?.parse().ok()?;
-    Some((status, text.split_once("\r\n\r\n")?.1.to_owned()))
-}
-
 /// Waits until `fact` holds.
-async fn until(what: &str, logs: &[&Process], mut fact: impl AsyncFnMut() -> bool) {
-    wait::eventually(async || {
-        ensure!(fact().await, "{what}, at {:?}", Vec::from_iter(logs.iter().map(|process| &process.config)));
-        Ok(())
-    })
-    .await
+async fn until(what: &str, logs: &[&Process], fact: impl AsyncFnMut() -> bool) {
+    let what = format!("{what}, at {:?}", Vec::from_iter(logs.iter().map(|process| process.config())));
+    wait::until_within(&what, DEADLINE, fact).await;
 }
 
 /// A client as applications have it: it tries again, and sends checksums in trailers. With a CA it speaks TLS.
 async fn client(port: u16, ca: Option<&Path>) -> Client {
     let scheme = if ca.is_some() { "https" } else { "http" };
-    let endpoint = Endpoint {
-        url: format!("{scheme}://127.0.0.1:{port}"),
-        region: "us-east-1".into(),
-        path_style: true,
-        keys: Some(Keys { access_key_id: "demo".into(), secret_access_key: SECRET.into(), session_token: None }),
-        ca: ca.map(|file| fs::read(file).unwrap()),
-    };
-    let spare = connect::client(&endpoint).await.unwrap();
-    let usual = spare.config().to_builder().retry_config(RetryConfig::standard());
-    Client::from_conf(usual.request_checksum_calculation(WhenSupported).build())
+    let url = format!("{scheme}://127.0.0.1:{port}");
+    Endpoint { url, access_key: "demo".into(), secret_key: SECRET.into(), ca: ca.map(Path::to_owned) }.client().await
 }
 
 /// Puts objects of many sizes; gives the acked ones. One that was not acked may or may not be there.
@@ -144,22 +73,13 @@ async fn versions(client: &Client) -> Option<Versions> {
 /// The documents of one site and its certificates, as a person would write them.
 fn write_site(root: &Path, name: &str, peer: &str, api: u16, peer_port: u16, peers_port: u16) -> PathBuf {
     let dir = root.join(name);
-    let (rules, secret) = (dir.join("rules"), dir.join("refs/secrets/own-tls"));
-    fs::create_dir_all(&rules).unwrap();
-    fs::create_dir_all(&secret).unwrap();
-    fs::write(dir.join("secret-key"), SECRET).unwrap();
-    for file in ["tls.crt", "tls.key", "ca.crt"] {
-        fs::copy(root.join("certs").join(name).join(file), secret.join(file)).unwrap();
-    }
-    let head = "apiVersion: replication.isthmus.dev/v1alpha1\n";
-    fs::write(rules.join("site.yaml"), format!(
-        "{head}kind: Site\nmetadata: {{name: {name}}}\nspec:\n  siteID: {name}\n  trustDomain: roles.example\n  store: {{apiEndpoint: \"https://127.0.0.1:{api}\", apiTlsSecretRef: {{name: own-tls}}}}\n  listener: {{advertisedEndpoint: \"https://127.0.0.1:{peer_port}\", tlsSecretRef: {{name: own-tls}}}}\n"
-    )).unwrap();
-    fs::write(rules.join("peer.yaml"), format!(
-        "{head}kind: Peer\nmetadata: {{name: {peer}}}\nspec:\n  type: Replicator\n  replicator:\n    siteID: {peer}\n    endpoint: \"https://127.0.0.1:{peers_port}\"\n    tls:\n      caRef: {{kind: Secret, name: own-tls}}\n      identities: [\"spiffe://roles.example/site/{peer}/replicator\"]\n    drills: Enabled\n    inbound:\n      - {{bucket: {BUCKET}, origins: [\"*\"], versionDeletes: Enabled}}\n"
-    )).unwrap();
-    fs::write(rules.join("rule.yaml"), format!(
-        "{head}kind: ReplicationRule\nmetadata: {{name: {BUCKET}}}\nspec:\n  siteRef: {{name: {name}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  destinations: [{{peer: {peer}}}]\n  replicate: {{versionDeletes: Enabled}}\n  recoveryPointObjective: 15m\n"
+    files::write_site(&dir, name, "roles.example", &root.join("certs").join(name), [api, peer_port]);
+    files::write(&dir.join("secret-key"), SECRET);
+    let address = format!("127.0.0.1:{peers_port}");
+    files::write(&dir.join("rules/peer.yaml"), files::peer(peer, "roles.example", address, true));
+    let head = files::API;
+    fs::write(dir.join("rules/rule.yaml"), format!(
+        "{head}\nkind: ReplicationRule\nmetadata: {{name: {BUCKET}}}\nspec:\n  siteRef: {{name: {name}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  destinations: [{{peer: {peer}}}]\n  replicate: {{versionDeletes: Enabled}}\n  recoveryPointObjective: 15m\n"
     )).unwrap();
     dir
 }
@@ -218,12 +138,12 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
     fs::write(b.join("site.yaml"), store_section(s3_b) + &listens(peer_b, admin_b)).unwrap();
 
     // The replicator starts first and waits for its store.
-    let mut replicator = Process::start("replicator", a.join("replicator.yaml"));
+    let replicator = Process::start("replicator", a.join("replicator.yaml"));
     until("the replicator says what it lacks", &[&replicator], async || {
         get(admin_a, "/readyz").is_some_and(|(code, why)| code == 503 && why.contains("store"))
     })
     .await;
-    let mut store = Process::start("store", a.join("store.yaml"));
+    let store = Process::start("store", a.join("store.yaml"));
     let site = Process::start("site", b.join("site.yaml"));
     for port in [store_admin, admin_a, admin_b] {
         let ready = async || get(port, "/readyz").is_some_and(|(code, _)| code == 200);
@@ -250,14 +170,14 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
         versions(&at_a).await.is_some_and(|v| v.keys().filter(|(key, _)| key.starts_with("second/a")).count() > 5)
     })
     .await;
-    store.kill();
+    store.kill().await;
     until("the replicator notices", &[&replicator], async || {
         get(admin_a, "/readyz").is_some_and(|(code, why)| code == 503 && why.contains("cannot be reached"))
     })
     .await;
     assert_eq!(get(admin_a, "/livez").unwrap().0, 200, "it lives and waits");
     acked.extend(put(&at_b, "while-away", 10).await);
-    store.restart();
+    store.spawn();
     acked.extend(writing.0.await.unwrap());
     acked.extend(writing.1.await.unwrap());
     let ready = async || get(admin_a, "/readyz").is_some_and(|(code, _)| code == 200);
@@ -269,10 +189,10 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
         async move { put(&c, "third/a", 30).await }
     });
     acked.extend(put(&at_b, "third/b", 10).await);
-    replicator.kill();
+    replicator.kill().await;
     acked.extend(writing.await.unwrap());
     assert!(at_a.delete_object().bucket(BUCKET).key("first/b/001").send().await.is_ok(), "the store needs nobody");
-    replicator.restart();
+    replicator.spawn();
 
     let mut seen = (None, None);
     until("both sites hold the same versions", &[&replicator, &store, &site], async || {
@@ -309,10 +229,8 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
 
     // A drill is driven by the replicator, with its canary at a store in another process.
     for plan in [["partition", "2s"], ["switchover", "1s"]] {
-        let mut drill = process::command();
-        drill.args(["drill", "run", "--peer", "b", "--type", plan[0], "--duration", plan[1]]);
-        let said = drill.arg("--socket").arg(a.join("admin.sock")).output().expect("run isthmus");
-        assert!(said.status.success(), "{}{}", String::from_utf8_lossy(&said.stdout), replicator.log());
+        let drill = ["drill", "run", "--peer", "b", "--type", plan[0], "--duration", plan[1]];
+        process::ended(&replicator.cli(&drill).await, 0);
     }
     let left = at_a.list_buckets().send().await.unwrap();
     assert_eq!(left.buckets().iter().filter_map(|b| b.name()).collect::<Vec<_>>(), [BUCKET], "the canaries are gone");
@@ -338,14 +256,16 @@ async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
     assert!(!metrics.contains("isthmus_store_requests"), "a replicator by itself has no store to count");
     assert!(get(admin_b, "/metrics").unwrap().1.contains("isthmus_store_requests_total"));
 
-    the_store_knows_the_replication_status_without_its_replicator(&at_a, &mut store, &mut replicator).await;
-    assert_eq!((replicator.stop(), store.stop(), site.stop()), (Some(0), Some(0), Some(0)));
+    the_store_knows_the_replication_status_without_its_replicator(&at_a, &store, &replicator).await;
+    for process in [replicator, store, site] {
+        assert_eq!(process.stop().await.code(), Some(0));
+    }
 }
 
 async fn the_store_knows_the_replication_status_without_its_replicator(
     client: &Client,
-    store: &mut Process,
-    replicator: &mut Process,
+    store: &Process,
+    replicator: &Process,
 ) {
     let has = async |key: &str, wanted: &str| {
         let head = client.head_object().bucket(BUCKET).key(key).send().await;
@@ -353,15 +273,15 @@ async fn the_store_knows_the_replication_status_without_its_replicator(
     };
     put(client, "status/sent", 1).await;
     until("a version is completed", &[store, replicator], async || has("status/sent/000", "COMPLETED").await).await;
-    replicator.kill();
+    replicator.kill().await;
     put(client, "status/waiting", 1).await;
-    store.kill();
-    store.restart();
+    store.kill().await;
+    store.spawn();
     until("a replica is shown as one", &[store], async || has("first/b/002", "REPLICA").await).await;
     assert!(has("first/a/002", "COMPLETED").await && has("status/waiting/000", "PENDING").await);
     let shown = client.get_bucket_replication().bucket(BUCKET).send().await.unwrap();
     assert_eq!(shown.replication_configuration.unwrap().rules[0].id(), Some("orders/b"));
-    replicator.restart();
+    replicator.spawn();
     until("the other one follows", &[store, replicator], async || has("status/waiting/000", "COMPLETED").await).await;
 }
 
@@ -445,20 +365,17 @@ fn settings_of_a_role_are_refused_before_a_port_is_bound() {
 #[tokio::test]
 async fn a_store_alone_takes_empty_drives_for_a_new_store_only_when_told() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, log) = (dir.path(), dir.path().join("log"));
+    let dir = dir.path();
+    let store = Process::new(dir, &["store", "--config", "store.yaml"]).with_deadline(DEADLINE);
     isthmus::certificate::make(&dir.join("certs"), "t", &[("a", &["localhost"][..])]).unwrap();
     fs::write(dir.join("secret-key"), SECRET).unwrap();
     let api = "api: {listen: \"127.0.0.1:0\", tls_dir: certs/a/store, clients: [\"spiffe://t/site/a/replicator\"]}\n";
     fs::write(dir.join("store.yaml"), store_section(0) + api + "origin: a\nadmin_listen: \"127.0.0.1:0\"\n").unwrap();
     for (more, answer) in [(&[][..], "Listening."), (&[], "--new-store"), (&["--new-store"], "Listening.")] {
-        let (mut store, since) =
-            (process::spawn(dir, &[&["store", "--config", "store.yaml"], more].concat()), Instant::now());
-        while !process::tail(&log).contains(answer) {
-            assert!(since.elapsed() < DEADLINE, "no {answer} in {}", process::tail(&log));
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        store.kill().await.unwrap();
-        fs::remove_file(&log).unwrap();
+        store.spawn_with(more);
+        store.until_logged(answer).await;
+        store.kill().await;
+        store.clear_log();
         let drives = (0..).map(|slot| dir.join(format!("d{slot}"))).take_while(|drive| drive.exists());
         drives.for_each(|drive| fs::remove_dir_all(drive).unwrap());
     }

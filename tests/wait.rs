@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long something that must happen may take on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(120);
+pub const DEADLINE: Duration = Duration::from_secs(60);
 /// The pause between attempts is a tenth of the time waited so far, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -60,6 +60,6 @@ async fn an_attempt_that_hangs_times_out_with_the_last_failure() {
 #[should_panic(expected = "--no-such-option")]
 async fn a_timeout_shows_the_logs_of_the_processes() {
     let dir = tempfile::tempdir().unwrap();
-    process::logging_to(&dir.path().join("log")).arg("--no-such-option").status().unwrap();
+    process::with_log(process::command(), &dir.path().join("log")).arg("--no-such-option").status().unwrap();
     until("it is ready", async || false).await;
 }

@@ -58,7 +58,7 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
         assert_eq!(isthmus(line, &at_ams), (code, pair.run("ams", line, code)), "{line}");
     }
 
-    pair.fra.process.kill().await.unwrap();
+    pair.fra.process.kill().await;
     let admin = Client::of(&pair.ams);
     let (_, added) = admin.call(r#"POST /accounts {"add_key":{"user":"ann","key":{}}}"#).await;
     let [access_key, secret_key] = ["access_key", "secret_key"].map(|name| added["key"][name].as_str().unwrap());
@@ -70,7 +70,7 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     assert!(!run("status -o json --profile ams").1.contains("admin:InspectObjects"));
     expect(as_ann("workers"), 64, "may not do admin:InspectObjects");
 
-    pair.ams.process.kill().await.unwrap();
+    pair.ams.process.kill().await;
     until("the replicator is missed", async || admin.call("GET /status").await.1["code"] == "ReplicatorUnavailable")
         .await;
     expect(run("lag --profile ams"), 2, "503 Service Unavailable: no replicator is connected");

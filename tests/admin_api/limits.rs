@@ -28,10 +28,7 @@ async fn refused_requests_stay_within_the_memory_budget() {
     site.set_policy("viewer", allow(&["admin:ListUsers"])).await;
     let viewer = site.user("viewer").await;
     let browser = Browser::log_in(&site, "viewer", SECRET).await.unwrap();
-    let peak_mib = || {
-        let status = fs::read_to_string(format!("/proc/{}/status", site.started.process.id().unwrap())).unwrap();
-        browser::between(&status, "VmHWM:", "kB").trim().parse::<u64>().unwrap() >> 10
-    };
+    let peak_mib = || site.started.process.memory_mib("VmHWM");
     let minio = "/minio/admin/v3/add-canned-policy?name=p";
     let form = |fields: &str| browser.form("/accounts?change=add-policy&name=p", fields);
     let before = peak_mib();

@@ -14,16 +14,15 @@ async fn traced(name: &str) -> Site {
     let dir = tempfile::tempdir().unwrap();
     let mut started =
         Started::by(dir.path(), &["fra", "--name", name, "--listen", "127.0.0.1:0", "--bucket", name]).await;
-    started.process.kill().await.unwrap();
+    started.process.kill().await;
     process::rewrite(&dir.path().join("fra/site.yaml"), "\nstore:\n", "\nstore:\n  audit_dir: audit\n");
-    fs::write(dir.path().join("log"), "").unwrap();
-    let environment =
-        [("ISTHMUS_LOG", LEVEL), ("AWS_EC2_METADATA_DISABLED", "true")].map(|(a, b)| (a.into(), b.into()));
-    let spawn = || process::spawn_with(dir.path(), &["site", "--config", "fra/site.yaml"], &environment);
+    started.process = process::Process::new(dir.path(), &["site", "--config", "fra/site.yaml"]);
+    started.process.set("ISTHMUS_LOG", LEVEL);
+    started.process.clear_log();
     crate::external::rig::until("the site runs", async || {
         // Another test may have one of the site's ports for a while.
-        if started.process.try_wait().unwrap().is_some() {
-            started.process = spawn();
+        if !started.process.is_running() {
+            started.process.spawn();
         }
         isthmus(&format!("store user list --socket {}/fra", dir.path().display()), &[]).0 == 0
     })
@@ -33,8 +32,7 @@ async fn traced(name: &str) -> Site {
 
 /// Runs a command in a site's directory and returns its standard output. Its log is added to that of the site.
 fn run(dir: &Path, line: &str, environment: &[(&str, &str)]) -> String {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_isthmus"));
-    command.env_clear().env("AWS_EC2_METADATA_DISABLED", "true");
+    let mut command = process::command();
     command.stderr(fs::OpenOptions::new().append(true).open(dir.join("log")).unwrap());
     command.args(line.split(' ')).current_dir(dir).env("ISTHMUS_LOG", LEVEL).envs(environment.iter().copied());
     let output = command.stdout(std::process::Stdio::piped()).output().unwrap();

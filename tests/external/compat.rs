@@ -9,12 +9,11 @@ mod provisioning;
 
 use crate::external::rig::{Endpoint, Site};
 use crate::mc::Mc;
+use crate::process::http;
 use hyper::Method;
 use isthmus::store::s3::rest::{Request, Rest};
 use std::fs;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// `lister` may read only objects with the tag `open=yes`, and may not use the master key `private`.
 const ACCOUNTS: &str = r#"  encryption_keys_file: keys
@@ -74,15 +73,8 @@ impl Store {
 
     /// Sends a request without a signature, and returns the status and the whole response.
     async fn unsigned(&self, head: &str) -> (u16, String) {
-        let address = self.site.s3().url.replace("http://", "");
-        let mut lines: Vec<String> = head.lines().map(str::to_owned).collect();
-        lines[0] += " HTTP/1.1";
-        lines.push(format!("host: {address}\r\nconnection: close\r\n\r\n"));
-        let mut stream = TcpStream::connect(&address).await.unwrap();
-        stream.write_all(lines.join("\r\n").as_bytes()).await.unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).await.unwrap();
-        (text[9..12].parse().unwrap(), text)
+        let response = http::send(self.site.s3().url, head, "").await.unwrap();
+        (response.status, response.text())
     }
 }
 

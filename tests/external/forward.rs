@@ -6,7 +6,7 @@ mod faults;
 mod operations;
 
 use super::rig::{Endpoint, Minio, Proxy, until};
-use crate::process;
+use crate::process::{self, Process};
 use bytes::Bytes;
 use hyper::{HeaderMap, Method};
 use isthmus::certificate;
@@ -21,7 +21,6 @@ use std::sync::{Arc, Mutex};
 use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 use tempfile::TempDir;
-use tokio::process::Child;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -31,7 +30,7 @@ const MASTER_KEY: &str = "main:dGhlIGtleSB0aGF0IG9ubHkgYSBjbGllbnQgaGFzLi4=";
 struct Rig {
     minio: Minio,
     proxy: Proxy,
-    nodes: Vec<Option<Child>>,
+    nodes: Vec<Process>,
     /// The S3 API of the first node.
     endpoint: Endpoint,
     new: User,
@@ -96,17 +95,13 @@ impl Rig {
         for node in 0..nodes {
             fs::create_dir(rig.dir.path().join(format!("d{node}"))).unwrap();
             fs::write(rig.dir.path().join(format!("n{node}.yaml")), configuration(node, &ports).to_string()).unwrap();
-            rig.nodes.push(Some(rig.spawn(node)));
+            rig.nodes.push(process::spawn(rig.dir.path(), &["store", "--config", &format!("n{node}.yaml")]));
         }
         rig.old.expect("PUT /old\nx-amz-bucket-object-lock-enabled: true", "", 200, "").await;
         until("the store takes writes", async || rig.new.send("PUT /local", "").await.status == 200).await;
         until("the private API answers", async || rig.store.migrations().await.is_ok()).await;
         rig.begin("box", &rig.proxy.endpoint, "old").await.unwrap();
         rig
-    }
-
-    fn spawn(&self, node: usize) -> Child {
-        process::spawn(self.dir.path(), &["store", "--config", &format!("n{node}.yaml")])
     }
 
     async fn begin(&self, bucket: &str, from: &Endpoint, old: &str) -> Result<Option<MigrationStatus>, Error> {
@@ -120,12 +115,6 @@ impl Rig {
 
     async fn status(&self) -> MigrationStatus {
         self.ask(MigrationRequest::Status).await
-    }
-}
-
-impl Drop for Rig {
-    fn drop(&mut self) {
-        println!("{}", process::tail(&self.dir.path().join("log")));
     }
 }
 

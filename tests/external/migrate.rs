@@ -49,13 +49,13 @@ impl Stores {
         let line = format!("migrate {command} --from {}", self.from.url);
         let (actual, text) = rig::isthmus(&self.site.dir, &self.from, &Vec::from_iter(line.split(' '))).await;
         println!("$ {line}\n{text}");
-        assert!(actual == code && text.contains(expected), "exit code {actual}; {expected}?\n{}", self.site.log());
+        assert!(actual == code && text.contains(expected), "exit code {actual}; {expected}?");
         text
     }
 
     /// Waits until the reports of all buckets satisfy a condition.
     async fn until(&self, what: &str, holds: impl Fn(&BucketMigration) -> bool) {
-        wait::eventually(async || {
+        wait::within(rig::TIMEOUT, async || {
             let all: Vec<MigrationReport> = socket::get(&self.site.socket(), "/migrations").await.unwrap_or_default();
             ensure!(all.first().is_some_and(|report| report.buckets.iter().all(&holds)), "{what}: {all:#?}");
             Ok(())

@@ -5,14 +5,13 @@ pub use crate::foreign::endpoint::{Endpoint, delete, purge, put, put_parts, read
 pub use crate::foreign::site::{Site, TIMEOUT};
 pub use proxy::{Fault, Proxy, Seen};
 
-use crate::process;
-pub use crate::wait::until;
+use crate::process::{self, Process};
+use crate::wait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 const SECRET_KEY: &str = "a-secret-key";
 
@@ -20,8 +19,7 @@ const SECRET_KEY: &str = "a-secret-key";
 pub struct Minio {
     /// The address, with the root user's keys.
     pub endpoint: Endpoint,
-    child: Option<Child>,
-    command: Command,
+    process: Process,
     _dir: TempDir,
 }
 
@@ -41,36 +39,36 @@ impl Minio {
         let dir = tempfile::tempdir().expect("create a directory");
         let [port] = process::free_ports();
         let address = format!("127.0.0.1:{port}");
-        let mut command = Command::new(Minio::program());
-        command
-            .args(["server", "--address", &address, "--certs-dir", "certs", "data"])
-            .envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", SECRET_KEY)])
-            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
-            .envs(environment.iter().copied())
-            .current_dir(dir.path())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .kill_on_drop(true);
+        let args = ["server", "--address", &address, "--certs-dir", "certs", "data"];
+        let process = Process::new(dir.path(), &args).with_program(Minio::program());
+        let root = [("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", SECRET_KEY)];
+        for (name, value) in root.iter().chain(&[("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]).chain(environment)
+        {
+            process.set(name, value);
+        }
         let endpoint = user_of(format!("http://{address}"), "tester");
-        let mut minio = Minio { endpoint, child: None, command, _dir: dir };
+        let mut minio = Minio { endpoint, process, _dir: dir };
         minio.restart().await;
         minio
     }
 
     /// Kills the server and keeps its data.
     pub async fn kill(&mut self) {
-        if let Some(child) = self.child.take() {
-            process::kill(child).await;
-        }
+        self.process.kill().await;
     }
 
     /// Kills the server if it runs, and starts it with the same address and data.
     pub async fn restart(&mut self) {
         self.kill().await;
-        self.child = Some(self.command.spawn().expect("start MinIO"));
+        self.process.spawn();
         let client = self.endpoint.client().await;
         until("MinIO answers", async || client.list_buckets().send().await.is_ok()).await;
     }
+}
+
+/// Waits until a condition holds, and fails after [`TIMEOUT`].
+pub async fn until(what: &str, fact: impl AsyncFnMut() -> bool) {
+    wait::until_within(what, TIMEOUT, fact).await;
 }
 
 /// Starts moto, which imitates AWS S3 and SQS. It ends when the child is dropped.
@@ -119,6 +117,5 @@ pub async fn isthmus(dir: &Path, keys: &Endpoint, args: &[&str]) -> (i32, String
     command.args(args).current_dir(dir).envs(keys.environment()).env_remove("AWS_SESSION_TOKEN").kill_on_drop(true);
     let output = tokio::time::timeout(TIMEOUT, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("isthmus {args:?} does not end")).expect("run isthmus");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.code().unwrap_or(-1), text)
+    (output.status.code().unwrap_or(-1), process::text(&output))
 }

@@ -7,7 +7,7 @@ use super::rig::{Endpoint, Minio, ceph, delete, get, purge, put, put_parts, read
 use crate::foreign::endpoint::Key;
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::ObjectLockLegalHold;
-use pair::{Pair, Process};
+use pair::{Member, Pair};
 use std::cell::Cell;
 use std::fs;
 use std::time::Duration;
@@ -209,7 +209,7 @@ async fn two_replicators_on_postgres_share_the_links_of_an_external_store() {
     pair.fra.start("").await;
     let buckets = [pair.replicate(false).await, pair.replicate(false).await];
 
-    let mut second = Process::new("fra", &minio.endpoint).await;
+    let mut second = Member::new("fra", &minio.endpoint).await;
     let shared = format!("rules_dir: {:?}\nrefs_dir: {:?}", pair.fra.path("rules"), pair.fra.path("refs"));
     let ports = "peer_listen: \"127.0.0.1:0\"\nadmin_listen: \"127.0.0.1:0\"";
     second.write("replicator.yaml", &format!("{journal}\n{shared}\n{ports}\n"));

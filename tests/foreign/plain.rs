@@ -48,7 +48,7 @@ impl Pair {
     async fn alike(&self) -> BTreeMap<String, Key> {
         self.fra.drained("to-ams").await;
         let (here, there) = (read(&self.here, "orders").await, read(&self.there, "orders").await);
-        assert_eq!(here, there, "{}", self.fra.log());
+        assert_eq!(here, there);
         here
     }
 }
@@ -195,11 +195,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
     purge(&pair.there, "orders", "a", of("a")[1]).await;
     purge(&pair.there, "orders", "large", of("large")[0]).await;
     assert_ne!(read(&pair.there, "orders").await, before);
-    let verify = |repair: &[&str]| {
-        let mut command = crate::process::async_command();
-        command.args(["verify", "to-ams", "--socket"]).arg(pair.fra.socket()).args(repair);
-        async move { command.output().await.expect("it runs") }
-    };
+    let verify = async |repair: &[&str]| pair.fra.cli(&[&["verify", "to-ams"], repair].concat()).await;
     let found = verify(&[]).await;
     assert_eq!(found.status.code(), Some(1), "{}", String::from_utf8_lossy(&found.stdout));
     let repaired = verify(&["--repair"]).await;

@@ -145,8 +145,5 @@ async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3:
 
 /// `isthmus verify` finds no difference, or leaves none.
 async fn verify(fra: &Site, more: &[&str]) {
-    let mut verify = crate::process::async_command();
-    let said = verify.args(["verify", "to-real"]).args(more).arg("--socket").arg(fra.socket()).output().await;
-    let said = said.expect("it runs");
-    assert_eq!(said.status.code(), Some(0), "{}", String::from_utf8_lossy(&said.stdout));
+    crate::process::ended(&fra.cli(&[&["verify", "to-real"], more].concat()).await, 0);
 }

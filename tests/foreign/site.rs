@@ -1,32 +1,28 @@
 //! A test fixture that runs one site as a real process, writes its resources and reads its status.
 use crate::foreign::endpoint::Endpoint;
-use crate::process;
+use crate::process::files::{self, API};
+use crate::process::{self, Process};
 use crate::wait;
 use anyhow::Context;
 use isthmus::certificate;
-use isthmus::cli::{socket, status};
-use isthmus::report::{LinkReport, SiteReport};
+use isthmus::cli::status;
+use isthmus::report::LinkReport;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::process::Child;
-use tokio::time::Instant;
 
 const ACCESS_KEY: &str = "writer";
 const SECRET_KEY: &str = "a-secret-key-of-the-tests";
 const TRUST_DOMAIN: &str = "foreign.isthmus.dev";
 /// What everything here may take on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(50);
-const API: &str = "apiVersion: replication.isthmus.dev/v1alpha1";
 
 /// A site in a directory of its own.
 pub struct Site {
     pub name: String,
-    pub dir: PathBuf,
     /// The CA of its S3 listener, where that speaks TLS.
     ca: Option<PathBuf>,
-    child: Option<Child>,
+    process: Process,
 }
 
 /// How a rule differs from the plain one.
@@ -40,18 +36,20 @@ pub struct Rule<'a> {
     pub more: &'a str,
 }
 
+impl std::ops::Deref for Site {
+    type Target = Process;
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
 impl Site {
     /// Writes everything and starts nothing. `buckets`: the store's, as its configuration names them.
     pub fn write(root: &Path, name: &str, buckets: &str) -> Site {
         let dir = root.join(name);
         let loopback: &[&str] = &["127.0.0.1", "localhost"];
         certificate::make(&root.join("certs"), TRUST_DOMAIN, &[(name, loopback)]).expect("make certificates");
-        let own = dir.join("refs/secrets/own-tls");
-        fs::create_dir_all(&own).expect("make a folder");
-        fs::create_dir_all(dir.join("rules")).expect("make a folder");
-        for file in ["tls.crt", "tls.key", "ca.crt"] {
-            fs::copy(root.join("certs").join(name).join(file), own.join(file)).expect("copy a certificate");
-        }
+        files::write_site(&dir, name, TRUST_DOMAIN, &root.join("certs").join(name), [1, 1]);
         fs::write(dir.join("secret-key"), SECRET_KEY).expect("write a file");
         // It stays the same over restarts.
         let [port] = process::free_ports();
@@ -60,20 +58,14 @@ impl Site {
         );
         fs::write(dir.join("site.yaml"), configuration).expect("write a file");
         fs::write(dir.join("port"), port.to_string()).expect("write a file");
-        let site = Site { name: name.into(), dir, ca: None, child: None };
-        site.document("site", &format!(
-            "kind: Site\nmetadata: {{name: {name}}}\nspec:\n  siteID: {name}\n  trustDomain: {TRUST_DOMAIN}\n  store: {{apiEndpoint: \"https://127.0.0.1:1\", apiTlsSecretRef: {{name: own-tls}}}}\n  listener: {{advertisedEndpoint: \"https://127.0.0.1:1\", tlsSecretRef: {{name: own-tls}}}}\n"
-        ));
-        site
+        let process = Process::new(&dir, &["site", "--config", "site.yaml"]).with_deadline(TIMEOUT);
+        Site { name: name.into(), ca: None, process }
     }
 
     /// The same with a certificate at its S3 listener.
     pub fn over_tls(self) -> Site {
         let folder = self.dir.join("../certs").join(&self.name).join("s3");
-        let file = self.dir.join("site.yaml");
-        let text = fs::read_to_string(&file).expect("it was written");
-        let section = format!("store:\n  s3_tls_dir: {}\n", folder.display());
-        fs::write(&file, text.replace("store:\n", &section)).expect("write a file");
+        self.edit("site.yaml", "store:\n", &format!("store:\n  s3_tls_dir: {}\n", folder.display()));
         Site { ca: Some(folder.join("ca.crt")), ..self }
     }
 
@@ -86,10 +78,7 @@ impl Site {
 
     /// An S3 Peer with these credentials.
     pub fn peer(&self, name: &str, endpoint: &Endpoint, dialect: &str) {
-        let secret = self.dir.join("refs/secrets").join(format!("{name}-keys"));
-        fs::create_dir_all(&secret).expect("make a folder");
-        fs::write(secret.join("accessKeyId"), &endpoint.access_key).expect("write a file");
-        fs::write(secret.join("secretAccessKey"), &endpoint.secret_key).expect("write a file");
+        files::write_credentials(&self.dir, &format!("{name}-keys"), &endpoint.access_key, &endpoint.secret_key);
         let mut believes = String::new();
         if let Some(ca) = &endpoint.ca {
             let folder = self.dir.join("refs/configmaps").join(format!("{name}-ca"));
@@ -126,36 +115,14 @@ impl Site {
 
     /// Starts the process and waits until it shows its status.
     pub async fn start(&mut self) {
-        self.child = Some(process::spawn(&self.dir, &["site", "--config", "site.yaml"]));
-        let deadline = Instant::now() + TIMEOUT;
-        while self.report().await.is_none() {
-            let ended = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
-            assert!(ended.is_none() && Instant::now() < deadline, "{} does not start:\n{}", self.name, self.log());
-            tokio::time::sleep(LOOK).await;
-        }
-    }
-
-    /// kill -9.
-    pub async fn kill(&mut self) {
-        process::kill(self.child.take().expect("it runs")).await;
-    }
-
-    pub fn log(&self) -> String {
-        process::tail(&self.dir.join("log"))
-    }
-
-    pub fn socket(&self) -> PathBuf {
-        self.dir.join("admin.sock")
-    }
-
-    pub async fn report(&self) -> Option<SiteReport> {
-        socket::get(&self.socket(), "/status").await.ok()
+        self.spawn();
+        self.until_status("it has started", |_| true).await;
     }
 
     /// Waits until the link of a rule shows this.
     pub async fn shows(&self, rule: &str, what: &str, is_so: impl Fn(&LinkReport) -> bool) -> LinkReport {
-        wait::eventually(async || {
-            let report = self.report().await.unwrap_or_default();
+        wait::within(TIMEOUT, async || {
+            let report = self.status().await.unwrap_or_default();
             let link = report.links.iter().find(|link| link.rule == rule && is_so(link));
             link.cloned().with_context(|| format!("{rule}: {what}:\n{}", status::text(&report)))
         })

@@ -47,7 +47,7 @@ async fn a_peer_of_a_release_without_the_options_is_reported_as_too_old() {
     let binary =
         std::env::var_os("ISTHMUS_OLD_BINARY").expect("ISTHMUS_OLD_BINARY names a release without the options");
     let mut sites = Sites::write(&[Layout::OneProcess; 2], both_options()).await;
-    sites.all[1].binary = binary.into();
+    sites.all[1].processes[0].program = binary.into();
     let [fra, ams] = sites.pair();
     sites.set_options(ams, &json!({}));
     sites.all.iter().for_each(Site::start);

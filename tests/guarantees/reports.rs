@@ -7,32 +7,17 @@ use isthmus::drill::report::{Report, Verdict};
 use isthmus::report::answer::ConflictReport;
 use serde_json::json;
 use test_support::latency::LineState;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
-use tokio::process::Command;
 
 /// Runs an `isthmus` command, and returns its standard output.
 async fn output(site: &Site, line: &str) -> String {
-    let mut command = Command::new(&site.binary);
-    command.args(line.split(' ')).args(["--socket", "admin.sock"]).current_dir(&site.dir).kill_on_drop(true);
-    String::from_utf8(command.output().await.expect("run isthmus").stdout).expect("UTF-8")
-}
-
-/// Returns the HTTP response with a site's metrics.
-pub async fn metrics(site: &Site) -> String {
-    let mut stream = UnixStream::connect(site.dir.join("admin.sock")).await.expect("connect to the admin socket");
-    let request = b"GET /metrics HTTP/1.1\r\nhost: isthmus\r\nconnection: close\r\n\r\n";
-    stream.write_all(request).await.expect("send a request");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.expect("read the response");
-    text
+    String::from_utf8(site.cli(&Vec::from_iter(line.split(' '))).await.stdout).expect("UTF-8")
 }
 
 /// Waits until a site exports this value for a series of the metric whose labels contain `label`.
 pub async fn until_metric(site: &Site, name: &str, label: &str, value: u64) {
     let (start, end) = (format!("isthmus_{name}{{"), format!("}} {value}"));
     let is_exported = async || {
-        let text = metrics(site).await;
+        let text = site.page("/metrics").await;
         text.lines().any(|line| line.starts_with(&start) && line.contains(label) && line.ends_with(&end))
     };
     site.until(&format!("{name} is {value}"), is_exported).await;

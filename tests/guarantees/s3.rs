@@ -1,10 +1,9 @@
 //! S3 requests for these tests. Most of them are repeated after a 503, which a busy machine can cause at any time. Any other
 //! response counts at once, so a version that arrives late is still noticed.
 use super::sites::{DEADLINE, PAUSE, Site};
+use crate::process::http;
 use aws_sdk_s3::Client;
-use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
-use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region, StalledStreamProtectionConfig};
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::operation::complete_multipart_upload::builders::CompleteMultipartUploadFluentBuilder;
 use aws_sdk_s3::operation::get_object::builders::GetObjectFluentBuilder;
@@ -24,17 +23,8 @@ pub const MIB: usize = 1 << 20;
 
 /// Returns a client that does not retry.
 pub fn client(endpoint: &str, access_key: &str) -> Client {
-    let config = aws_sdk_s3::Config::builder()
-        .behavior_version(BehaviorVersion::latest())
-        .http_client(aws_smithy_http_client::Builder::new().build_http())
-        .region(Region::new("us-east-1"))
-        .credentials_provider(Credentials::new(access_key, SECRET_KEY, None, None, "tests"))
-        .endpoint_url(endpoint)
-        .force_path_style(true)
-        .retry_config(RetryConfig::disabled())
-        .timeout_config(TimeoutConfig::builder().connect_timeout(DEADLINE).operation_timeout(DEADLINE).build())
-        .stalled_stream_protection(StalledStreamProtectionConfig::disabled());
-    Client::from_conf(config.build())
+    let timeouts = TimeoutConfig::builder().connect_timeout(DEADLINE).operation_timeout(DEADLINE);
+    http::without_retries(&http::s3_client(endpoint, access_key, SECRET_KEY, None), timeouts)
 }
 
 /// A request that did not succeed.

@@ -3,21 +3,17 @@
 //!
 //! The proxies run on the test's runtime. Give it worker threads, so that a busy client does not stall the network.
 use super::s3::{self, BUCKET, SECRET_KEY, WRITER};
-use crate::process::{self, free_ports, tail};
+use crate::process::files::{self, Scratch};
+use crate::process::{self, Process, free_ports, tail};
 use aws_sdk_s3::Client;
 use isthmus::certificate;
-use isthmus::cli::socket;
 use isthmus::report::SiteReport;
 use isthmus::report::guarantee::{GuaranteeReport, OptionState};
 use serde_json::{Value as Json, json};
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::sync::Mutex;
+use std::path::Path;
 use std::time::Duration;
-use tempfile::TempDir;
 use test_support::latency::{LineState, Wire};
-use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 /// The longest wait for something that must happen.
@@ -42,17 +38,13 @@ pub enum Layout {
 
 pub struct Site {
     pub name: &'static str,
-    pub dir: PathBuf,
     /// The URL of the S3 endpoint.
     pub endpoint: String,
     /// A client with all permissions, which does not retry.
     pub s3: Client,
-    /// The `isthmus` binary that the site runs.
-    pub binary: PathBuf,
     peer_port: u16,
-    /// The role and the configuration file of each process.
-    roles: Vec<(&'static str, String)>,
-    children: Mutex<Vec<Child>>,
+    /// The first one has the admin socket. All have the same directory and log.
+    pub processes: Vec<Process>,
 }
 
 fn local(port: u16) -> String {
@@ -86,17 +78,19 @@ fn store_section(dir: &Path, drives: &[usize], s3_port: u16) -> Json {
     })
 }
 
+impl std::ops::Deref for Site {
+    type Target = Process;
+    fn deref(&self) -> &Process {
+        &self.processes[0]
+    }
+}
+
 impl Site {
     /// Writes everything except the site's peers and its rule.
     fn write(root: &Path, name: &'static str, layout: Layout) -> Site {
         let dir = root.join(name);
         let [s3_port, api_port, peer_port] = free_ports();
-        let secret = dir.join("refs/secrets/own-tls");
-        fs::create_dir_all(&secret).expect("create a directory");
-        fs::create_dir(dir.join("rules")).expect("create a directory");
-        for file in ["tls.crt", "tls.key", "ca.crt"] {
-            fs::copy(dir.join(file), secret.join(file)).expect("copy a certificate");
-        }
+        files::write_site(&dir, name, TRUST_DOMAIN, &dir, [api_port, peer_port]);
         fs::write(dir.join("secret-key"), SECRET_KEY).expect("write the secret key");
         // Each site has another master key.
         fs::write(dir.join("keys"), format!("first:{name}{}=\n", "A".repeat(40))).expect("write the master key");
@@ -131,24 +125,14 @@ impl Site {
                 [("replicator", replicator)].into_iter().chain((0..4).map(node)).collect()
             }
         };
-        let mut roles = Vec::new();
+        let mut processes = Vec::new();
         for (number, (role, configuration)) in configurations.into_iter().enumerate() {
             let file = format!("{role}{number}.yaml");
             fs::write(dir.join(&file), configuration.to_string()).expect("write a configuration");
-            roles.push((role, file));
+            processes.push(Process::new(&dir, &[role, "--config", &file]));
         }
         let endpoint = format!("http://{}", local(s3_port));
-        let (s3, binary) = (s3::client(&endpoint, WRITER), env!("CARGO_BIN_EXE_isthmus").into());
-        let site = Site { name, dir, endpoint, s3, binary, peer_port, roles, children: Mutex::default() };
-        let tls = json!({"name": "own-tls"});
-        let spec = json!({
-            "siteID": name,
-            "trustDomain": TRUST_DOMAIN,
-            "store": {"apiEndpoint": format!("https://{}", local(api_port)), "apiTlsSecretRef": tls},
-            "listener": {"advertisedEndpoint": format!("https://{}", local(peer_port)), "tlsSecretRef": tls},
-        });
-        site.write_resource("Site", name, spec);
-        site
+        Site { name, s3: s3::client(&endpoint, WRITER), endpoint, peer_port, processes }
     }
 
     /// Creates or replaces a resource atomically.
@@ -162,37 +146,23 @@ impl Site {
 
     /// Starts the processes, and does not wait for them.
     pub fn start(&self) {
-        let spawn = |(role, file): &(&str, String)| {
-            let log =
-                fs::OpenOptions::new().create(true).append(true).open(self.dir.join("log")).expect("open the log");
-            let mut command = Command::new(&self.binary);
-            command.args([*role, "--config", file]).current_dir(&self.dir).kill_on_drop(true);
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("start isthmus")
-        };
-        self.children.lock().expect("no panic while held").extend(self.roles.iter().map(spawn));
+        self.processes.iter().for_each(Process::spawn);
     }
 
     /// Ends all processes with `kill -9`.
     pub async fn kill(&self) {
-        let children = std::mem::take(&mut *self.children.lock().expect("no panic while held"));
-        futures::future::join_all(children.into_iter().map(process::kill)).await;
-    }
-
-    pub async fn status(&self) -> Option<SiteReport> {
-        socket::get(&self.dir.join("admin.sock"), "/status").await.ok()
+        futures::future::join_all(self.processes.iter().map(Process::kill)).await;
     }
 
     /// Returns the state of the rule's options, or an empty one if the site does not report any.
     pub async fn guarantee(&self) -> GuaranteeReport {
-        self.status().await.and_then(|report| report.guarantees.into_iter().next()).unwrap_or_default()
+        self.status().await.ok().and_then(|report| report.guarantees.into_iter().next()).unwrap_or_default()
     }
 
     /// Runs an `isthmus` command, whose arguments are separated by spaces. The error is its output.
     pub async fn run(&self, line: &str) -> Result<(), String> {
-        let mut command = Command::new(&self.binary);
-        command.args(line.split(' ')).args(["--socket", "admin.sock"]).current_dir(&self.dir).kill_on_drop(true);
-        let output = command.stdin(Stdio::null()).output().await.expect("run isthmus");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let output = self.cli(&Vec::from_iter(line.split(' '))).await;
+        let text = process::text(&output);
         println!("{}: isthmus {line}: {}\n{text}", self.name, output.status);
         if output.status.success() { Ok(()) } else { Err(text) }
     }
@@ -244,7 +214,7 @@ pub struct Sites {
     pub all: Vec<Site>,
     wires: Vec<Wire>,
     has_options: bool,
-    root: TempDir,
+    _root: Scratch,
 }
 
 impl Sites {
@@ -263,7 +233,7 @@ impl Sites {
 
     /// Writes the files of one site for each layout, and starts no process.
     pub async fn write(layouts: &[Layout], options: Json) -> Sites {
-        let root = tempfile::Builder::new().prefix("isthmus-guarantees-").tempdir().expect("create a directory");
+        let root = Scratch::create();
         let hosts: Vec<(&str, &[&str])> = NAMES.iter().map(|name| (*name, &["127.0.0.1"][..])).collect();
         certificate::make(root.path(), TRUST_DOMAIN, &hosts).expect("create certificates");
         let all: Vec<Site> = layouts.iter().zip(NAMES).map(|(it, name)| Site::write(root.path(), name, *it)).collect();
@@ -271,20 +241,13 @@ impl Sites {
         for peer in &all {
             let listener = ([127, 0, 0, 1], peer.peer_port).into();
             let wire = Wire::start(listener, LineState::Up(ROUND_TRIP)).await.expect("start a proxy");
-            let identities = [certificate::spiffe_id(TRUST_DOMAIN, peer.name)];
-            let replicator = json!({
-                "siteID": peer.name,
-                "endpoint": format!("https://{}", wire.addr),
-                "tls": {"caRef": {"kind": "Secret", "name": "own-tls"}, "identities": identities},
-                "drills": "Enabled",
-                "inbound": [{"bucket": BUCKET, "origins": ["*"], "versionDeletes": "Enabled"}],
-            });
+            let resource = files::peer(peer.name, TRUST_DOMAIN, wire.addr, true);
             for site in all.iter().filter(|site| site.name != peer.name) {
-                site.write_resource("Peer", peer.name, json!({"type": "Replicator", "replicator": replicator}));
+                files::write(&site.dir.join(format!("rules/Peer-{}.yaml", peer.name)), &resource);
             }
             wires.push(wire);
         }
-        let sites = Sites { all, wires, has_options: options != json!({}), root };
+        let sites = Sites { all, wires, has_options: options != json!({}), _root: root };
         sites.all.iter().for_each(|site| sites.set_options(site, &options));
         sites
     }
@@ -326,8 +289,7 @@ impl Sites {
             are_peers_up && report.guarantees.len() == usize::from(self.has_options) && options.all(works)
         };
         for site in &self.all {
-            site.until("the peers are up and the options work", async || site.status().await.is_some_and(is_ready))
-                .await;
+            site.until("the peers are up and the options work", async || site.status().await.is_ok_and(is_ready)).await;
             site.until_serving().await;
         }
     }
@@ -337,17 +299,7 @@ impl Sites {
         let line = format!("verify {BUCKET}");
         futures::future::join_all(self.all.iter().map(|site| site.until_succeeds(&line))).await;
         for site in &self.all {
-            let log = fs::read_to_string(site.dir.join("log")).expect("read the log");
-            assert_eq!(log.lines().find(|line| line.contains("panicked at")), None, "at {}", site.name);
-        }
-    }
-}
-
-impl Drop for Sites {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.root.disable_cleanup(true);
-            eprintln!("The drives and logs of the sites are kept in {}", self.root.path().display());
+            assert_eq!(site.log().lines().find(|line| line.contains("panicked at")), None, "at {}", site.name);
         }
     }
 }

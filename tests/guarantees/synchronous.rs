@@ -1,5 +1,5 @@
 //! Synchronous replication: what the peers have when a write is acknowledged, and what happens without them.
-use super::reports::{metrics, until_metric};
+use super::reports::until_metric;
 use super::s3::{BUCKET, Failure, MIB, content, download, settled, status};
 use super::sites::{Layout, ROUND_TRIP, Site, Sites};
 use super::synchronous;
@@ -155,7 +155,7 @@ async fn a_restarted_site_does_not_claim_that_the_peer_has_its_acknowledged_writ
     fra.kill().await;
     fra.start();
     fra.until_reason(|it| it.synchronous, "TooFewPeers").await;
-    assert!(!metrics(fra).await.contains("rule_synchronous_degraded{"));
+    assert!(!fra.page("/metrics").await.contains("rule_synchronous_degraded{"));
 
     ams.start();
     until_metric(fra, "rule_synchronous_degraded", "", 0).await;

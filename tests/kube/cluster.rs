@@ -1,5 +1,7 @@
 //! A Kubernetes client for tests, acting as the administrator who owns the kubeconfig.
 use super::environment;
+use crate::wait;
+use anyhow::ensure;
 use isthmus::rule::resource::crd;
 use kube::Client;
 use kube::api::{Api as Objects, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
@@ -62,20 +64,12 @@ impl Api {
         for (_, definition) in crd::crds() {
             self.apply_object("", definition).await;
         }
-        let by = Instant::now() + TIMEOUT;
         for (_, definition) in crd::crds() {
             let name = definition["metadata"]["name"].as_str().expect("a name");
-            loop {
-                let held = self.objects("", "CustomResourceDefinition").get(name).await.expect("read it").data;
-                if held["status"]["conditions"]
-                    .as_array()
-                    .is_some_and(|all| all.iter().any(|c| c["type"] == "Established" && c["status"] == "True"))
-                {
-                    break;
-                }
-                assert!(Instant::now() < by, "{name} is not established");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
+            let is_established = |it: &Json| it["type"] == "Established" && it["status"] == "True";
+            let holds =
+                |status: &Json| status["conditions"].as_array().is_some_and(|all| all.iter().any(is_established));
+            self.until("", "CustomResourceDefinition", name, holds).await;
         }
     }
 
@@ -113,15 +107,12 @@ impl Api {
 
     /// Waits until the status of an object is as wanted, and gives it.
     pub async fn until(&self, namespace: &str, kind: &str, name: &str, holds: impl Fn(&Json) -> bool) -> Json {
-        let by = Instant::now() + TIMEOUT;
-        loop {
+        wait::within(TIMEOUT, async || {
             let status = self.get(namespace, kind, name).await.map(|o| o.data["status"].clone()).unwrap_or_default();
-            if holds(&status) {
-                return status;
-            }
-            assert!(Instant::now() < by, "{kind} {name} stays: {status:#}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+            ensure!(holds(&status), "{kind} {name} stays: {status:#}");
+            Ok(status)
+        })
+        .await
     }
 
     pub async fn until_gone(&self, namespace: &str, kind: &str, name: &str) {

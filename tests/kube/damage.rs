@@ -24,7 +24,7 @@ async fn kube_a_site_on_restored_drives_is_resynced_and_a_job_verifies_it() {
     let fleet = Fleet::of(&["a", "b", "c"], &apis).await;
     // The periodic comparison would repair the loss too.
     fleet.sites.iter().for_each(|site| site.configure("proof_pause_seconds: 3600"));
-    fleet.sites.iter().for_each(Site::run);
+    fleet.sites.iter().for_each(|site| site.spawn());
     fleet.apply_mesh(&apis).await;
     let [a, b, c] = &fleet.sites[..] else { panic!("three sites") };
     let all_ready = async || {
@@ -38,9 +38,9 @@ async fn kube_a_site_on_restored_drives_is_resynced_and_a_job_verifies_it() {
     a.put("kept", 10).await;
     until_alike(&fleet.sites, 10).await;
 
-    b.kill();
+    b.kill().await;
     b.save_drives();
-    b.run();
+    b.spawn();
     all_ready().await;
     a.put("lost", 5).await;
     until_alike(&fleet.sites, 15).await;
@@ -49,9 +49,9 @@ async fn kube_a_site_on_restored_drives_is_resynced_and_a_job_verifies_it() {
     c.until_tagged("kept/003").await;
     // A site notices a loss by the high-water mark that it saves every five seconds.
     tokio::time::sleep(Duration::from_secs(12)).await;
-    b.kill();
+    b.kill().await;
     b.set_drives_back();
-    b.run();
+    b.spawn();
     b.until_ready().await;
     until_alike(&fleet.sites, 15).await;
     b.until_tagged("kept/003").await;

@@ -30,7 +30,7 @@ async fn kube_three_sites_write_to_one_bucket_and_agree() {
     let apis: Vec<&Api> = apis.iter().take(3).collect();
     println!("three sites at {} API servers", apis.len());
     let fleet = Fleet::of(&["a", "b", "c"], &apis).await;
-    fleet.sites.iter().for_each(Site::run);
+    fleet.sites.iter().for_each(|site| site.spawn());
     fleet.apply_mesh(&apis).await;
     let each = || fleet.sites.iter().zip(apis.iter().cycle());
     for (site, api) in each() {
@@ -52,7 +52,7 @@ async fn kube_three_sites_write_to_one_bucket_and_agree() {
     until_alike(&fleet.sites, 61).await;
 
     // One is lost; the others write on, and a rule is altered meanwhile. It returns, with what it had not sent.
-    c.kill();
+    c.kill().await;
     a.put("without-c", 10).await;
     b.put("without-c", 10).await;
     let (site, api) = (a, apis[0]);
@@ -60,7 +60,7 @@ async fn kube_three_sites_write_to_one_bucket_and_agree() {
     api.merge(&site.namespace, "ReplicationRule", BUCKET, json!({"spec": {"transferClass": "Bulk"}})).await;
     until_alike(&fleet.sites[..2], 81).await;
     let back = Instant::now();
-    c.run();
+    c.spawn();
     c.until_ready().await;
     until_alike(&fleet.sites, 81).await;
     println!("the site that was lost had all {:?} after its start", back.elapsed());

@@ -1,19 +1,19 @@
 //! A fixture with two local site processes. Each has a namespace, a ServiceAccount with the Role from the manifests,
 //! and a connection to the API server that tests can interrupt.
 use super::cluster::Api;
-use crate::process::free_ports;
+use crate::process::{self, Process, free_ports, http};
+use crate::wait;
 use aws_sdk_s3::Client;
-use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region};
 use aws_sdk_s3::types::{Tag, Tagging};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub const BUCKET: &str = "orders";
 const DRIVES: [&str; 4] = ["d0", "d1", "d2", "d3"];
@@ -31,7 +31,6 @@ pub struct Fleet {
 pub struct Site {
     pub namespace: String,
     pub name: &'static str,
-    pub dir: PathBuf,
     /// Two issues of certificates, each of a CA of its own.
     pub certs: [PathBuf; 2],
     pub s3: u16,
@@ -39,13 +38,7 @@ pub struct Site {
     pub api: u16,
     pub peer: u16,
     pub admin: u16,
-    process: Mutex<Option<Child>>,
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        self.kill();
-    }
+    process: Process,
 }
 
 impl Fleet {
@@ -59,7 +52,7 @@ impl Fleet {
         let root = tempfile::tempdir().expect("make a directory");
         let certs = ["certs-1", "certs-2"].map(|dir| root.path().join(dir));
         for dir in &certs {
-            let made = crate::process::command()
+            let made = process::command()
                 .arg("certs")
                 .arg(dir)
                 .args(["--trust-domain", "kube.example"])
@@ -75,8 +68,8 @@ impl Fleet {
             let namespace = format!("isthmus-e2e-{}-{name}", storage_engine::entropy::id().as_simple());
             let dir = root.path().join(name);
             fs::create_dir_all(&dir).expect("make a directory");
-            let site =
-                Site { namespace, name, dir, certs: certs.clone(), s3, api: 1, peer, admin, process: Mutex::default() };
+            let process = Process::of_config("site", &dir.join("site.yaml")).with_deadline(TIMEOUT);
+            let site = Site { namespace, name, certs: certs.clone(), s3, api: 1, peer, admin, process };
             site.provision(api, way).await;
             sites.push(site);
         }
@@ -86,7 +79,7 @@ impl Fleet {
     /// The processes run; they wait for their documents.
     pub async fn start(api: &Api) -> Fleet {
         let fleet = Fleet::prepare(api).await;
-        fleet.sites.iter().for_each(Site::run);
+        fleet.sites.iter().for_each(|site| site.spawn());
         fleet
     }
 
@@ -142,11 +135,15 @@ impl Fleet {
 
     pub async fn stop(self) {
         for site in &self.sites {
-            let mut child = site.process.lock().expect("no panic while held").take().expect("it runs");
-            let id = child.id().to_string();
-            assert!(Command::new("kill").args(["-TERM", &id]).status().expect("send SIGTERM").success());
-            assert_eq!(child.wait().expect("wait").code(), Some(0), "{}", site.log());
+            assert_eq!(site.stop().await.code(), Some(0), "{}", site.log());
         }
+    }
+}
+
+impl std::ops::Deref for Site {
+    type Target = Process;
+    fn deref(&self) -> &Process {
+        &self.process
     }
 }
 
@@ -197,13 +194,6 @@ impl Site {
         )).expect("write the configuration");
     }
 
-    fn spawn(&self) -> Child {
-        let log = fs::File::create(self.dir.join("log")).expect("make the log");
-        let mut command = crate::process::command();
-        command.args(["site", "--config"]).arg(self.dir.join("site.yaml"));
-        command.stdin(Stdio::null()).stderr(log).spawn().expect("start a site")
-    }
-
     /// Adds a line to its configuration; it counts from the next start.
     pub fn configure(&self, line: &str) {
         let file = self.dir.join("site.yaml");
@@ -233,23 +223,10 @@ impl Site {
 
     /// What a verb prints that asks this site; it must succeed.
     pub fn isthmus(&self, args: &[&str]) -> String {
-        let output = crate::process::command().args(args).arg("--socket").arg(&self.dir).output();
+        let output = process::command().args(args).arg("--socket").arg(&self.dir).output();
         let output = output.expect("run isthmus");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-
-    /// Starts its process.
-    pub fn run(&self) {
-        *self.process.lock().expect("no panic while held") = Some(self.spawn());
-    }
-
-    /// kill -9, where it runs.
-    pub fn kill(&self) {
-        if let Some(mut child) = self.process.lock().ok().and_then(|mut p| p.take()) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 
     /// Another certificate, of another CA, takes the place of the one in the Secret; waits until the process has it.
@@ -273,41 +250,20 @@ impl Site {
 
     /// Runs it until it ends by itself; its exit code and what it said.
     pub async fn run_to_end(&self) -> (Option<i32>, String) {
-        let mut child = self.spawn();
-        let by = Instant::now() + TIMEOUT;
-        while child.try_wait().expect("look at it").is_none() && Instant::now() < by {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        let _ = child.kill();
-        (child.wait().expect("wait").code(), self.log())
-    }
-
-    /// What the process holds of memory.
-    pub fn memory_mib(&self) -> u64 {
-        let id = self.process.lock().expect("no panic while held").as_ref().expect("it runs").id();
-        let status = fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
-        let kib = status.lines().find_map(|l| l.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());
-        kib.unwrap_or_default() / 1024
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(self.dir.join("log")).unwrap_or_default()
+        self.spawn();
+        (self.ended().await.code(), self.log())
     }
 
     fn get(&self, path: &str) -> Option<(u16, String)> {
-        get(self.admin, path)
+        http::get(self.admin, path)
     }
 
     pub fn ready_code(&self) -> Option<u16> {
         self.get("/readyz").map(|(code, _)| code)
     }
 
-    async fn until(&self, what: &str, mut fact: impl AsyncFnMut() -> bool) {
-        let by = Instant::now() + TIMEOUT;
-        while !fact().await {
-            assert!(Instant::now() < by, "site {}: not in time: {what}\n{}", self.name, self.log());
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+    async fn until(&self, what: &str, fact: impl AsyncFnMut() -> bool) {
+        wait::until_within(&format!("site {}: {what}", self.name), TIMEOUT, fact).await;
     }
 
     pub async fn until_ready(&self) {
@@ -319,15 +275,7 @@ impl Site {
     }
 
     fn client(&self) -> Client {
-        let config = aws_sdk_s3::Config::builder()
-            .behavior_version(BehaviorVersion::latest())
-            .http_client(aws_smithy_http_client::Builder::new().build_http())
-            .region(Region::new("us-east-1"))
-            .credentials_provider(Credentials::new("demo", SECRET, None, None, "test"))
-            .endpoint_url(format!("http://127.0.0.1:{}", self.s3))
-            .force_path_style(true)
-            .build();
-        Client::from_conf(config)
+        http::s3_client(&format!("http://127.0.0.1:{}", self.s3), "demo", SECRET, None)
     }
 
     pub async fn put(&self, prefix: &str, count: usize) {
@@ -380,16 +328,6 @@ impl Site {
     pub async fn until_holds(&self, prefix: &str, count: usize) {
         self.until(&format!("it holds {count} of {prefix}"), async || self.count(prefix).await == count).await;
     }
-}
-
-/// Status and text of a GET on an admin listener; `None` while nobody listens.
-pub fn get(port: u16, path: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").ok()?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).ok()?;
-    Some((text.split(' ').nth(1)?.parse().ok()?, text))
 }
 
 /// A way to an address that can be cut: then no connection is taken and those there are end.

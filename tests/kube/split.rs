@@ -1,21 +1,20 @@
 //! Tests a site that runs its store and two replicators as separate processes, with a shared PostgreSQL journal.
-use super::sites::{BUCKET, Site, get};
-use crate::process::free_ports;
+use super::sites::{BUCKET, Site};
+use crate::process::http::get;
+use crate::process::{Process, free_ports};
+use crate::wait::until_within;
 use std::fs;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use test_support::postgres;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The processes of one site; killed with their owner.
 pub struct Split {
-    dir: PathBuf,
     store_admin: u16,
-    /// Name, port of the admin listener, and the process while it runs.
-    replicators: Vec<(&'static str, u16, Option<Child>)>,
-    store: Option<Child>,
+    /// Name, port of the admin listener, and the process.
+    replicators: Vec<(&'static str, u16, Process)>,
+    store: Process,
 }
 
 impl Split {
@@ -38,74 +37,45 @@ impl Split {
                 "kubernetes: {{kubeconfig: ../kubeconfig}}\njournal: {{postgres: {{url_file: {}, tls: \"off\"}}}}\npeer_listen: \"127.0.0.1:{peer}\"\nadmin_listen: \"127.0.0.1:{admin}\"\n",
                 server.url_file().display()
             )).expect("write the configuration");
-            replicators.push((replicator, admin, None));
+            let process = Process::of_config("replicator", &own.join("replicator.yaml"));
+            process.set("HOSTNAME", replicator);
+            replicators.push((replicator, admin, process));
         }
-        Split { dir, store_admin, replicators, store: None }
+        Split { store_admin, replicators, store: Process::of_config("store", &dir.join("store.yaml")) }
     }
 
     /// Starts the store and waits for it.
-    pub async fn start_store(&mut self) {
-        self.store = Some(self.spawn("store", "store.yaml", "store"));
-        self.until_ready(self.store_admin, "store").await;
+    pub async fn start_store(&self) {
+        self.store.spawn();
+        until_ready(self.store_admin, "store").await;
     }
 
     /// Starts both replicators and waits for them.
-    pub async fn start_replicators(&mut self) {
-        for at in 0..self.replicators.len() {
-            let (name, ..) = self.replicators[at];
-            let child = self.spawn("replicator", &format!("{name}/replicator.yaml"), name);
-            self.replicators[at].2 = Some(child);
-        }
+    pub async fn start_replicators(&self) {
+        self.replicators.iter().for_each(|(.., process)| process.spawn());
         for (name, admin, _) in &self.replicators {
-            self.until_ready(*admin, name).await;
+            until_ready(*admin, name).await;
         }
     }
 
     /// kill -9 of the replicator of this name.
-    pub fn kill(&mut self, name: &str) {
-        let (.., running) = self.replicators.iter_mut().find(|(n, ..)| *n == name).expect("one of both");
-        let mut child = running.take().expect("it runs");
-        child.kill().expect("kill -9");
-        child.wait().expect("wait for the killed");
+    pub async fn kill(&self, name: &str) {
+        self.replicators.iter().find(|(found, ..)| *found == name).expect(name).2.kill().await;
     }
 
     /// Waits until every replicator that runs pushes some link.
     pub async fn until_shared(&self) {
-        for (name, admin, _) in self.replicators.iter().filter(|(.., running)| running.is_some()) {
-            let pushes = || {
+        for (name, admin, _) in self.replicators.iter().filter(|(.., process)| process.is_running()) {
+            let pushes = async || {
                 let owned = |line: &&str| line.starts_with("isthmus_link_owned{") && line.ends_with(" 1");
                 get(*admin, "/metrics").is_some_and(|(_, text)| text.lines().filter(owned).count() > 0)
             };
-            self.until(&format!("{name} pushes a link"), name, pushes).await;
-        }
-    }
-
-    fn spawn(&self, role: &str, config: &str, name: &str) -> Child {
-        let log = fs::File::create(self.dir.join(format!("{name}.log"))).expect("make the log");
-        let mut command = crate::process::command();
-        command.args([role, "--config"]).arg(self.dir.join(config)).env("HOSTNAME", name);
-        command.stdin(Stdio::null()).stderr(log).spawn().expect("start a role")
-    }
-
-    async fn until_ready(&self, admin: u16, name: &str) {
-        self.until("it is ready", name, || get(admin, "/readyz").is_some_and(|(code, _)| code == 200)).await;
-    }
-
-    async fn until(&self, what: &str, name: &str, fact: impl Fn() -> bool) {
-        let by = Instant::now() + TIMEOUT;
-        while !fact() {
-            let log = || fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
-            assert!(Instant::now() < by, "{name}: not in time: {what}\n{}", log());
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            until_within(&format!("{name} pushes a link"), TIMEOUT, pushes).await;
         }
     }
 }
 
-impl Drop for Split {
-    fn drop(&mut self) {
-        for child in self.replicators.iter_mut().filter_map(|(.., running)| running.as_mut()).chain(&mut self.store) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+async fn until_ready(admin: u16, name: &str) {
+    let is_ready = async || get(admin, "/readyz").is_some_and(|(code, _)| code == 200);
+    until_within(&format!("{name} is ready"), TIMEOUT, is_ready).await;
 }

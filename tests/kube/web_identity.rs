@@ -1,14 +1,10 @@
 //! A pod logs in with a service account token of a real API server, configured as the manual describes.
 use super::cluster::Api;
-use crate::process::{self, free_ports};
-use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region};
+use crate::process::{self, free_ports, http};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use serde_json::{Value as Json, json};
 use std::fs;
-use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const MANUAL: &str = include_str!("../../docs/guides/users-and-policies.md");
 
@@ -25,14 +21,8 @@ fn example(api: &Api, issuer: &str) -> String {
 /// The HTTP response to AssumeRoleWithWebIdentity.
 async fn log_in(port: u16, token: &str) -> std::io::Result<String> {
     let form = format!("Action=AssumeRoleWithWebIdentity&Version=2011-06-15&WebIdentityToken={token}");
-    let headers = "host: localhost\r\nconnection: close\r\ncontent-type: application/x-www-form-urlencoded";
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    stream
-        .write_all(format!("POST / HTTP/1.1\r\n{headers}\r\ncontent-length: {}\r\n\r\n{form}", form.len()).as_bytes())
-        .await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    Ok(response)
+    let head = "POST /\ncontent-type: application/x-www-form-urlencoded";
+    Ok(http::send(format!("127.0.0.1:{port}"), head, &form).await?.text())
 }
 
 fn element<'a>(response: &'a str, name: &str) -> &'a str {
@@ -65,7 +55,7 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
         example(&api, claims["iss"].as_str().expect("an issuer"))
     );
     let certs = ["certs", "certs", "--trust-domain", "kube.example", "--site", "a=127.0.0.1"];
-    assert!(process::spawn(dir.path(), &certs).wait().await.expect("run isthmus certs").success());
+    process::ended(&process::isthmus(dir.path(), &certs), 0);
     let own_token = api.token("ml", "store").await;
     for (file, bytes) in [
         ("store.yaml", config.as_bytes()),
@@ -76,25 +66,12 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
         fs::write(dir.path().join(file), bytes).expect("write a file");
     }
     let store = process::spawn(dir.path(), &["store", "--config", "store.yaml"]);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    let session = loop {
-        match log_in(s3, &token).await {
-            Ok(response) => break response,
-            Err(error) => assert!(Instant::now() < deadline, "{error}\n{}", process::tail(&dir.path().join("log"))),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
+    let session = store.eventually(async || Ok(log_in(s3, &token).await?)).await;
 
     let [id, secret, session_token] =
         ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| element(&session, name));
-    let config = aws_sdk_s3::Config::builder()
-        .behavior_version(BehaviorVersion::latest())
-        .http_client(aws_smithy_http_client::Builder::new().build_http())
-        .region(Region::new("us-east-1"))
-        .credentials_provider(Credentials::new(id, secret, Some(session_token.into()), None, "test"))
-        .endpoint_url(format!("http://127.0.0.1:{s3}"))
-        .force_path_style(true);
-    let put = aws_sdk_s3::Client::from_conf(config.build()).put_object().bucket("models").key("model");
+    let client = http::s3_client(&format!("http://127.0.0.1:{s3}"), id, secret, Some(session_token));
+    let put = client.put_object().bucket("models").key("model");
     put.body(b"weights".to_vec().into()).send().await.expect("the service account may write");
     for (token, code) in [
         (api.token("ml", "mlflow").await, "InvalidIdentityToken"),

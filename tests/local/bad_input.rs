@@ -1,9 +1,8 @@
 //! Tests the real binary with invalid input. A bad configuration gives one clear error and exit code 64 before any port
 //! is bound, a bad resource does not affect others, and an unauthenticated peer receives nothing.
 use crate::local::documents::configuration;
-use crate::local::site::{Fleet, LOOK, Site};
+use crate::local::site::{Fleet, Site};
 use crate::process::isthmus;
-use crate::process::tail;
 use crate::wait;
 use anyhow::ensure;
 use isthmus::certificate;
@@ -11,7 +10,6 @@ use isthmus::report::SiteReport;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// A fact that a running site shows comes true within this time.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +36,7 @@ fn edit(site: &Site, from: &str, to: &str) {
 
 /// Waits until the site's status shows it.
 async fn until(site: &Site, what: &str, fact: impl Fn(&SiteReport) -> bool) -> SiteReport {
-    wait::eventually(async || {
+    wait::within(TIMEOUT, async || {
         let report = site.status().await?;
         ensure!(fact(&report), "{what}: {report:#?}");
         Ok(report)
@@ -146,7 +144,10 @@ async fn a_broken_rule_file_is_shown_with_file_and_line_and_the_others_run_on() 
 }
 
 async fn arrives(peer: &Site, key: &str, id: &str) {
-    wait::until(&format!("{key} {id} arrives at {}", peer.name), async || peer.s3().read(key, id).await.is_ok()).await;
+    wait::until_within(&format!("{key} {id} arrives at {}", peer.name), TIMEOUT, async || {
+        peer.s3().read(key, id).await.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,12 +168,8 @@ async fn a_peer_with_a_wrong_certificate_is_refused_and_said() {
 
     let report = until(site, "the site says why", |r| r.peers.iter().any(|p| p.last_error.is_some())).await;
     assert!(report.peers.iter().all(|p| !p.is_up), "{report:#?}");
-    let deadline = Instant::now() + TIMEOUT;
-    let log = site.dir.join("log");
-    while !fs::read_to_string(&log).expect("read the log").contains("\"reason\":\"certificate\"") {
-        assert!(Instant::now() < deadline, "the refusal is not said:\n{}", tail(&log));
-        tokio::time::sleep(LOOK).await;
-    }
+    wait::until_within("the refusal is logged", TIMEOUT, async || site.log().contains(r#""reason":"certificate""#))
+        .await;
     assert!(site.s3().read("forged/1", &id).await.is_err(), "nothing of it is visible");
     TcpStream::connect(site.door().expect("the site runs").peer).expect("the listener goes on");
 }

@@ -2,12 +2,11 @@
 //! so in the response. It never serves a version that it knows is deleted.
 use crate::local::proxy::Fault;
 use crate::local::site::{BUCKET, Fleet, Site};
+use crate::process::http;
 use crate::wait::until;
 use aws_sdk_s3::presigning::PresigningConfig;
 use bytes::Bytes;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// More than one question's answer holds.
@@ -38,25 +37,13 @@ async fn ask(site: &Site, method: &str, key: &str, id: Option<&str>, header_line
     };
     let uri = request.uri().strip_prefix("http://").expect("plain HTTP");
     let (host, path) = uri.split_once('/').expect("a path");
-    let own = if header_line.is_empty() { String::new() } else { format!("{header_line}\r\n") };
-    let mut stream = TcpStream::connect(host).await.expect("the front door");
-    let head = format!("{method} /{path} HTTP/1.1\r\nhost: {host}\r\n{own}connection: close\r\n\r\n");
-    stream.write_all(head.as_bytes()).await.expect("send a request");
-    let mut all = Vec::new();
-    stream.read_to_end(&mut all).await.expect("an answer");
-    let end = all.windows(4).position(|w| w == b"\r\n\r\n").expect("a head");
-    let head = String::from_utf8_lossy(&all[..end]).into_owned();
-    let header = |name: &str| {
-        let line = head.lines().find(|l| l.to_ascii_lowercase().starts_with(name))?;
-        Some(line.split_once(':')?.1.trim().to_owned())
-    };
-    let status = head.split(' ').nth(1).and_then(|s| s.parse().ok()).expect("a status");
-    Answer { status, read_from: header("x-isthmus-read-from:"), etag: header("etag:"), body: all[end + 4..].to_vec() }
-}
-
-/// Rewrites a document of a running site.
-fn alter(site: &Site, file: &str, from: &str, to: &str) {
-    crate::process::rewrite(&site.dir.join(file), from, to);
+    let got = http::send(host, &format!("{method} /{path}\n{header_line}"), "").await.expect("a response");
+    Answer {
+        status: got.status,
+        read_from: got.header("x-isthmus-read-from"),
+        etag: got.header("etag"),
+        body: got.body,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,7 +63,7 @@ async fn a_site_reads_from_its_peer_what_it_lacks_and_never_what_it_knows_to_be_
     // From now on fra reads from its peers; its deletes stay here.
     let (stays, reads) =
         ("{versionDeletes: Enabled}", "{versionDeletes: Disabled, deleteMarkers: Disabled}\n  readFromPeers: Enabled");
-    alter(fra, "rules/rule.yaml", stays, reads);
+    fra.edit("rules/rule.yaml", stays, reads);
     until("a read from the peer", async || ask(fra, "HEAD", "new", None, "").await.status == 200).await;
     let here = ask(ams, "HEAD", "new", None, "").await;
     assert_eq!(here.read_from, None, "a site says nothing of what it has itself");
@@ -114,8 +101,8 @@ async fn a_site_reads_from_its_peer_what_it_lacks_and_never_what_it_knows_to_be_
     // What ams neither sends to fra nor takes from it, it does not lend.
     ams.s3().put("private", Bytes::from_static(b"private")).await.expect("an acked put");
     assert_eq!(ask(fra, "GET", "private", None, "").await.status, 200);
-    alter(ams, "rules/rule.yaml", "  destinations:", "  filter: {prefix: new}\n  destinations:");
-    alter(ams, "rules/peer-fra.yaml", "versionDeletes: Enabled", "versionDeletes: Enabled, prefix: new");
+    ams.edit("rules/rule.yaml", "  destinations:", "  filter: {prefix: new}\n  destinations:");
+    ams.edit("rules/peer-fra.yaml", "versionDeletes: Enabled", "versionDeletes: Enabled, prefix: new");
     until("a refusal", async || ask(fra, "GET", "private", None, "").await.status == 404).await;
     assert_eq!(ask(fra, "HEAD", "new", None, "").await.status, 200);
 

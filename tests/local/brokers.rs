@@ -3,6 +3,7 @@
 use crate::local::events::{configuration, until};
 use crate::local::site::{BUCKET, Fleet, SECRET_KEY, Site};
 use crate::process::{free_ports, rewrite};
+use crate::wait;
 use amqprs::channel::{BasicGetArguments, QueueDeclareArguments};
 use amqprs::connection::{Connection, OpenConnectionArguments};
 use base64::Engine;
@@ -167,13 +168,9 @@ async fn events_wait_until_a_queue_of_rabbitmq_takes_them() {
     let (fleet, ports) = (Fleet::write(&["fra"], 1).await, free_ports());
     let site = &fleet.sites[0];
     let _server = rabbitmq(&site.dir, ports);
-    let listening = async {
-        while tokio::net::TcpStream::connect(("127.0.0.1", ports[1])).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
+    let listens = async || tokio::net::TcpStream::connect(("127.0.0.1", ports[1])).await.is_ok();
     // Its first start takes more than a minute on a busy machine.
-    timeout(Duration::from_secs(300), listening).await.expect("RabbitMQ listens");
+    wait::until_within("RabbitMQ listens", Duration::from_secs(300), listens).await;
     let login = format!("tls: true, ca_file: {TLS}/ca.crt, user: store, password_file: secret-key");
     let written =
         start_and_write(site, "amqp", &format!("servers: ['127.0.0.1:{}'], routing_key: events, {login}", ports[1]))

@@ -1,4 +1,6 @@
 //! A mock trace collector that accepts OTLP requests on a free port and records each span with the site that sent it.
+use crate::wait;
+use anyhow::Context;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -14,7 +16,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::time::Instant;
 
 /// One span, as it came.
 #[derive(Clone, Debug)]
@@ -68,14 +69,9 @@ impl Collector {
 
     /// Waits until a span like this has come.
     pub async fn until(&self, patience: Duration, what: &str, is_it: impl Fn(&Span) -> bool) -> Span {
-        let deadline = Instant::now() + patience;
-        loop {
-            if let Some(found) = self.all().into_iter().find(|s| is_it(s)) {
-                return found;
-            }
-            assert!(Instant::now() < deadline, "no {what} among {:#?}", self.all());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let find =
+            async || self.all().into_iter().find(&is_it).with_context(|| format!("no {what} in {:#?}", self.all()));
+        wait::within(patience, find).await
     }
 }
 

@@ -1,35 +1,18 @@
 //! Tests CLI commands against real sites: their output, exit codes and persistent effects.
 use crate::local::site::{Fleet, Site};
+use crate::process;
+pub use crate::process::ended;
 use crate::wait::until;
 use bytes::Bytes;
-use std::process::Output;
 use std::time::Duration;
 
 /// Longer than anything here takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs a verb against a site.
-pub async fn verb(site: &Site, args: &[&str]) -> Output {
-    let mut command = crate::process::async_command();
-    command.args(args).arg("--socket").arg(site.socket());
-    command.output().await.expect("run isthmus")
-}
-
-fn said(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
-/// Runs a verb that must end with this code; what it said.
-#[track_caller]
-pub fn ended(output: &Output, code: i32) -> String {
-    assert_eq!(output.status.code(), Some(code), "{}", said(output));
-    said(output)
-}
-
-/// The JSON a verb prints.
+/// Returns the JSON that a command prints.
 async fn json(site: &Site, args: &[&str]) -> serde_json::Value {
-    let output = verb(site, &[args, &["-o", "json"]].concat()).await;
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", said(&output)))
+    let output = site.cli(&[args, &["-o", "json"]].concat()).await;
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", process::text(&output)))
 }
 
 async fn put(site: &Site, key: &str) -> String {
@@ -37,20 +20,15 @@ async fn put(site: &Site, key: &str) -> String {
     site.s3().put(key, body).await.expect("an acked put")
 }
 
-/// Rewrites a document of a site; it takes effect by itself.
-fn rewrite(site: &Site, document: &str, from: &str, to: &str) {
-    crate::process::rewrite(&site.dir.join("rules").join(document), from, to);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    let unknown = ended(&verb(fra, &["suspend", "--rule", "invoices"]).await, 64);
+    let unknown = ended(&fra.cli(&["suspend", "--rule", "invoices"]).await, 64);
     assert!(unknown.contains("rule invoices not found; available: orders"), "{unknown}");
-    ended(&verb(fra, &["suspend"]).await, 64);
-    let done = ended(&verb(fra, &["suspend", "--rule", "orders", "--peer", "ams"]).await, 0);
+    ended(&fra.cli(&["suspend"]).await, 64);
+    let done = ended(&fra.cli(&["suspend", "--rule", "orders", "--peer", "ams"]).await, 0);
     assert!(done.starts_with("SUSPENDED  1 link"), "{done}");
     until("the link is suspended", async || {
         fra.status().await.is_ok_and(|r| r.links.iter().all(|l| l.state == "suspended"))
@@ -67,15 +45,15 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     assert!(!ams.s3().is_listed("a", &id).await);
     let lag = json(fra, &["lag"]).await;
     assert!(lag[0]["lag_seconds"].as_f64() > Some(0.0), "{lag}");
-    let waiting = ended(&verb(fra, &["backlog"]).await, 1);
+    let waiting = ended(&fra.cli(&["backlog"]).await, 1);
     assert!(waiting.starts_with("WAITING  1 version,"), "{waiting}");
-    let status = ended(&verb(fra, &["status"]).await, 1);
+    let status = ended(&fra.cli(&["status"]).await, 1);
     assert!(status.contains("isthmus suspend --rule orders --peer ams"), "{status}");
-    ended(&verb(fra, &["resume", "--rule", "orders"]).await, 0);
+    ended(&fra.cli(&["resume", "--rule", "orders"]).await, 0);
     until("it arrives", async || ams.s3().is_listed("a", &id).await).await;
     fleet.drained(TIMEOUT).await;
-    ended(&verb(fra, &["backlog"]).await, 0);
-    ended(&verb(fra, &["lag"]).await, 0);
+    ended(&fra.cli(&["backlog"]).await, 0);
+    ended(&fra.cli(&["lag"]).await, 0);
     fleet.no_alarm();
 }
 
@@ -84,12 +62,12 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
 async fn a_document_that_suspends_is_not_overruled_by_resume() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let fra = &fleet.sites[0];
-    rewrite(fra, "rule.yaml", "  mode: ActiveActive", "  mode: ActiveActive\n  suspend: true");
-    until("the document is in force", async || {
+    fra.edit("rules/rule.yaml", "  mode: ActiveActive", "  mode: ActiveActive\n  suspend: true");
+    until("the changed rule has taken effect", async || {
         fra.status().await.is_ok_and(|r| r.links.iter().any(|l| l.suspended.is_some()))
     })
     .await;
-    let held = ended(&verb(fra, &["resume", "--peer", "ams"]).await, 1);
+    let held = ended(&fra.cli(&["resume", "--peer", "ams"]).await, 1);
     assert!(held.starts_with("HELD") && held.contains("spec.suspend of ReplicationRule orders"), "{held}");
 }
 
@@ -98,7 +76,7 @@ async fn a_document_that_suspends_is_not_overruled_by_resume() {
 async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    rewrite(ams, "peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
+    ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
     until("the grant is smaller", async || {
         put(fra, "probe").await;
         json(fra, &["backlog", "--failed"]).await.as_array().is_some_and(|rows| !rows.is_empty())
@@ -123,19 +101,19 @@ async fn a_refused_version_is_parked_with_its_reason_and_goes_when_told() {
         counts.len() == 1 && counts[0].contains(r#"reason="grant""#)
     })
     .await;
-    let none = ended(&verb(fra, &["retry", "orders", "--key", "b"]).await, 1);
+    let none = ended(&fra.cli(&["retry", "orders", "--key", "b"]).await, 1);
     assert!(none.starts_with("NONE"), "{none}");
-    rewrite(ams, "peer-fra.yaml", "prefix: public/,", "");
+    ams.edit("rules/peer-fra.yaml", "prefix: public/,", "");
     // The grant takes effect within a moment; a version that comes before is parked once more.
     let mut has_retried = false;
     until("all arrive", async || {
-        has_retried |= verb(fra, &["retry", "orders", "--parked"]).await.status.success();
+        has_retried |= fra.cli(&["retry", "orders", "--parked"]).await.status.success();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        has_retried && verb(fra, &["backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
+        has_retried && fra.cli(&["backlog"]).await.status.success() && ams.s3().is_listed("a", &id).await
     })
     .await;
     fleet.drained(TIMEOUT).await;
-    ended(&verb(fra, &["backlog", "--parked"]).await, 0);
+    ended(&fra.cli(&["backlog", "--parked"]).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,13 +122,13 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        ended(&verb(site, &["suspend", "--rule", "orders"]).await, 0);
+        ended(&site.cli(&["suspend", "--rule", "orders"]).await, 0);
         let is_suspended = async || site.status().await.is_ok_and(|r| r.links.iter().all(|l| l.state == "suspended"));
         until("the link is suspended", is_suspended).await;
     }
     let (earlier, later) = (put(fra, "a").await, put(ams, "a").await);
     for site in [fra, ams] {
-        ended(&verb(site, &["resume", "--rule", "orders"]).await, 0);
+        ended(&site.cli(&["resume", "--rule", "orders"]).await, 0);
     }
     let pairs = async || json(fra, &["conflicts"]).await.as_array().cloned().unwrap_or_default();
     until("fra sees it", async || !pairs().await.is_empty()).await;
@@ -161,7 +139,7 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
         (&earlier.into(), &later.into())
     );
     assert_eq!(pairs[0]["later"]["origin"], "ams");
-    let text = ended(&verb(fra, &["conflicts"]).await, 0);
+    let text = ended(&fra.cli(&["conflicts"]).await, 0);
     assert!(text.contains("later timestamp"), "{text}");
 }
 
@@ -170,7 +148,7 @@ async fn keys_written_on_both_sides_are_shown_as_conflicts() {
 async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_go_on() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    rewrite(fra, "rule.yaml", "  mode:", "  brake: {percent: 10, window: 1h, minVersions: 6}\n  mode:");
+    fra.edit("rules/rule.yaml", "  mode:", "  brake: {percent: 10, window: 1h, minVersions: 6}\n  mode:");
     for n in 0..20 {
         put(fra, &format!("k{n}")).await;
     }
@@ -191,18 +169,18 @@ async fn a_mass_of_deletes_waits_for_a_person_over_a_restart_and_other_changes_g
     let put_since = put(fra, "other").await;
     until("a put goes on", async || ams.s3().is_listed("other", &put_since).await).await;
     until("it is engaged still", all_held).await;
-    let status = ended(&verb(fra, &["status"]).await, 1);
+    let status = ended(&fra.cli(&["status"]).await, 1);
     assert!(status.contains("MassDelete"), "{status}");
     let (last, key) = markers.last().expect("ten");
     assert!(!ams.s3().is_listed(key, last).await, "held");
-    ended(&verb(fra, &["release", "invoices"]).await, 64);
-    let done = ended(&verb(fra, &["release", "orders"]).await, 0);
+    ended(&fra.cli(&["release", "invoices"]).await, 64);
+    let done = ended(&fra.cli(&["release", "orders"]).await, 0);
     assert!(done.starts_with("RELEASED"), "{done}");
     fleet.drained(TIMEOUT).await;
     for (id, key) in &markers {
         assert!(ams.s3().is_listed(key, id).await, "{key}");
     }
-    ended(&verb(fra, &["status"]).await, 0);
+    ended(&fra.cli(&["status"]).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -221,7 +199,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     };
     put(fra, "a").await;
     fleet.drained(TIMEOUT).await;
-    let there = ended(&verb(fra, &["explain", "orders/a"]).await, 0);
+    let there = ended(&fra.cli(&["explain", "orders/a"]).await, 0);
     assert!(there.starts_with("THERE"), "{there}");
     put(ams, "theirs").await;
     fleet.drained(TIMEOUT).await;
@@ -229,7 +207,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     assert_eq!(states, ["not_in_scope", "not_in_scope"], "ams brings its own to both");
 
     waw.kill().await;
-    ended(&verb(fra, &["suspend", "--peer", "ams"]).await, 0);
+    ended(&fra.cli(&["suspend", "--peer", "ams"]).await, 0);
     let is_so = async || {
         let report = fra.status().await.expect("the site runs");
         report.links.iter().any(|l| l.state == "suspended") && report.peers.iter().any(|p| !p.is_up)
@@ -241,7 +219,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     assert!(found[0].2.contains("isthmus suspend --peer ams"), "{found:?}");
     assert_eq!((found[1].0.as_str(), found[1].1.as_str()), ("waw", "unknown"), "nobody guesses: {found:?}");
     assert!(found[1].2.contains("unreachable"), "{found:?}");
-    ended(&verb(fra, &["explain", "orders/b"]).await, 1);
-    ended(&verb(fra, &["explain", "orders/none"]).await, 64);
-    ended(&verb(fra, &["explain", "b"]).await, 64);
+    ended(&fra.cli(&["explain", "orders/b"]).await, 1);
+    ended(&fra.cli(&["explain", "orders/none"]).await, 64);
+    ended(&fra.cli(&["explain", "b"]).await, 64);
 }

@@ -1,29 +1,17 @@
 //! Generates each test site's configuration, secrets, and Site, Peer and ReplicationRule resources.
 use crate::local::shape::Shape;
 use crate::local::site::{ACCESS_KEY, BUCKET, SECRET_KEY, TRUST_DOMAIN};
+use crate::process::files::{self, API, write};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Head of every document.
-const API: &str = "apiVersion: replication.isthmus.dev/v1alpha1";
-
 /// Everything but peers and rules.
 pub fn write_site(dir: &Path, name: &str, drives: usize) {
     write(&dir.join("secret-key"), SECRET_KEY);
-    write(&dir.join("site.yaml"), &configuration(drives));
-    for file in ["tls.crt", "tls.key", "ca.crt"] {
-        let own = dir.join("refs/secrets/own-tls");
-        fs::create_dir_all(&own).expect("make a folder");
-        fs::copy(dir.join(file), own.join(file)).expect("copy a certificate");
-    }
-    write(
-        &dir.join("rules/site.yaml"),
-        &format!(
-            "{API}\nkind: Site\nmetadata: {{name: {name}}}\nspec:\n  siteID: {name}\n  trustDomain: {TRUST_DOMAIN}\n  store: {{apiEndpoint: \"https://127.0.0.1:1\", apiTlsSecretRef: {{name: own-tls}}}}\n  listener: {{advertisedEndpoint: \"https://127.0.0.1:1\", tlsSecretRef: {{name: own-tls}}}}\n"
-        ),
-    );
+    write(&dir.join("site.yaml"), configuration(drives));
+    files::write_site(dir, name, TRUST_DOMAIN, dir, [1, 1]);
 }
 
 /// The configuration of a process; all ports are free ones.
@@ -37,12 +25,7 @@ pub fn configuration(drives: usize) -> String {
 
 /// A peer that may send what any site originated.
 pub fn write_peer(dir: &Path, name: &str, endpoint: SocketAddr) {
-    write(
-        &peer_file(dir, name),
-        &format!(
-            "{API}\nkind: Peer\nmetadata: {{name: {name}}}\nspec:\n  type: Replicator\n  replicator:\n    siteID: {name}\n    endpoint: \"https://{endpoint}\"\n    tls:\n      caRef: {{kind: Secret, name: own-tls}}\n      identities: [\"spiffe://{TRUST_DOMAIN}/site/{name}/replicator\"]\n    inbound:\n      - {{bucket: {BUCKET}, origins: [\"*\"], versionDeletes: Enabled}}\n"
-        ),
-    );
+    write(&peer_file(dir, name), files::peer(name, TRUST_DOMAIN, endpoint, false));
 }
 
 pub fn remove_peer(dir: &Path, name: &str) {
@@ -65,7 +48,7 @@ pub fn write_rules(dir: &Path, place: usize, names: &[&str], shape: &Shape) {
             "" => ("rule.yaml".to_owned(), BUCKET.to_owned()),
             word => (format!("rule-{word}.yaml"), format!("{BUCKET}-{word}")),
         };
-        write(&dir.join("rules").join(&file), &rule_document(&name, names[place], prefix, &peers, shape.relays));
+        write(&dir.join("rules").join(&file), rule_document(&name, names[place], prefix, &peers, shape.relays));
         kept.insert(file);
     }
     for entry in fs::read_dir(dir.join("rules")).expect("read the folder of documents") {
@@ -83,9 +66,4 @@ fn rule_document(name: &str, site: &str, prefix: &str, peers: &[&str], relays: b
     format!(
         "{API}\nkind: ReplicationRule\nmetadata: {{name: {name}}}\nspec:\n  siteRef: {{name: {site}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  forward: {forward}\n{filter}  destinations:\n{destinations}  replicate: {{versionDeletes: Enabled}}\n  recoveryPointObjective: 15m\n"
     )
-}
-
-fn write(path: &Path, text: &str) {
-    fs::create_dir_all(path.parent().expect("below the directory")).expect("make a folder");
-    fs::write(path, text).expect("write a file");
 }

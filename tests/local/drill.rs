@@ -1,11 +1,10 @@
 //! Tests failover drills between real processes: their measurements, their refusals, and cleanup after a crash.
 use crate::local::proxy::Fault;
 use crate::local::site::{Fleet, Site};
-use crate::process::tail;
+use crate::process::{self, tail};
 use crate::wait::{until, until_within};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::{Child, Command};
@@ -15,20 +14,13 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn drill(site: &Site, args: &[&str]) -> Command {
-    let mut command = crate::process::async_command();
-    command.arg("drill").args(args).arg("--socket").arg(site.socket());
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    command
+    site.command(&[&["drill"], args].concat())
 }
 
-pub fn said(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
-/// Runs a verb to its end: exit code and what it said.
+/// Runs a drill command, and returns its exit code and output.
 pub async fn ended(site: &Site, args: &[&str]) -> (i32, String) {
     let output = drill(site, args).output().await.expect("run isthmus");
-    (output.status.code().expect("an exit code"), said(&output))
+    (output.status.code().expect("an exit code"), process::text(&output))
 }
 
 /// Two sites that let each other drill.
@@ -114,7 +106,7 @@ async fn a_partition_is_measured_as_an_onlooker_sees_it_and_leaves_nothing() {
 
     let output = running.await.expect("no panic");
     let report: serde_json::Value =
-        serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", said(&output)));
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", process::text(&output)));
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
     assert_eq!((output.status.code(), report["verdict"].as_str()), (Some(0), Some("pass")), "{report:#}");
     let risk = &report["figures"]["at_risk"];
@@ -169,7 +161,7 @@ async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
         assert!(!holds(to, &bucket, "cut-off").await, "{direction}: nothing passes where it is cut");
         let output = running.await.expect("no panic");
         let report: serde_json::Value =
-            serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", said(&output)));
+            serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", process::text(&output)));
         println!("{}", serde_json::to_string_pretty(&report).unwrap());
         assert_eq!((output.status.code(), report["verdict"].as_str()), (Some(0), Some("pass")), "{report:#}");
         assert_eq!(report["direction"], direction);
@@ -256,10 +248,8 @@ async fn a_dry_run_counts_what_is_not_at_the_peer_now_and_says_what_to_do() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let dry_run = async |code: i32, what: &str| {
-        let mut command = crate::process::async_command();
-        command.args(["failover", "--dry-run", "--peer", "ams", "--socket"]).arg(fra.socket());
-        let output = command.output().await.expect("run isthmus");
-        output.status.code() == Some(code) && said(&output).contains(what)
+        let output = fra.cli(&["failover", "--dry-run", "--peer", "ams"]).await;
+        output.status.code() == Some(code) && process::text(&output).contains(what)
     };
     assert!(dry_run(0, "NOTHING  would be lost now").await);
     ams.kill().await;
@@ -291,7 +281,7 @@ async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
     fra.kill().await;
     fleet.heal();
     let output = running.wait_with_output().await.expect("it ends");
-    assert_eq!(output.status.code(), Some(2), "who drives it could not find out: {}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "who drives it could not find out: {}", process::text(&output));
     if comes_back {
         fra.start().await;
     }
@@ -321,7 +311,7 @@ async fn whoever_dies_at_whatever_step_nothing_is_left_behind_the_deadline() {
     until("hold", async || is_at(fra, "hold").await).await;
     ams.kill().await;
     let output = running.wait_with_output().await.expect("it ends");
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", process::text(&output));
     ams.start().await;
     nothing_is_left(&fleet, "peer").await;
     let mut last = (1, "has not been cleaned up yet".to_owned());

@@ -1,10 +1,11 @@
 //! Tests live drills between real processes: only clients of the named rule are affected, the cost is reported, and no
 //! test objects remain in user buckets even if a process dies.
-use crate::local::drill::{drill, ended, is_at, let_drill, said, shown};
+use crate::local::drill::{drill, ended, is_at, let_drill, shown};
 use crate::local::s3::Miss;
 use crate::local::shape::{Shape, Way};
 use crate::local::site::{BUCKET, Fleet, Site};
-use crate::wait::{until, until_within};
+use crate::process;
+use crate::wait::until_within;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,7 +53,7 @@ async fn held(site: &Site, prefix: &str) -> BTreeSet<String> {
 async fn nothing_is_left(fleet: &Fleet, word: &str) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     for site in [fra, ams] {
-        until("the drill's objects are gone", async || {
+        until_within("the drill's objects are gone", TIMEOUT, async || {
             held(site, "a/isthmus-drill/").await.is_empty() && held(site, "b/isthmus-drill/").await.is_empty()
         })
         .await;
@@ -61,17 +62,14 @@ async fn nothing_is_left(fleet: &Fleet, word: &str) {
         for rule in ["a", "b"] {
             let key = format!("{rule}/{word}-from-{}", from.name);
             let id = from.s3().put(&key, Bytes::from("after the drill")).await.expect("an acked put");
-            until("every link goes on", async || to.s3().is_listed(&key, &id).await).await;
+            until_within("every link goes on", TIMEOUT, async || to.s3().is_listed(&key, &id).await).await;
         }
     }
     fleet.drained(TIMEOUT).await;
 }
 
 async fn verified_equal(site: &Site) {
-    let mut command = crate::process::async_command();
-    command.args(["verify", "orders-a", "--socket"]).arg(site.socket());
-    let output = command.output().await.expect("run isthmus");
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    process::ended(&site.cli(&["verify", "orders-a"]).await, 0);
 }
 
 /// Users of a rule: writes without a pause until told to stop; when each was acked, by its version id.
@@ -103,7 +101,7 @@ async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
     let writing = users(fra, 16 << 10, stop.clone());
     let run = drill(fra, &[&LIVE[..], &["--duration", "64s", "--deadline", "3m", "-o", "json"]].concat());
     let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-    until("the link is cut", async || is_at(fra, "hold").await).await;
+    until_within("the link is cut", TIMEOUT, async || is_at(fra, "hold").await).await;
     stop.cancel();
     let acked = writing.await.expect("no panic");
     let (here, there) = (held(fra, "a/users/").await, held(ams, "a/users/").await);
@@ -127,7 +125,7 @@ async fn a_live_partition_counts_what_users_wrote_and_touches_no_other_rule() {
 
     let output = running.await.expect("no panic");
     let report: serde_json::Value =
-        serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", said(&output)));
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {}", process::text(&output)));
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
     assert_eq!((output.status.code(), report["verdict"].as_str()), (Some(0), Some("pass")), "{report:#}");
     let fault_at = report["figures"]["fault_at"].as_u64().expect("there was a fault");
@@ -181,13 +179,13 @@ async fn a_live_site_loss_and_switchover_turn_clients_away_at_the_door_for_their
         assert_eq!(turned_away(fra, "a/before").await, [false, false]);
         let run = drill(fra, &[&LIVE[..], &["--type", kind, "--duration", "5s", "--deadline", "2m"]].concat());
         let running = tokio::spawn(async move { { run }.output().await.expect("run isthmus") });
-        until("the peer serves", async || is_at(fra, "hold").await).await;
+        until_within("the peer serves", TIMEOUT, async || is_at(fra, "hold").await).await;
         assert_eq!(turned_away(fra, "a/during").await, away, "{kind}");
         assert_eq!(turned_away(ams, "a/there").await, [false, false], "{kind}: the peer serves");
         assert!(is_at(fra, "hold").await, "the drill was not looked at in time");
         let output = running.await.expect("no panic");
-        println!("{}", said(&output));
-        assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+        println!("{}", process::text(&output));
+        assert_eq!(output.status.code(), Some(0), "{}", process::text(&output));
         for site in [fra, ams] {
             assert_eq!(turned_away(site, "a/after").await, [false, false], "{kind}: it is lifted");
         }
@@ -213,10 +211,8 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     refused(&[&live[..], &["--rule", "orders-a", "--confirm", "orders-b"]].concat(), 64, "orders-a").await;
     refused(&["--rule", "orders-a"], 64, "--scope live").await;
     refused(&of("nope"), 1, "rule nope is not active").await;
-    let mut command = crate::process::async_command();
-    command.args(["suspend", "--rule", "orders-b", "--socket"]).arg(fra.socket());
-    assert!(command.status().await.expect("run isthmus").success());
-    until("it is suspended", async || {
+    process::ended(&fra.cli(&["suspend", "--rule", "orders-b"]).await, 0);
+    until_within("it is suspended", TIMEOUT, async || {
         ended(fra, &[&["run", "--peer", "ams"], &of("orders-b")[..]].concat())
             .await
             .1
@@ -227,7 +223,7 @@ async fn a_live_drill_that_would_harm_or_was_not_meant_is_refused_by_name() {
     // And at the peer: what leads back is looked at there.
     rewrite_rule(fra, "a", BRAKE, OBJECTIVE);
     rewrite_rule(ams, "a", OBJECTIVE, BRAKE);
-    until("the brake there is too quick", async || {
+    until_within("the brake there is too quick", TIMEOUT, async || {
         let (code, text) =
             ended(fra, &[&["run", "--peer", "ams", "--duration", "1s"], &of("orders-a")[..]].concat()).await;
         code == 1 && text.contains("prepare: the peer rejected the request: the brake of rule orders-a")
@@ -250,7 +246,7 @@ async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_ob
     {
         let args = [&LIVE[..], &["--type", kind, "--duration", "6s", "--deadline", "16s"]].concat();
         let (mut running, mut began) = (drill(fra, &args).spawn().expect("run isthmus"), Instant::now());
-        until(step, async || {
+        until_within(step, TIMEOUT, async || {
             if let Some(status) = running.try_wait().expect("look at it") {
                 // Until both sites have forgotten the one before they take part in no other.
                 assert_eq!(status.code(), Some(1), "refused, or nothing");
@@ -263,7 +259,7 @@ async fn a_live_drill_whose_driver_is_killed_ends_at_both_sites_and_leaves_no_ob
         assert!(kind == "site-loss" || !held(fra, "a/isthmus-drill/").await.is_empty());
         fra.kill().await;
         let output = running.wait_with_output().await.expect("it ends");
-        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", process::text(&output));
         if comes_back {
             fra.start().await;
             // A fault lives in memory: what starts anew has none.

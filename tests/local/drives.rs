@@ -1,19 +1,20 @@
 //! Tests drives that are wiped, corrupted or restored from an older copy, under load and between crashes. Acknowledged
 //! writes must survive, and the site must heal automatically.
-use crate::local::cores;
-use crate::local::kills;
 use crate::local::load::{Load, Settings};
 use crate::local::oracle::Oracle;
 use crate::local::rng::Rng;
-use crate::local::site::{Fleet, LOOK, Site};
+use crate::local::site::{Fleet, Site};
 use crate::local::view::{View, nothing};
+use crate::local::{cores, kills};
+use crate::process;
+use crate::wait;
+use anyhow::ensure;
 use isthmus::report::DriveReport;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 const LOAD: Settings = Settings { clients: 6, pause: Duration::from_millis(5), prefix: "" };
 /// 4+4.
@@ -59,19 +60,14 @@ fn spoil(site: &Site, slot: usize, how: u64) {
 
 /// Waits until `isthmus store heal` says that every drive is in sync, even with the writes of the last few seconds.
 async fn healed(site: &Site) {
-    let deadline = Instant::now() + HEALED;
-    loop {
-        let mut verb = crate::process::command();
-        let said =
-            verb.args(["store", "heal", "-o", "json", "--socket"]).arg(site.socket()).output().expect("run isthmus");
-        let drives: Vec<DriveReport> = serde_json::from_slice(&said.stdout).unwrap_or_default();
-        if said.status.code() == Some(0) && drives.iter().all(|drive| drive.healing.is_none()) {
-            return;
-        }
-        let text = String::from_utf8_lossy(&said.stdout).into_owned();
-        assert!(Instant::now() < deadline, "not healed within {HEALED:?}:\n{text}");
-        tokio::time::sleep(LOOK).await;
-    }
+    wait::within(HEALED, async || {
+        let output = site.cli(&["store", "heal", "-o", "json"]).await;
+        let drives: Vec<DriveReport> = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let is_healed = output.status.success() && drives.iter().all(|drive| drive.healing.is_none());
+        ensure!(is_healed, "{}", process::text(&output));
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

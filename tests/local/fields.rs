@@ -11,7 +11,9 @@ mod rules;
 mod services;
 mod store;
 
-use crate::local::site::Site;
+use crate::local::site::{Site, TRUST_DOMAIN};
+use crate::process::{Process, files};
+use isthmus::certificate::spiffe_id;
 use isthmus::report::{LinkReport, PeerReport};
 use serde_json::{Value as Json, json};
 use std::fs;
@@ -39,14 +41,26 @@ pub fn read(site: &Site, file: &str) -> Json {
 
 /// Writes a file in the directory of a site, with its parent directories.
 pub fn write(site: &Site, file: &str, text: &str) {
-    let path = site.dir.join(file);
-    fs::create_dir_all(path.parent().expect("a parent directory")).expect("create a directory");
-    fs::write(path, text).expect("write a file");
+    files::write(&site.dir.join(file), text);
 }
 
 /// Merges `change` into a YAML file of a site.
 pub fn patch(site: &Site, file: &str, change: Json) {
     write(site, file, &merged(read(site, file), change).to_string());
+}
+
+/// Configures a site as a store with its private API at `api`, and a replicator, each with these keys. Neither is started.
+pub fn separate_roles(site: &Site, api: &str, store: Json, replicator: Json) -> [Process; 2] {
+    patch(site, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
+    let any = "127.0.0.1:0";
+    let api = json!({"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, &site.name)]});
+    let store =
+        merged(json!({"origin": site.name, "store": {"s3_listen": any}, "api": api, "admin_listen": any}), store);
+    let replicator = merged(json!({"peer_listen": any, "admin_listen": any}), replicator);
+    [("store", store), ("replicator", replicator)].map(|(role, keys)| {
+        write(site, &format!("{role}.yaml"), &keys.to_string());
+        Process::new(&site.dir, &[role, "--config", &format!("{role}.yaml")])
+    })
 }
 
 fn resource(kind: &str, name: &str, spec: Json) -> Json {
@@ -60,8 +74,7 @@ pub fn add(site: &Site, kind: &str, name: &str, spec: Json) {
 
 /// Writes a Secret with S3 credentials.
 pub fn add_credentials(site: &Site, secret: &str, access_key: &str, secret_key: &str) {
-    write(site, &format!("refs/secrets/{secret}/accessKeyId"), access_key);
-    write(site, &format!("refs/secrets/{secret}/secretAccessKey"), secret_key);
+    files::write_credentials(&site.dir, secret, access_key, secret_key);
 }
 
 async fn link(site: &Site, rule: &str, peer: &str) -> Option<LinkReport> {

@@ -103,12 +103,6 @@ async fn metric(site: &Site, name: &str) -> f64 {
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("no {name} in {metrics}"))
 }
 
-fn peak_memory_mib(site: &Site) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", site.process())).expect("read the process status");
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-    kib.and_then(|kib| kib.parse::<usize>().ok()).expect("the status has VmHWM") >> 10
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody() {
@@ -161,7 +155,7 @@ async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody(
 
     drop(flood);
     until("all memory is released", site, async || metric(site, "memory_reserved_bytes").await == 0.0).await;
-    let peak = peak_memory_mib(site);
+    let peak = site.memory_mib("VmHWM");
     println!("peak resident memory: {peak} MiB");
     assert!(peak < 512, "the site took {peak} MiB");
 }

@@ -4,7 +4,8 @@ use crate::local::load::{Load, Settings};
 use crate::local::mesh::{alike, silent};
 use crate::local::oracle::Oracle;
 use crate::local::rng::Rng;
-use crate::local::site::{Fleet, LOOK};
+use crate::local::site::Fleet;
+use crate::wait;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,12 +39,7 @@ fn copy(from: &Path, to: &Path) {
 async fn write_some(fleet: &Fleet, oracle: &Arc<Oracle>, more: u64, rng: &mut Rng) {
     let enough = oracle.counts().acked + more;
     let loads: Vec<_> = (0..).zip(&fleet.sites).map(|(i, s)| Load::start(i, s, oracle, LOAD, rng)).collect();
-    let acked = async {
-        while oracle.counts().acked < enough {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(DRAIN, acked).await.expect("clients are answered");
+    wait::until_within("clients are answered", DRAIN, async || oracle.counts().acked >= enough).await;
     for load in loads {
         load.stop().await;
     }

@@ -5,6 +5,7 @@
 use crate::local::cores;
 use crate::local::proxy::Fault;
 use crate::local::site::{BUCKET, Fleet, Site};
+use crate::process::memory_bytes;
 use crate::wait;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -56,23 +57,16 @@ struct Memory {
 
 impl Memory {
     fn of(site: &Site) -> Memory {
-        let process = site.process();
+        let process = site.id();
         // The peak is what it has now.
         fs::write(format!("/proc/{process}/clear_refs"), "5").expect("reset the peak of an own process");
-        Memory { process, before: resident(process, "VmRSS:") }
+        Memory { process, before: memory_bytes(process, "VmRSS") }
     }
 
     /// How much more it had at most.
     fn growth(&self) -> u64 {
-        resident(self.process, "VmHWM:").saturating_sub(self.before)
+        memory_bytes(self.process, "VmHWM").saturating_sub(self.before)
     }
-}
-
-/// A line of a process' status, in bytes.
-fn resident(process: u32, name: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).expect("the process runs");
-    let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("Linux shows it");
-    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

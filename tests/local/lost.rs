@@ -1,14 +1,13 @@
 //! Tests versions whose shards are destroyed, with real processes. They are restored from a peer, or stay listed.
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::events::until;
-use crate::local::fields::{patch, read, write};
+use crate::local::fields::{patch, read, separate_roles};
 use crate::local::s3::{S3, sha256};
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, Site, TRUST_DOMAIN};
-use crate::process::{free_ports, kill, spawn};
+use crate::local::site::{BUCKET, Fleet, Site};
+use crate::process::free_ports;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use isthmus::certificate::spiffe_id;
 use isthmus::report::lost::LostReport;
 use isthmus::store::Pieces;
 use isthmus::store::bundled::BundledStore;
@@ -41,7 +40,7 @@ fn destroy_shards(site: &Site) {
 
 /// Whether `isthmus store lost` lists exactly these keys, each with a reason that contains the text beside it.
 async fn lists(site: &Site, expected: &[(&str, &str)]) -> bool {
-    let output = verb(site, &["store", "lost", "-o", "json"]).await;
+    let output = site.cli(&["store", "lost", "-o", "json"]).await;
     let Ok(report) = serde_json::from_slice::<LostReport>(&output.stdout) else { return false };
     output.status.code() == Some(i32::from(!expected.is_empty()))
         && report.versions.len() == expected.len()
@@ -103,7 +102,7 @@ async fn both_ends_of_a_one_way_rule_restore_from_each_other_and_the_rest_stays_
     fra.kill().await;
     fra.start().await;
     until("the other version stays listed", fra, async || lists(fra, &[not_replicated]).await).await;
-    let table = ended(&verb(fra, &["store", "lost"]).await, 1);
+    let table = ended(&fra.cli(&["store", "lost"]).await, 1);
     assert!(table.starts_with("DEGRADED  1 lost version"), "{table}");
     assert!([BUCKET, &alone, "2.1MiB", "backup"].iter().all(|text| table.contains(text)), "{table}");
 
@@ -124,15 +123,10 @@ async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_l
     let fleet = Fleet::write_as(&["fra", "ams"], DRIVES, one_way()).await;
     let (fra, ams) = (&*fleet.sites[0], &*fleet.sites[1]);
     let [api, s3] = free_ports().map(|port| format!("127.0.0.1:{port}"));
-    patch(fra, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
     patch(fra, "site.yaml", json!({"store": {"s3_listen": s3}}));
-    let any_port = "127.0.0.1:0";
-    let config = json!({"origin": "fra", "store": read(fra, "site.yaml")["store"], "admin_listen": any_port,
-        "api": {"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, "fra")]}});
-    write(fra, "store.yaml", &config.to_string());
-    write(fra, "replicator.yaml", &json!({"peer_listen": any_port, "admin_listen": any_port}).to_string());
-    let start = |role: &str| spawn(&fra.dir, &[role, "--config", &format!("{role}.yaml")]);
-    let (store, replicator) = (start("store"), start("replicator"));
+    let [store, replicator] = separate_roles(fra, &api, json!({"store": read(fra, "site.yaml")["store"]}), json!({}));
+    store.spawn();
+    replicator.spawn();
     ams.start().await;
     let s3 = S3::new(s3.parse().expect("a socket address"));
     until("nothing is lost", fra, async || lists(fra, &[]).await).await;
@@ -140,18 +134,18 @@ async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_l
     let is_intact = async |s3: &S3| s3.read("kept/sent", &sent).await.is_ok_and(|hash| hash == sha256(&object(1)));
     until("the version is replicated", ams, async || is_intact(&ams.s3()).await).await;
 
-    kill(replicator).await;
+    replicator.kill().await;
     let unsent = put(fra, &s3, "kept/unsent", object(2)).await;
-    kill(store).await;
+    store.kill().await;
     destroy_shards(fra);
-    let _replicator = start("replicator");
+    replicator.spawn();
     until("the replicator starts", fra, async || fra.status().await.is_ok()).await;
-    assert!(ended(&verb(fra, &["store", "lost"]).await, 2).starts_with("UNKNOWN"), "the store is not running");
-    let _store = start("store");
+    assert!(ended(&fra.cli(&["store", "lost"]).await, 2).starts_with("UNKNOWN"), "the store is not running");
+    store.spawn();
     until("the replicated version is restored", fra, async || is_intact(&s3).await).await;
     until("the other one is listed", fra, async || lists(fra, &[("kept/unsent", "does not have")]).await).await;
     until("the link says why it cannot send it", fra, async || {
-        String::from_utf8_lossy(&verb(fra, &["backlog", "--failed"]).await.stdout).contains("isthmus store lost")
+        String::from_utf8_lossy(&fra.cli(&["backlog", "--failed"]).await.stdout).contains("isthmus store lost")
     })
     .await;
 

@@ -10,13 +10,12 @@ mod vault;
 use crate::local::events::{configuration, until};
 use crate::local::fields::read;
 use crate::local::site::{BUCKET, Site};
+use crate::process::http;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use isthmus::cli::status;
 use std::path::{Path, PathBuf};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// The path of something that `just services` installs.
 fn installed(path: &str) -> PathBuf {
@@ -38,19 +37,12 @@ async fn present_token(site: &Site) -> String {
     let token =
         [r#"{"alg":"ES256"}"#, r#"{"iss":"the-issuer"}"#, "signature"].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
     let form = format!("Action=AssumeRoleWithWebIdentity&Version=2011-06-15&WebIdentityToken={}", token.join("."));
-    let head = format!("content-type: application/x-www-form-urlencoded\r\ncontent-length: {}\r\n", form.len());
-    ask(site, "s3", "POST /", &format!("{head}\r\n{form}")).await
+    ask(site, "s3", "POST /\ncontent-type: application/x-www-form-urlencoded", &form).await
 }
 
-/// Sends one request to a listener of the site. `rest` holds further headers, the empty line and the body.
-async fn ask(site: &Site, listener: &str, request: &str, rest: &str) -> String {
-    let address = address(site, listener);
-    let mut stream = TcpStream::connect(&address).await.expect("connect to the site");
-    let request = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{rest}");
-    stream.write_all(request.as_bytes()).await.expect("send the request");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("read the response");
-    response
+/// Sends one request to a listener of the site. It returns the whole response.
+async fn ask(site: &Site, listener: &str, request: &str, body: &str) -> String {
+    http::send(address(site, listener), request, body).await.expect(request).text()
 }
 
 fn address(site: &Site, listener: &str) -> String {
@@ -66,8 +58,4 @@ async fn status_text(site: &Site) -> String {
 
 async fn until_status_has(site: &Site, text: &str) {
     until(text, site, async || status_text(site).await.contains(text)).await;
-}
-
-fn log(site: &Site) -> String {
-    std::fs::read_to_string(site.dir.join("log")).expect("read the log")
 }

@@ -1,13 +1,12 @@
 //! Tests the status page of real processes, including a peer outage and items that need manual action. If Chromium is
 //! installed, the page is also loaded in the browser.
 use crate::local::site::{Fleet, LOOK, Site};
+use crate::process::http;
 use crate::wait;
 use anyhow::ensure;
 use bytes::Bytes;
 use std::fs;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -21,14 +20,8 @@ const KEY: &str = "<img src=x onerror='go()'>&amp;";
 /// Head and body of an answer to a reader with this token.
 async fn get(site: &Site, path: &str, token: &str) -> (String, String) {
     let admin = site.door().expect("the site runs").admin;
-    let mut stream = TcpStream::connect(admin).await.expect("the admin port is open");
-    let request =
-        format!("GET {path} HTTP/1.1\r\nhost: isthmus\r\nauthorization: Bearer {token}\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("send");
-    let mut said = String::new();
-    stream.read_to_string(&mut said).await.expect("an answer");
-    let (head, body) = said.split_once("\r\n\r\n").expect("an answer of HTTP");
-    (head.to_lowercase(), body.to_owned())
+    let got = http::send(admin, &format!("GET {path}\nauthorization: Bearer {token}"), "").await.expect(path);
+    (got.head.to_lowercase(), String::from_utf8(got.body).expect("UTF-8"))
 }
 
 async fn until_it_says(site: &Site, what: &[&str]) {
@@ -46,7 +39,7 @@ async fn until_it_says(site: &Site, what: &[&str]) {
 async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_back() {
     let fleet = Fleet::write(&["fra", "ams"], 4).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
-    rewrite(fra, "site.yaml", "rules_dir: rules\n", "rules_dir: rules\npage_token_file: page-token\n");
+    fra.edit("site.yaml", "rules_dir: rules\n", "rules_dir: rules\npage_token_file: page-token\n");
     fs::write(fra.dir.join("page-token"), TOKEN).expect("write a token");
     fra.start().await;
     ams.start().await;
@@ -86,7 +79,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     ams.s3().put(KEY, Bytes::from("z")).await.expect("an acked put");
     fra.start().await;
     until_it_says(fra, &["<strong>HEALTHY</strong>", "<code>isthmus explain 'orders/&lt;img src=x"]).await;
-    rewrite(ams, "rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
+    ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
     let deadline = Instant::now() + TIMEOUT;
     // The grant takes effect within a moment; what came before is taken.
     while fra.status().await.is_ok_and(|r| r.links.iter().all(|l| l.parked_versions == 0)) {
@@ -103,11 +96,6 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     let (_, body) = get(ams, "/", "").await;
     assert!(body.contains("isthmus conflicts") && !body.contains("&lt;img"), "an open page shows no key: {body}");
     fleet.no_alarm();
-}
-
-/// Changes a file of a site.
-fn rewrite(site: &Site, file: &str, from: &str, to: &str) {
-    crate::process::rewrite(&site.dir.join(file), from, to);
 }
 
 /// Renders the page in Chromium, narrow: it must show all of this, take no key for markup, and complain of nothing.

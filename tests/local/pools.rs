@@ -3,7 +3,7 @@ mod contents;
 mod reports;
 mod startup;
 
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::cores;
 use crate::local::events::until;
 use crate::local::load::{Load, Settings, body};
@@ -47,8 +47,7 @@ fn says(output: &str, expected: &str) {
 /// Drains and removes pool 1, and deletes its drives.
 async fn retire_first_pool(site: &Site) {
     says(&pool(site, "drain 1 --wait", 0).await, "DRAINED");
-    until("pool 1 is removed", site, async || verb(site, &["store", "pool", "remove", "1"]).await.status.success())
-        .await;
+    until("pool 1 is removed", site, async || site.cli(&["store", "pool", "remove", "1"]).await.status.success()).await;
     fs::remove_dir_all(site.dir.join("drives")).unwrap();
 }
 

@@ -1,16 +1,13 @@
 //! Tests what real processes report about redundancy while drives are removed, returned and swapped.
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::events::until;
-use crate::local::fields::{patch, write};
-use crate::local::site::{Fleet, Site, TRUST_DOMAIN};
-use crate::process::{free_ports, kill, spawn};
+use crate::local::fields::separate_roles;
+use crate::local::site::{Fleet, Site};
+use crate::process::{free_ports, http};
 use bytes::Bytes;
-use isthmus::certificate::spiffe_id;
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const HEAL_STATUS: &[&str] = &["store", "heal-status"];
 const TOLERATED: &str = "isthmus_store_tolerated_drive_failures{site=\"fra\"}";
@@ -30,7 +27,7 @@ fn remove_drive(site: &Site, slot: usize) {
 /// Waits until the output of a command contains `text`, and the command exits with `code`.
 async fn until_it_says(site: &Site, command: &[&str], code: i32, text: &str) {
     until(text, site, async || {
-        let output = verb(site, command).await;
+        let output = site.cli(command).await;
         output.status.code() == Some(code) && String::from_utf8_lossy(&output.stdout).contains(text)
     })
     .await;
@@ -38,13 +35,9 @@ async fn until_it_says(site: &Site, command: &[&str], code: i32, text: &str) {
 
 /// Returns a successful response from an admin port.
 async fn get(address: impl std::fmt::Display, path: &str) -> String {
-    let mut stream = TcpStream::connect(address.to_string()).await.expect("the admin port listens");
-    let request = format!("GET {path} HTTP/1.1\r\nhost: isthmus\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("send the request");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("read the response");
-    assert!(response.starts_with("HTTP/1.1 200"), "{path}: {response}");
-    response
+    let response = http::send(address, &format!("GET {path}"), "").await.expect(path);
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.text()
 }
 
 async fn put_objects(site: &Site, prefix: &str) -> Vec<(String, String)> {
@@ -105,25 +98,22 @@ async fn a_separate_replicator_reports_the_redundancy_of_its_store_only_while_th
     let fleet = Fleet::write(&["fra"], 1).await;
     let site = &fleet.sites[0];
     let [api, store_admin, replicator_admin] = free_ports().map(|port| format!("127.0.0.1:{port}"));
-    patch(site, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
-    let (any_port, drives) = ("127.0.0.1:0", ["drives/0", "drives/1", "drives/2", "drives/3"]);
-    let store = json!({"origin": "fra", "store": {"drives": drives, "s3_listen": any_port}, "admin_listen": store_admin,
-        "api": {"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, "fra")]}});
-    write(site, "store.yaml", &store.to_string());
-    write(site, "replicator.yaml", &json!({"peer_listen": any_port, "admin_listen": replicator_admin}).to_string());
-    let store = spawn(&site.dir, &["store", "--config", "store.yaml"]);
-    let _replicator = spawn(&site.dir, &["replicator", "--config", "replicator.yaml"]);
+    let drives = ["drives/0", "drives/1", "drives/2", "drives/3"];
+    let store = json!({"store": {"drives": drives}, "admin_listen": store_admin});
+    let [store, replicator] = separate_roles(site, &api, store, json!({"admin_listen": replicator_admin}));
+    store.spawn();
+    replicator.spawn();
     until_it_says(site, HEAL_STATUS, 0, "redundancy is full: 2 drives may fail").await;
 
     remove_drive(site, 3);
-    assert_ne!(verb(site, HEAL_STATUS).await.status.code(), Some(0), "the answer is not a cached one");
+    assert_ne!(site.cli(HEAL_STATUS).await.status.code(), Some(0), "the answer is not a cached one");
     for admin in [&store_admin, &replicator_admin] {
         until("the gauge falls", site, async || get(admin, "/metrics").await.contains(&format!("{TOLERATED} 1\n")))
             .await;
     }
 
-    kill(store).await;
-    assert!(ended(&verb(site, HEAL_STATUS).await, 2).starts_with("UNKNOWN"));
-    assert!(ended(&verb(site, &["status"]).await, 1).starts_with("DEGRADED"));
+    store.kill().await;
+    assert!(ended(&site.cli(HEAL_STATUS).await, 2).starts_with("UNKNOWN"));
+    assert!(ended(&site.cli(&["status"]).await, 1).starts_with("DEGRADED"));
     assert!(!get(&replicator_admin, "/metrics").await.contains(TOLERATED));
 }

@@ -7,7 +7,7 @@ use crate::local::shape::{Shape, Way};
 use crate::local::site::{BUCKET, Fleet, Site};
 use crate::local::view::{Seen, View, nothing};
 use crate::process::rewrite;
-use crate::wait::until;
+use crate::wait::until_within;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs;
@@ -50,15 +50,15 @@ async fn write(site: &Site, round: &str) -> String {
     first
 }
 
-/// Runs a verb; returns its exit code.
-async fn verb(args: &[&str]) -> Option<i32> {
+/// Runs a command, and returns its exit code.
+async fn exit_code(args: &[&str]) -> Option<i32> {
     let output = crate::process::async_command().args(args).output().await.expect("run isthmus");
     println!("isthmus {}\n{}", args.join(" "), String::from_utf8_lossy(&output.stdout));
     output.status.code()
 }
 
 async fn verify(site: &Site) -> Option<i32> {
-    verb(&["verify", BUCKET, "--socket", &site.socket().to_string_lossy()]).await
+    exit_code(&["verify", BUCKET, "--socket", &site.socket().to_string_lossy()]).await
 }
 
 /// Reads every key that has an object: it may be late, but it is not called missing.
@@ -75,16 +75,18 @@ async fn never_missing(site: &Site, expected: &View) {
 /// Both sites say that data was lost, then get healthy by themselves and hold what the peer held.
 async fn refilled(fleet: &Fleet, expected: &View) {
     let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);
-    until("the site says that it lost data", async || reasons(fra).await.contains_key("DataLost")).await;
-    until("its peer says so too", async || reasons(ams).await.contains_key("PeerLostData")).await;
+    until_within("the site says that it lost data", TIMEOUT, async || reasons(fra).await.contains_key("DataLost"))
+        .await;
+    until_within("its peer says so too", TIMEOUT, async || reasons(ams).await.contains_key("PeerLostData")).await;
     assert_eq!(verify(ams).await, Some(2), "no verdict while the peer is being filled");
-    until("everything came back, and nothing was called missing", async || {
+    until_within("everything came back, and nothing was called missing", TIMEOUT, async || {
         never_missing(fra, expected).await;
         reasons(fra).await.is_empty()
     })
     .await;
     for site in [fra, ams] {
-        until(&format!("{} is healthy again", site.name), async || reasons(site).await.is_empty()).await;
+        until_within(&format!("{} is healthy again", site.name), TIMEOUT, async || reasons(site).await.is_empty())
+            .await;
     }
     let nobody = Oracle::default();
     for site in [fra, ams] {
@@ -93,7 +95,7 @@ async fn refilled(fleet: &Fleet, expected: &View) {
         assert_eq!(verify(site).await, Some(0), "{}", site.name);
     }
     let sockets = [fra, ams].map(|site| site.socket().to_string_lossy().into_owned());
-    assert_eq!(verb(&["diff", &sockets[0], &sockets[1], "--bucket", BUCKET]).await, Some(0));
+    assert_eq!(exit_code(&["diff", &sockets[0], &sockets[1], "--bucket", BUCKET]).await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,7 +129,7 @@ async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journa
         let read = async || fra.s3().client.get_object().bucket(BUCKET).key(format!("fra/{round}/1")).send().await;
         if round == "journal" {
             let is_unknown = async || matches!(read().await.map_err(miss), Err(Miss::Unknown(_)));
-            until("what may exist is not called missing", is_unknown).await;
+            until_within("what may exist is not called missing", TIMEOUT, is_unknown).await;
         }
         fleet.heal();
         refilled(&fleet, &expected).await;
@@ -185,11 +187,11 @@ async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
     let is_told = async || {
         reasons(fra).await.get("DataLost").is_some_and(|why| why.contains("add the bucket to that Peer's inbound"))
     };
-    until("the site says what to do", is_told).await;
+    until_within("the site says what to do", TIMEOUT, is_told).await;
     assert_eq!(View::read(&fra.s3(), &Oracle::default(), "").await.versions(), 0);
 
     rewrite(&peer, nothing_granted, &granted);
-    until("the site is healthy again", async || reasons(fra).await.is_empty()).await;
+    until_within("the site is healthy again", TIMEOUT, async || reasons(fra).await.is_empty()).await;
     let view = View::read(&fra.s3(), &Oracle::default(), "").await;
     nothing("the site against its peer", &expected.differences(&view));
 }

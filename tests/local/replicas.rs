@@ -1,6 +1,6 @@
 //! Tests replica semantics between real sites: null versions at both sites, the destination bucket's defaults, removal
 //! of delete markers, and rules that exclude tags.
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::s3::Miss;
 use crate::local::shape::{Shape, Way};
 use crate::local::site::{BUCKET, Fleet, Site};
@@ -86,7 +86,7 @@ async fn versions(site: &Site, key: &str) -> Vec<(String, String)> {
 
 /// Runs `verify`, which must find no difference, and returns how many versions the rule excludes.
 async fn verified(site: &Site) -> u64 {
-    let said = ended(&verb(site, &["verify", BUCKET, "-o", "json"]).await, 0);
+    let said = ended(&site.cli(&["verify", BUCKET, "-o", "json"]).await, 0);
     let report: serde_json::Value = serde_json::from_str(&said).expect("JSON");
     assert_eq!(report["links"][0]["verdict"], "equal", "{said}");
     report["links"][0]["excluded"].as_u64().expect("a count")
@@ -119,7 +119,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     for key in ["newer-at-ams", "newer-at-fra"] {
         assert_eq!(contents(&ams, key).await, ["newer", "older"], "{key}");
         assert_eq!(contents(&fra, key).await.len(), 1, "one-way replication changes nothing at the source");
-        let explained = ended(&verb(&fra, &["explain", &format!("{BUCKET}/{key}"), "-o", "json"]).await, 0);
+        let explained = ended(&fra.cli(&["explain", &format!("{BUCKET}/{key}"), "-o", "json"]).await, 0);
         assert!(explained.contains("\"there\""), "{explained}");
     }
     assert_eq!(verified(&fra).await, 0);
@@ -127,7 +127,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     fleet.reshape(Shape::mesh(0..2)).await;
     fleet.drained(TIMEOUT).await;
     for site in [&fra, &ams] {
-        let conflicts = ended(&verb(site, &["conflicts"]).await, 0);
+        let conflicts = ended(&site.cli(&["conflicts"]).await, 0);
         for key in ["newer-at-ams", "newer-at-fra"] {
             assert_eq!(versions(site, key).await, versions(&ams, key).await);
             assert_eq!(contents(site, key).await, ["newer", "older"]);
@@ -190,15 +190,18 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
     are_protected().await;
 
     // ams loses its drives, and is resynced after its defaults are set again.
-    ended(&verb(&fra, &["suspend", "--rule", BUCKET]).await, 0);
+    ended(&fra.cli(&["suspend", "--rule", BUCKET]).await, 0);
     ams.kill().await;
     std::fs::remove_dir_all(ams.dir.join("drives")).expect("remove the drives");
     ams.start_anew().await;
     enable_versioning(&ams).await;
     enable_lock(&ams, true).await;
     enable_encryption(&ams).await;
-    ended(&verb(&fra, &["resume", "--rule", BUCKET]).await, 0);
-    wait::until("the resync ends", async || verb(&fra, &["verify", BUCKET, "--repair"]).await.status.success()).await;
+    ended(&fra.cli(&["resume", "--rule", BUCKET]).await, 0);
+    wait::until_within("the resync ends", TIMEOUT, async || {
+        fra.cli(&["verify", BUCKET, "--repair"]).await.status.success()
+    })
+    .await;
     are_protected().await;
 
     // In both directions the retention reaches the source, so that a delete has the same outcome at both sites.
@@ -244,7 +247,7 @@ async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_c
         assert!(head(site, key).await.is_some(), "{key} at {}", site.name);
     }
     assert_eq!((versions(fra, "unwanted").await.len(), versions(ams, "unwanted").await.len()), (0, 2));
-    let said = ended(&verb(fra, &["verify", BUCKET]).await, 0);
+    let said = ended(&fra.cli(&["verify", BUCKET]).await, 0);
     assert!(said.starts_with("EQUAL") && said.contains("2 versions differ because the rule excludes them"), "{said}");
     ams.s3().purge("unwanted", &unwanted[0]).await.expect("delete it there too");
     assert_eq!(verified(fra).await, 1, "what is deleted at both sites does not differ");
@@ -277,7 +280,7 @@ async fn tags_stay_behind_when_the_rule_disables_them() {
     assert_eq!(verified(fra).await, 3, "two versions with tags, and one outside the prefix");
 
     rewrite(&rule, "tags: Disabled", "tags: Enabled");
-    wait::until("existing tags follow once the rule enables them", async || {
+    wait::until_within("existing tags follow once the rule enables them", TIMEOUT, async || {
         at_ams().await == [tags.clone(), tags.clone()]
     })
     .await;

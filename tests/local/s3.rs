@@ -1,9 +1,8 @@
 //! An S3 test client that never retries and classifies each outcome as succeeded, rejected or unknown.
 use crate::local::site::{ACCESS_KEY, BUCKET, SECRET_KEY};
+use crate::process::http;
 use aws_sdk_s3::Client;
-use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
-use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region, StalledStreamProtectionConfig};
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart, Tag, Tagging};
@@ -35,19 +34,8 @@ pub struct S3 {
 
 impl S3 {
     pub fn new(addr: SocketAddr) -> S3 {
-        let patience = TimeoutConfig::builder().operation_timeout(TIMEOUT).build();
-        let config = aws_sdk_s3::Config::builder()
-            .behavior_version(BehaviorVersion::latest())
-            .http_client(aws_smithy_http_client::Builder::new().build_http())
-            .region(Region::new("us-east-1"))
-            .credentials_provider(Credentials::new(ACCESS_KEY, SECRET_KEY, None, None, "tests"))
-            .endpoint_url(format!("http://{addr}"))
-            .force_path_style(true)
-            .retry_config(RetryConfig::disabled())
-            .timeout_config(patience)
-            .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
-            .build();
-        S3 { client: Client::from_conf(config) }
+        let client = http::s3_client(&format!("http://{addr}"), ACCESS_KEY, SECRET_KEY, None);
+        S3 { client: http::without_retries(&client, TimeoutConfig::builder().operation_timeout(TIMEOUT)) }
     }
 
     /// Puts an object; its version id.

@@ -1,5 +1,5 @@
 //! Tests using one site as another store's remote tier over S3, and setting lifecycle rules with the CLI.
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::site::{ACCESS_KEY, BUCKET, Fleet};
 use crate::process::rewrite;
@@ -32,8 +32,7 @@ async fn a_site_checks_its_tiers_and_sets_rules_that_name_them() {
             format!(r#"{{"Rules": [{{"ID": "r", "Status": "Enabled", "Filter": {{}}, {action}}}]}}"#),
         )
         .unwrap();
-        verb(site, &[&["store", "lifecycle", BUCKET, "--rules", file.to_str().unwrap(), "--apply"], more].concat())
-            .await
+        site.cli(&[&["store", "lifecycle", BUCKET, "--rules", file.to_str().unwrap(), "--apply"], more].concat()).await
     };
     let expires = async || {
         let held = site.s3().client.get_bucket_lifecycle_configuration().bucket(BUCKET).send().await;

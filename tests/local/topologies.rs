@@ -21,7 +21,7 @@ const BEFORE: u64 = 150;
 /// Waits until so many more operations were acked.
 async fn more(oracle: &Oracle, operations: u64) {
     let enough = oracle.counts().acked + operations;
-    wait::until("the clients make progress", async || oracle.counts().acked >= enough).await;
+    wait::until_within("the clients make progress", HEAL, async || oracle.counts().acked >= enough).await;
 }
 
 /// Clients on the sites of these places.

@@ -150,7 +150,7 @@ async fn refused(from: &Site, to: &Site) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         put(from, "refused", 10, Some(header.clone())).await;
-        let log = fs::read_to_string(to.dir.join("log")).expect("a log");
+        let log = to.log();
         if let Some(line) = log.lines().find(|line| line.contains("Rejected a version sent by a peer.")) {
             let said: serde_json::Value = serde_json::from_str(line).expect("a line of JSON");
             assert_eq!(said["span"]["trace_id"], trace.as_str(), "{line}");
@@ -332,7 +332,7 @@ async fn a_collector_that_is_away_stops_nothing_and_without_one_nothing_is_expor
     }
     assert!(!ams.metrics().await.contains("trace_"), "nothing is exported where nothing is asked for");
     let exporter = |site: &Site| {
-        let threads = fs::read_dir(format!("/proc/{}/task", site.process())).expect("the site runs");
+        let threads = fs::read_dir(format!("/proc/{}/task", site.id())).expect("the site runs");
         threads
             .flatten()
             .any(|t| fs::read_to_string(t.path().join("comm")).is_ok_and(|c| c.starts_with("OpenTelemetry")))
@@ -341,7 +341,7 @@ async fn a_collector_that_is_away_stops_nothing_and_without_one_nothing_is_expor
     let began = Instant::now();
     assert!(fra.stop().await.success(), "a clean end");
     assert!(began.elapsed() < Duration::from_secs(20), "the end waits for the collector: {:?}", began.elapsed());
-    let log = fs::read_to_string(fra.dir.join("log")).expect("a log");
+    let log = fra.log();
     assert_eq!(log.matches("Cannot export spans to the collector").count(), 1, "one line, not one a span:\n{log}");
     fleet.no_alarm();
 }

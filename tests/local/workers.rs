@@ -1,10 +1,9 @@
 //! Tests `isthmus workers` against real processes: a site, and a replicator whose store is another process.
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::events::until;
-use crate::local::fields::{patch, write};
-use crate::local::site::{Fleet, Site, TRUST_DOMAIN};
-use crate::process::{free_ports, spawn};
-use isthmus::certificate::spiffe_id;
+use crate::local::fields::separate_roles;
+use crate::local::site::{Fleet, Site};
+use crate::process::free_ports;
 use isthmus::report::WorkersReport;
 use serde_json::json;
 use std::fs;
@@ -12,7 +11,7 @@ use storage_engine::worker::{WorkerState, WorkerStatus};
 
 /// Returns the command's exit code and report, or `None` if the process does not answer.
 async fn workers(site: &Site) -> Option<(i32, WorkersReport)> {
-    let output = verb(site, &["workers", "--json"]).await;
+    let output = site.cli(&["workers", "--json"]).await;
     Some((output.status.code()?, serde_json::from_slice(&output.stdout).ok()?))
 }
 
@@ -58,7 +57,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     let unreadable = site.dir.join("rules/a\u{1b}[2J\nOK.yaml");
     fs::create_dir(&unreadable).expect("create a directory");
     until("reading the resources fails", site, async || is(site, "resources", WorkerState::Failing).await).await;
-    let table = ended(&verb(site, &["workers"]).await, 1);
+    let table = ended(&site.cli(&["workers"]).await, 1);
     assert!(table.starts_with("DEGRADED  ") && table.contains("a\\u{1b}[2J\\nOK.yaml"), "{table}");
     assert!(!table.contains('\u{1b}'), "{table:?}");
 
@@ -66,7 +65,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     until("the worker recovers", site, async || is(site, "resources", WorkerState::Idle).await).await;
     let recovered = worker(site, "resources").await.expect("it is listed");
     assert!(recovered.consecutive_failures == 0 && recovered.last_error.is_some(), "{recovered:?}");
-    let log = fs::read_to_string(site.dir.join("log")).expect("read the log");
+    let log = site.log();
     assert_eq!(log.matches("Cannot read the rules directory or a file in it").count(), 1, "{log}");
 }
 
@@ -75,23 +74,18 @@ async fn a_replicator_lists_the_workers_of_its_store_or_reports_them_as_unknown(
     let fleet = Fleet::write(&["fra"], 1).await;
     let site = &fleet.sites[0];
     let [api] = free_ports().map(|port| format!("127.0.0.1:{port}"));
-    patch(site, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
-    let any_port = "127.0.0.1:0";
-    let store = json!({"origin": "fra", "store": {"drives": ["disk"], "s3_listen": any_port}, "admin_listen": any_port,
-        "api": {"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, "fra")]}});
-    write(site, "store.yaml", &store.to_string());
-    write(site, "replicator.yaml", &json!({"peer_listen": any_port, "admin_listen": any_port}).to_string());
+    let [store, replicator] = separate_roles(site, &api, json!({"store": {"drives": ["disk"]}}), json!({}));
 
-    let _replicator = spawn(&site.dir, &["replicator", "--config", "replicator.yaml"]);
+    replicator.spawn();
     until("the health check fails", site, async || is(site, "health/store", WorkerState::Failing).await).await;
     let (code, report) = workers(site).await.expect("the replicator answers");
     assert_eq!((code, &report.store), (2, &None));
     assert!(names(&report.replicator).contains("certificate/store-client"), "{report:?}");
     assert!(names(&report.replicator).contains("proxied-reads"), "{report:?}");
-    let table = ended(&verb(site, &["workers"]).await, 2);
+    let table = ended(&site.cli(&["workers"]).await, 2);
     assert!(table.starts_with("UNKNOWN  cannot list the store's workers: ") && table.contains(&api), "{table}");
 
-    let _store = spawn(&site.dir, &["store", "--config", "store.yaml"]);
+    store.spawn();
     until("the store's workers are listed", site, async || is(site, "heal", WorkerState::Idle).await).await;
     assert!(worker(site, "certificate/private-api").await.is_some());
 }

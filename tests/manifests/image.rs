@@ -1,17 +1,17 @@
 //! Tests the container image without a cluster. Each role must start as an unprivileged user on a read-only root file
 //! system, with the configuration, Secrets and volumes from `isthmus install`.
 use super::{list, parse, root};
-use crate::process::{free_ports, tail};
+use crate::process::{self, ISTHMUS, Process, free_ports};
+use anyhow::ensure;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(90);
-const ISTHMUS: &str = env!("CARGO_BIN_EXE_isthmus");
 
 fn shell(script: &str) -> Command {
     let mut shell = Command::new("unshare");
@@ -53,7 +53,7 @@ impl Image {
     }
 
     /// Starts a container with these folders at these paths.
-    fn start(&self, name: &str, mounts: &[(String, PathBuf)], args: &[&str]) -> Running {
+    fn start(&self, name: &str, mounts: &[(String, PathBuf)], args: &[&str]) -> Process {
         let own = self.dir.join(name);
         let mut script = format!("mount --bind {0}/root {0}/root\n", self.dir.display());
         for (at, folder) in mounts {
@@ -69,48 +69,27 @@ impl Image {
         script += &format!("exec chroot --userspec={user} {}/root \"$@\"", self.dir.display());
         let variables =
             list(&self.config["Env"]).map(|v| v.as_str().expect("a text").split_once('=').expect("a value"));
-        let log = fs::File::create(own.with_extension("log")).expect("make a log");
         let mut command = shell(&script);
         command.arg("sh").args(list(&self.config["Entrypoint"]).filter_map(Json::as_str)).args(args);
         command.env_clear().env("PATH", "/usr/bin:/usr/sbin:/bin:/sbin").envs(variables);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log).spawn();
-        Running { child: child.expect("start a container"), log: own.with_extension("log") }
+        command.stdin(Stdio::null());
+        let container = Process::new(&own, args).logging_to(own.with_extension("log")).with_deadline(DEADLINE);
+        container.spawn_as(command);
+        container
     }
 }
 
-struct Running {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Running {
-    /// Waits until `isthmus status` finds a healthy site at this socket, whose store it has heard of.
-    async fn until_healthy(&mut self, socket: &Path) {
-        let since = Instant::now();
-        loop {
-            let status = Command::new(ISTHMUS).arg("status").arg("--socket").arg(socket).output().expect("ask it");
-            let said = String::from_utf8_lossy(&status.stdout).into_owned();
-            if status.status.success() && said.contains("4/4 drives") {
-                return;
-            }
-            let ended = self.child.try_wait().expect("look at it");
-            assert!(ended.is_none() && since.elapsed() < DEADLINE, "{ended:?} {said}\n{}", tail(&self.log));
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    }
-
-    fn stop(mut self) {
-        let asked = Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status();
-        assert!(asked.expect("send SIGTERM").success());
-        assert_eq!(self.child.wait().expect("wait").code(), Some(0), "{}", tail(&self.log));
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Waits until `isthmus status` finds a healthy site at this socket, whose store it has heard of.
+async fn until_healthy(container: &Process, socket: &Path) {
+    let is_healthy = async || {
+        let status = process::command().arg("status").arg("--socket").arg(socket).output()?;
+        ensure!(
+            status.status.success() && String::from_utf8_lossy(&status.stdout).contains("4/4 drives"),
+            "{status:?}"
+        );
+        Ok(())
+    };
+    container.eventually(is_healthy).await;
 }
 
 /// The volumes of a pod, as folders below `dir` with what the objects of the cluster hold, and where the pod has them.
@@ -141,12 +120,7 @@ fn volumes(pod: &Json, all: &[Json], dir: &Path) -> Vec<(String, PathBuf)> {
 
 /// Changes a file of a volume where it must say something else without a cluster.
 fn adapt(file: PathBuf, changes: &[(&str, String)]) {
-    let mut text = fs::read_to_string(&file).expect("read a file");
-    for (from, to) in changes {
-        assert!(text.contains(from), "{from} is not in {text}");
-        text = text.replace(from, to);
-    }
-    fs::write(file, text).expect("write it");
+    changes.iter().for_each(|(from, to)| process::rewrite(&file, from, to));
 }
 
 #[tokio::test]
@@ -169,7 +143,7 @@ async fn every_role_starts_from_the_image_as_its_pod_does() {
     assert_eq!(owner, 65532, "a fresh volume of Docker takes this owner");
 
     let line = ["install", "--site", "fra", "--bucket", "photos"];
-    let installed = Command::new(ISTHMUS).current_dir(dir).args(line).output().expect("run isthmus");
+    let installed = process::isthmus(dir, &line);
     let all = parse(&String::from_utf8_lossy(&installed.stdout), "the output");
     let pod = |name: &str| {
         let pod = all.iter().find(|o| o["kind"] == "StatefulSet" && o["metadata"]["name"] == name).expect("a pod");
@@ -195,14 +169,14 @@ async fn every_role_starts_from_the_image_as_its_pod_does() {
     fs::create_dir(config.join("rules")).expect("make the folder");
     fs::rename(config.join("site.yaml"), config.join("rules/site.yaml")).expect("move the Site");
     adapt(config.join("rules/site.yaml"), &[("isthmus-store.isthmus.svc:9001", api)]);
-    let mut replicator = image.start("replicator", &mounts, &args);
-    replicator.until_healthy(&dir.join("isthmus-replicator/run/admin.sock")).await;
-    replicator.stop();
-    store.stop();
+    let replicator = image.start("replicator", &mounts, &args);
+    until_healthy(&replicator, &dir.join("isthmus-replicator/run/admin.sock")).await;
+    assert!(replicator.stop().await.success());
+    assert!(store.stop().await.success());
 
     let data = dir.join("data");
     let mounts = [("/data".to_string(), data.clone())];
-    let mut site = image.start("site", &mounts, &["site", "/data", "--listen", "127.0.0.1:0"]);
-    site.until_healthy(&data.join("admin.sock")).await;
-    site.stop();
+    let site = image.start("site", &mounts, &["site", "/data", "--listen", "127.0.0.1:0"]);
+    until_healthy(&site, &data.join("admin.sock")).await;
+    assert!(site.stop().await.success());
 }

@@ -7,14 +7,13 @@ use crate::monitoring::boards::asked;
 use crate::monitoring::catalogue::Held;
 use crate::monitoring::prometheus::{Prometheus, now};
 use crate::monitoring::rules;
+use crate::process;
 use bytes::Bytes;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::process::Child;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -122,13 +121,6 @@ async fn sites() -> Fleet {
     fleet
 }
 
-fn drill(site: &Site) -> Child {
-    let mut command = crate::process::async_command();
-    command.args(["drill", "run", "--peer", "ams", "--type", "partition", "--duration", "1s", "--socket"]);
-    command.arg(site.socket()).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-    command.spawn().expect("run isthmus")
-}
-
 /// Asks until there is no complaint; the last one is what the test fails with.
 async fn until(what: &str, mut complaint: impl AsyncFnMut() -> Option<String>) {
     let deadline = Instant::now() + TIMEOUT;
@@ -222,8 +214,8 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     // Baseline, with a drill on its own bucket.
     let writers = write(&fleet, "baseline");
     until_is(&prometheus, "min(isthmus_peer_up)", 1.0).await;
-    let drilled = drill(&fleet.sites[0]).wait_with_output().await.expect("it ends");
-    assert!(drilled.status.success(), "{}", String::from_utf8_lossy(&drilled.stdout));
+    let drill = ["drill", "run", "--peer", "ams", "--type", "partition", "--duration", "1s"];
+    process::ended(&fleet.sites[0].cli(&drill).await, 0);
     let of_drills = ["What was the RTO of the last drill?", "Which step is the drill in?"];
     every_panel_answers(&prometheus, "baseline", &of_drills).await;
     for asked in asked().iter().filter(|asked| asked.exemplars) {

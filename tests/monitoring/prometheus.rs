@@ -1,18 +1,16 @@
 //! Runs a temporary Prometheus server that scrapes the test sites every second, evaluates the alerts and answers
 //! queries.
-use crate::process::free_ports;
+use crate::process::{Process, free_ports};
+use crate::wait;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
-use std::process::Stdio;
 use std::time::Duration;
 use storage_engine::clock::{Clock, SystemClock};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
-use tokio::time::Instant;
 
 /// It answers within this time after its start, on a busy machine.
 const START: Duration = Duration::from_secs(30);
@@ -20,7 +18,7 @@ const START: Duration = Duration::from_secs(30);
 /// A running one; its folder and process go with it.
 pub struct Prometheus {
     port: u16,
-    _child: Child,
+    _process: Process,
     _dir: TempDir,
 }
 
@@ -51,26 +49,13 @@ impl Prometheus {
         });
         fs::write(dir.path().join("prometheus.yaml"), configuration.to_string()).expect("write its configuration");
         fs::write(dir.path().join("rules.yaml"), rules.to_string()).expect("write the rules");
-        let log = fs::File::create(dir.path().join("log")).expect("open the log");
         let [port] = free_ports();
-        let child = Command::new("prometheus")
-            .args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data", "--log.level=warn"])
-            .arg("--enable-feature=exemplar-storage")
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .current_dir(dir.path())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .kill_on_drop(true)
-            .spawn()
-            .expect("start prometheus");
-        let started = Prometheus { port, _child: child, _dir: dir };
-        let deadline = Instant::now() + START;
-        while !started.ask("/-/ready", "").await.is_some_and(|said| said.contains(" 200 ")) {
-            let log = fs::read_to_string(started._dir.path().join("log")).unwrap_or_default();
-            assert!(Instant::now() < deadline, "prometheus is not ready:\n{log}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let args = ["--config.file=prometheus.yaml", "--storage.tsdb.path=data", "--log.level=warn"];
+        let process = Process::new(dir.path(), &args).with_program("prometheus");
+        process.spawn_with(&["--enable-feature=exemplar-storage", &format!("--web.listen-address=127.0.0.1:{port}")]);
+        let started = Prometheus { port, _process: process, _dir: dir };
+        let is_ready = async || started.ask("/-/ready", "").await.is_some_and(|text| text.contains(" 200 "));
+        wait::until_within("Prometheus is ready", START, is_ready).await;
         started
     }
 

@@ -4,7 +4,6 @@ use crate::process;
 use isthmus::setup::node::token::NodeToken;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 fn addresses() -> String {
     process::free_ports::<4>().map(|port| format!("127.0.0.1:{port}")).join(",")
@@ -18,7 +17,7 @@ async fn start(dir: &Path, machine: &str, line: &str) -> Started {
 
 /// Returns the arguments of the commands that the first node has printed.
 async fn printed(first: &Started) -> Vec<String> {
-    let log = || fs::read_to_string(&first.log).unwrap();
+    let log = || first.process.log();
     until("the commands are printed", async || log().contains("--node node4") && log().ends_with('\n')).await;
     let arguments = |line: &str| {
         let (token, arguments) = line.strip_prefix("  ISTHMUS_NODE_TOKEN=")?.split_once(" isthmus site ")?;
@@ -86,12 +85,12 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     assert_eq!(arrives(&first.client(), "meanwhile").await, b"meanwhile");
 
     let (client, secret) = (first.client(), first.said("secret key").to_owned());
-    process::kill(first.process).await;
-    fs::write(&first.log, "").unwrap();
+    first.process.kill().await;
+    first.process.clear_log();
     let _service = process::spawn(&dir.join("1"), &["site", "--config", "fra/store.yaml"]);
     succeeds(dir, "store heal-status --socket 1/fra").await;
     assert_eq!(arrives(&client, "meanwhile").await, b"meanwhile");
-    assert!(!fs::read_to_string(&first.log).unwrap().contains(&secret));
+    assert!(!first.process.log().contains(&secret));
 
     process::kill(fourth.process).await;
     let fourth = start(dir, "4", &lines[2]).await;
@@ -223,13 +222,12 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
 #[ignore = "slow"]
 async fn a_node_reloads_its_users_and_reports_that_changed_members_need_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let mut first = start(dir.path(), "1", &format!("fra --listen 127.0.0.1:0 --nodes {}", addresses())).await;
+    let first = start(dir.path(), "1", &format!("fra --listen 127.0.0.1:0 --nodes {}", addresses())).await;
     let file = dir.path().join("1/fra/store.yaml");
     process::rewrite(&file, "node4", "spare");
     process::rewrite(&file, "access_key: admin", "access_key: other");
     for message in ["The cluster section has changed; restart", "Reloaded users"] {
-        until(message, async || fs::read_to_string(&first.log).unwrap().contains(message)).await;
+        until(message, async || first.process.log().contains(message)).await;
     }
-    assert!(Command::new("kill").arg(first.process.id().unwrap().to_string()).status().unwrap().success());
-    assert_eq!(first.process.wait().await.unwrap().code(), Some(0));
+    assert_eq!(first.process.stop().await.code(), Some(0));
 }

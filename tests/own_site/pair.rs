@@ -1,10 +1,10 @@
 //! A fixture with two sites, `fra` and `ams`, joined as in the README, and helpers that run commands against them.
 use super::{Started, process, said};
+use crate::process::Process;
 use crate::wait;
 use aws_sdk_s3::Client;
 use std::fs;
 use std::path::{Path, PathBuf};
-use tokio::process::Child;
 
 pub struct Pair {
     pub fra: Started,
@@ -66,14 +66,14 @@ impl Pair {
 
     /// Restarts `fra` with these lines in its store's configuration.
     pub async fn restart_fra(&mut self, store_lines: &str) {
-        self.fra.process.kill().await.unwrap();
+        self.fra.process.kill().await;
         process::rewrite(&self.path("fra", "site.yaml"), "\nstore:\n", &format!("\nstore:\n{store_lines}"));
         self.fra = Started::by(&self.dir.path().join("fra"), &["site"]).await;
     }
 
     /// Restarts `ams` as two processes, as on Kubernetes, with these lines in its store's configuration. Returns the store.
-    pub async fn split_ams(&mut self, store_lines: &str) -> Child {
-        self.ams.process.kill().await.unwrap();
+    pub async fn split_ams(&mut self, store_lines: &str) -> Process {
+        self.ams.process.kill().await;
         let dir = self.path("ams", "");
         said(&dir, "certs refs/secrets --trust-domain ams.isthmus.internal --site ams=127.0.0.1", 0);
         let [port] = process::free_ports();

@@ -1,28 +1,19 @@
 //! File permissions of a real site that is started with the usual umask.
-use super::{DEADLINE, files, isthmus, process};
+use super::{files, isthmus, process};
+use crate::process::Process;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::{Duration, Instant};
-use tokio::process::{Child, Command};
 
 /// Runs `isthmus site fra` with umask 022 until it listens. Returns the process and its log.
-async fn start(dir: &Path) -> (Child, String) {
-    let script = "umask 022; exec \"$0\" site fra --listen 127.0.0.1:0 >log 2>&1";
-    fs::write(dir.join("log"), "").unwrap();
-    let mut command = Command::new("sh");
-    command.args(["-c", script, env!("CARGO_BIN_EXE_isthmus")]).current_dir(dir).stdin(Stdio::null());
-    let child = command.kill_on_drop(true).spawn().expect("start isthmus");
-    let since = Instant::now();
-    loop {
-        let log = fs::read_to_string(dir.join("log")).unwrap();
-        if log.contains("python3 -c") {
-            return (child, log);
-        }
-        assert!(since.elapsed() < DEADLINE, "the site does not start: {log}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn start(dir: &Path) -> (Process, String) {
+    let script = "umask 022; exec \"$0\" site fra --listen 127.0.0.1:0";
+    let site = Process::new(dir, &["-c", script, process::ISTHMUS]).with_program("sh");
+    site.clear_log();
+    site.spawn();
+    site.until_logged("python3 -c").await;
+    let log = site.log();
+    (site, log)
 }
 
 fn mode(path: &Path) -> u32 {

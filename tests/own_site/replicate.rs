@@ -243,7 +243,7 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
     let gaps = pair.run("fra", "failover --dry-run --peer ams", 0);
     assert!(!gaps.contains("of bucket vault") && !gaps.contains("key red"), "{gaps}");
 
-    pair.ams.process.kill().await.unwrap();
+    pair.ams.process.kill().await;
     until("the gaps are unknown", async || pair.output("fra", "failover --dry-run --peer ams").contains("UNCHECKED"))
         .await;
 }

@@ -19,7 +19,8 @@ async fn post(pair: &Pair, request: &RuleRequest) -> Result<RuleOutcome, String>
 
 async fn delete(pair: &Pair, name: &str) -> Result<Vec<String>, String> {
     let path = socket::with_query("/rules", &[("name", name)]);
-    let answer = socket::ask_within(&pair.path("fra", "admin.sock"), Method::DELETE, &path, super::DEADLINE).await;
+    let answer =
+        socket::ask_within(&pair.path("fra", "admin.sock"), Method::DELETE, &path, crate::wait::DEADLINE).await;
     answer.map_err(|error| format!("{error:?}"))
 }
 

@@ -4,7 +4,7 @@ use super::{said, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_names_the_release_of_the_site_and_of_a_connected_peer() {
-    let mut pair = Pair::start().await;
+    let pair = Pair::start().await;
     let version = said(&pair.path("fra", ""), "--version", 0);
     let release = version.trim().strip_prefix("isthmus ").unwrap();
     assert_eq!(release.split('+').next(), Some(env!("CARGO_PKG_VERSION")));
@@ -12,7 +12,7 @@ async fn status_names_the_release_of_the_site_and_of_a_connected_peer() {
     let line = format!("RELEASE  {release}, peer ams: {release}\n");
     until(&line, async || pair.output("fra", "status").contains(&line)).await;
 
-    pair.ams.process.kill().await.unwrap();
+    pair.ams.process.kill().await;
     let line = format!("RELEASE  {release}, peer ams: unknown\n");
     until(&line, async || pair.output("fra", "status").contains(&line)).await;
 }

@@ -4,7 +4,7 @@
 //! method. If the route exists, the response lists its allowed methods.
 use super::source_code::read_sources;
 use super::{Facts, isthmus};
-use crate::process;
+use crate::process::{self, Process};
 use regex::Regex;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -13,28 +13,15 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::Duration;
-use tokio::process::Child;
-
-/// Longest time until a process has bound its listeners, on a busy machine.
-const START: Duration = Duration::from_secs(60);
 
 /// Starts a role with this configuration. Returns the process and the addresses it listens on.
-async fn start(dir: &Path, role: &str, configuration: &str) -> (Child, Json) {
+async fn start(dir: &Path, role: &str, configuration: &str) -> (Process, Json) {
     let common = format!("admin_listen: \"127.0.0.1:0\"\nports_file: {role}.json\n");
     fs::write(dir.join(format!("{role}.yaml")), configuration.to_owned() + &common).expect("write a configuration");
     let process = process::spawn(dir, &[role, "--config", &format!("{role}.yaml")]);
-    let listening = async {
-        loop {
-            let ports = fs::read_to_string(dir.join(format!("{role}.json"))).unwrap_or_default();
-            match serde_json::from_str(&ports) {
-                Ok(ports) => return ports,
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        }
-    };
-    let ports = tokio::time::timeout(START, listening).await;
-    (process, ports.unwrap_or_else(|_| panic!("role {role} does not start:\n{}", process::tail(&dir.join("log")))))
+    let file = dir.join(format!("{role}.json"));
+    let ports = process.eventually(async || Ok(serde_json::from_slice(&fs::read(&file)?)?)).await;
+    (process, ports)
 }
 
 /// The methods that a listener accepts at a path.

@@ -36,7 +36,7 @@ fn configuration(node: usize, ports: &[[u16; 3]]) -> Json {
 /// Runs `isthmus store` against a node, and returns whether it ends with `code` and prints `expected`.
 fn answers(node: &Process, args: &[&str], code: i32, expected: &str) -> bool {
     let mut command = crate::process::command();
-    let output = command.arg("store").args(args).arg("--config").arg(&node.config).output().unwrap();
+    let output = command.arg("store").args(args).arg("--config").arg(node.config()).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     println!("{args:?}: {}\n{text}", output.status);
     output.status.code() == Some(code) && text.contains(expected)
@@ -117,7 +117,7 @@ async fn four_configured_nodes_form_one_store_that_operators_can_inspect() {
     until("one node waits", &[&first], async || readiness(0) == Some(503)).await;
     assert!(answers(&first, &["nodes"], 1, "no primary") && !marker.exists());
     until("it is only live", &[&first], async || minio_probes(0) == [200, 503, 503, 503, 412, 412]).await;
-    let [second, third, mut fourth] = [1, 2, 3].map(start);
+    let [second, third, fourth] = [1, 2, 3].map(start);
     let logs = [&first, &second, &third];
     until("all are ready", &logs, async || (0..4).all(|node| readiness(node) == Some(200)) && marker.exists()).await;
     until("the primary moves", &logs, async || answers(&first, &["move-primary", "n2"], 0, "n2 is the primary")).await;
@@ -137,14 +137,14 @@ async fn four_configured_nodes_form_one_store_that_operators_can_inspect() {
     let healthy = [("health_status", 1), ("nodes_online_total", 4), ("drive_online_total", 4)];
     let is_from_primary = async || has_minio_metrics("n2", healthy);
     until("MinIO's metrics cover all nodes", &logs, is_from_primary).await;
-    fourth.kill();
+    fourth.kill().await;
     until("a node is down", &logs, async || answers(&first, &["nodes"], 1, "1 of 4 nodes down (n3)")).await;
     let free_space = || get(ports[2][2], "/metrics").unwrap().1.matches("\nisthmus_store_drive_free_bytes{").count();
     until("its drive does not look full", &logs, async || free_space() == 3).await;
     assert!(answers(&fourth, &["nodes"], 2, "UNKNOWN"));
     let all_are_needed = async || (0..3).all(|node| minio_probes(node) == [200, 200, 200, 200, 412, 200]);
     until("writes need every remaining node", &logs, all_are_needed).await;
-    assert_eq!(third.stop(), Some(0));
+    assert_eq!(third.stop().await.code(), Some(0));
     let is_read_only = async || (0..2).all(|node| minio_probes(node) == [200, 200, 503, 200, 412, 412]);
     until("two nodes only read", &[&first, &second], is_read_only).await;
     let degraded = [("health_status", 0), ("nodes_offline_total", 2), ("drive_online_total", 2)];

@@ -75,16 +75,16 @@ impl Sites {
     }
 
     /// Restarts the store without these drives. The marker file goes too, because a pod cannot write one.
-    fn restart_store_without(&mut self, drives: &[&str]) {
-        self.store.kill();
+    async fn restart_store_without(&self, drives: &[&str]) {
+        self.store.kill().await;
         drives.iter().for_each(|drive| fs::remove_dir_all(self.dir.join(drive)).unwrap());
         fs::remove_file(self.dir.join("store.yaml.started")).unwrap();
-        self.store.restart();
+        self.store.spawn();
     }
 
     /// Kills the replicator and deletes its journal.
-    fn lose_journal(&mut self) {
-        self.replicator.kill();
+    async fn lose_journal(&self) {
+        self.replicator.kill().await;
         for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
             let _ = fs::remove_file(self.dir.join(file));
         }
@@ -93,12 +93,6 @@ impl Sites {
     async fn until_status(&self, what: &str, holds: impl Fn(SiteReport) -> bool) {
         let socket = self.dir.join("admin.sock");
         self.until(what, async || socket::get::<SiteReport>(&socket, "/status").await.is_ok_and(&holds)).await;
-    }
-
-    fn signal_replicator(&self, signal: &str) {
-        assert!(
-            Command::new("kill").args([signal, &self.replicator.child.id().to_string()]).status().unwrap().success()
-        );
     }
 
     /// Returns the HTTP status of a GET at site `a`.
@@ -123,36 +117,36 @@ impl Sites {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_new_volume_is_rebuilt_and_does_not_wait_for_the_replicator() {
-    let mut sites = Sites::start(IN_POD).await;
-    sites.replicator.kill();
-    sites.restart_store_without(&["d2"]);
+    let sites = Sites::start(IN_POD).await;
+    sites.replicator.kill().await;
+    sites.restart_store_without(&["d2"]).await;
     sites.until_readiness(200).await;
     assert_eq!([sites.read("old/001").await, sites.read("absent").await], [200, 404]);
-    sites.replicator.restart();
+    sites.replicator.spawn();
     sites.until_healthy_with(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
-    let mut sites = Sites::start(IN_POD).await;
-    sites.peer.kill();
-    sites.signal_replicator("-STOP");
+    let sites = Sites::start(IN_POD).await;
+    sites.peer.kill().await;
+    sites.replicator.signal("-STOP").await;
     for lost in [&DRIVES[..], &[]] {
-        sites.restart_store_without(lost);
+        sites.restart_store_without(lost).await;
         sites.until_readiness(503).await;
         assert_eq!((sites.read("old/001").await, put(&sites.at_a, "refused", 1).await.len()), (503, 0));
     }
-    sites.signal_replicator("-CONT");
+    sites.replicator.signal("-CONT").await;
     sites.until_readiness(200).await;
     assert_eq!((sites.read("old/001").await, put(&sites.at_a, "new", 2).await.len()), (503, 2));
 
-    sites.signal_replicator("-STOP");
-    sites.restart_store_without(&[]);
+    sites.replicator.signal("-STOP").await;
+    sites.restart_store_without(&[]).await;
     sites.until_readiness(200).await;
     assert_eq!([sites.read("old/001").await, sites.read("new/001").await], [503, 200], "it remembers the resync");
-    sites.signal_replicator("-CONT");
-    sites.peer.restart();
+    sites.replicator.signal("-CONT").await;
+    sites.peer.spawn();
     sites.until_readable("old/001").await;
     sites.until_healthy_with(5).await;
     sites.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
@@ -164,15 +158,15 @@ async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
-    let mut sites = Sites::start(IN_POD).await;
-    sites.lose_journal();
-    sites.restart_store_without(&DRIVES);
+    let sites = Sites::start(IN_POD).await;
+    sites.lose_journal().await;
+    sites.restart_store_without(&DRIVES).await;
     sites.until_readiness(503).await;
-    sites.peer.kill();
-    sites.replicator.restart();
+    sites.peer.kill().await;
+    sites.replicator.spawn();
     let waits = |report: SiteReport| report.store_error.is_some_and(|why| why.contains("empty drives"));
     sites.until_status("the store waits for the peer", waits).await;
-    sites.peer.restart();
+    sites.peer.spawn();
     sites.until_readable("old/001").await;
     sites.until_healthy_with(3).await;
 }
@@ -180,53 +174,53 @@ async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
-    let mut sites = Sites::start("store").await;
-    sites.signal_replicator("-STOP");
-    sites.restart_store_without(&DRIVES);
+    let sites = Sites::start("store").await;
+    sites.replicator.signal("-STOP").await;
+    sites.restart_store_without(&DRIVES).await;
     sites.until_readiness(200).await;
     assert_eq!(put(&sites.at_a, "new", 2).await.len(), 2);
-    sites.signal_replicator("-CONT");
+    sites.replicator.signal("-CONT").await;
     sites.until_healthy_with(5).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_resync_survives_the_loss_of_the_journal_and_ends_despite_a_restart() {
-    let mut sites = Sites::start(IN_POD).await;
-    sites.peer.kill();
-    sites.restart_store_without(&DRIVES);
+    let sites = Sites::start(IN_POD).await;
+    sites.peer.kill().await;
+    sites.restart_store_without(&DRIVES).await;
     sites.until_readiness(200).await;
-    sites.lose_journal();
-    sites.replicator.restart();
+    sites.lose_journal().await;
+    sites.replicator.spawn();
     sites.until_status("the resync continues", |report| report.refill.is_some()).await;
     assert_eq!(sites.read("old/001").await, 503);
-    sites.peer.restart();
+    sites.peer.spawn();
     sites.until_status("the resync ends", |report| report.refill.is_none()).await;
-    sites.replicator.kill();
-    sites.replicator.restart();
+    sites.replicator.kill().await;
+    sites.replicator.spawn();
     sites.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_reveals_the_loss_although_the_new_store_lacks_the_bucket() {
-    let mut sites = Sites::start(IN_POD).await;
-    sites.lose_journal();
-    let settings = fs::read_to_string(&sites.store.config).unwrap();
-    fs::write(&sites.store.config, settings.replace(BUCKET, "another")).unwrap();
-    sites.restart_store_without(&DRIVES);
-    sites.replicator.restart();
+    let sites = Sites::start(IN_POD).await;
+    sites.lose_journal().await;
+    let settings = fs::read_to_string(sites.store.config()).unwrap();
+    fs::write(sites.store.config(), settings.replace(BUCKET, "another")).unwrap();
+    sites.restart_store_without(&DRIVES).await;
+    sites.replicator.spawn();
     sites.until_status("the loss is detected", |report| report.refill.is_some()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
-    let mut sites = Sites::start("store --wait-for-replicator").await;
-    sites.replicator.kill();
-    sites.store.kill();
+    let sites = Sites::start("store --wait-for-replicator").await;
+    sites.replicator.kill().await;
+    sites.store.kill().await;
     let moves = ["d1", "d2", "d3"].map(|drive| (sites.dir.join(drive), sites.dir.join(format!("{drive}.away"))));
     moves.iter().for_each(|(here, away)| fs::rename(here, away).unwrap());
-    sites.store.restart();
+    sites.store.spawn();
     sites.until_readiness(503).await;
     moves.iter().for_each(|(here, away)| fs::rename(away, here).unwrap());
     sites.until_readable("old/001").await;
@@ -235,8 +229,8 @@ async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint() {
-    let mut sites = Sites::start(IN_POD).await;
-    let (dir, file) = (sites.dir.clone(), sites.store.config.clone());
+    let sites = Sites::start(IN_POD).await;
+    let (dir, file) = (sites.dir.clone(), sites.store.config());
     let endpoint = format!("--endpoint http://{}", isthmus::config::store(&file).unwrap().store.s3_listen);
     let pool = async |line: &str, expected: &str| {
         let mut command = crate::process::async_command();
@@ -253,7 +247,7 @@ async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint(
     pool("cancel 1", "REFUSED").await;
     // A file in the working directory may be that of another store than the one at the endpoint.
     pool(&format!("remove 1 {endpoint}"), "Delete store.drives").await;
-    sites.restart_store_without(&["d0", "d1", "d2", "d3", "e0"]);
+    sites.restart_store_without(&["d0", "d1", "d2", "d3", "e0"]).await;
     sites.until_readiness(200).await;
     sites.until_healthy_with(3).await;
     pool("remove 1", "no longer lists it").await;

@@ -3,7 +3,6 @@ use super::{Store, assert_response, request, send};
 use crate::external::accounts::fixture::{SECRET, as_user};
 use serde_json::{Value, json};
 use std::fs;
-use tokio::process::Command;
 
 const ACCOUNTS: &str = "POST /_isthmus/admin/v1/accounts";
 const CREATE: &str = "PUT /minio/admin/v3/add-canned-policy?name=";
@@ -112,7 +111,7 @@ async fn admin_actions_on_a_bucket_get_a_warning_or_a_refusal() {
         "store user import export.json --from ams --socket .",
         "check --config site.yaml",
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_isthmus"));
+        let mut command = crate::process::async_command();
         let output = command.args(args.split(' ')).current_dir(dir).output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success() && text.contains(WARNING), "{args}: {text}");

@@ -1,7 +1,6 @@
 //! Holds, the conditions of a cutover, and what restarts and takeovers do to them.
 use super::{Rig, one_part, response, text_of};
 use crate::external::rig::{isthmus, until};
-use crate::process;
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus::store::{Error, Store};
@@ -29,7 +28,7 @@ async fn assert_refused(rig: &Rig, request: MigrationRequest, part: &str) {
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn a_cutover_needs_an_unbroken_hold_and_fails_no_request() {
-    let mut rig = Rig::start(1).await;
+    let rig = Rig::start(1).await;
     let pages = paginate(&rig).await;
     assert_refused(&rig, complete(&rig.status().await), "hold").await;
 
@@ -43,8 +42,8 @@ async fn a_cutover_needs_an_unbroken_hold_and_fails_no_request() {
     let aborted = rig.new.send("POST /box/aborted?uploads", "").await.element("UploadId");
     rig.old.expect(&format!("DELETE /old/aborted?uploadId={aborted}"), "", 204, "").await;
     let broken = hold(&rig, HOLD_MILLIS_MAX, false).await;
-    process::kill(rig.nodes[0].take().unwrap()).await;
-    rig.nodes[0] = Some(rig.spawn(0));
+    rig.nodes[0].kill().await;
+    rig.nodes[0].spawn();
     let new = &rig.new;
     until("the store is back", async || rig.store.migrations().await.is_ok()).await;
     let part = new.expect(&format!("PUT /box/parts?partNumber=1&uploadId={id}"), "part", 200, "").await;
@@ -133,7 +132,7 @@ async fn paginate(rig: &Rig) -> Vec<String> {
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn a_follower_forwards_large_bodies_and_a_takeover_breaks_the_hold() {
-    let mut rig = Rig::start(4).await;
+    let rig = Rig::start(4).await;
     let args = ["store", "move-primary", "n1", "--config", "n0.yaml"];
     until("n1 is the primary", async || isthmus(rig.dir.path(), &rig.endpoint, &args).await.0 == 0).await;
     let answers = async |rig: &Rig| {
@@ -149,7 +148,7 @@ async fn a_follower_forwards_large_bodies_and_a_takeover_breaks_the_hold() {
         assert!(rig.new.expect(head, "", 200, "").await.text == data, "{head}");
     }
     let held = hold(&rig, HOLD_MILLIS_MAX, false).await;
-    process::kill(rig.nodes[1].take().unwrap()).await;
+    rig.nodes[1].kill().await;
     until("another node takes over", async || answers(&rig).await).await;
     assert_refused(&rig, complete(&held), "hold has ended").await;
     assert!(rig.store.list_versions("box", None, 1).await.unwrap().is_empty());

@@ -1,6 +1,7 @@
 //! Every object operation acts on the old store, in each way that clients send it.
 use super::{Rig, one_part, response, text_of};
 use crate::external::rig::{put_parts, read};
+use crate::process::http;
 use aws_sdk_s3::presigning::PresigningConfig;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -8,8 +9,6 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use isthmus::store::Store;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
@@ -162,13 +161,7 @@ async fn forms_and_presigned_urls(rig: &Rig) {
 }
 
 async fn unsigned(rig: &Rig, line: &str, kind: &str, body: &str, status: &str) -> String {
-    let host = rig.endpoint.url.replace("http://", "");
-    let length = body.len();
-    let head = format!("host: {host}\r\nconnection: close\r\ncontent-type: {kind}\r\ncontent-length: {length}");
-    let mut socket = TcpStream::connect(&host).await.unwrap();
-    socket.write_all(format!("{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
+    let answer = http::send(&rig.endpoint.url, &format!("{line}\ncontent-type: {kind}"), body).await.unwrap().text();
     assert_eq!(&answer[9..12], status, "{line}: {answer}");
     answer
 }

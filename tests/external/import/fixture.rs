@@ -39,10 +39,7 @@ impl Fixture {
     }
 
     pub fn peer(&self, endpoint: &Endpoint, changes: &str) {
-        let secret = self.site.dir.join("refs/secrets/old");
-        fs::create_dir_all(&secret).unwrap();
-        fs::write(secret.join("accessKeyId"), &endpoint.access_key).unwrap();
-        fs::write(secret.join("secretAccessKey"), &endpoint.secret_key).unwrap();
+        process::files::write_credentials(&self.site.dir, "old", &endpoint.access_key, &endpoint.secret_key);
         let s3 = format!("endpoint: '{}', credentialsSecretRef: {{name: old}}, changes: {changes}", endpoint.url);
         let probe = "probe: {interval: 2s, timeout: 1900ms, failureThreshold: 2}";
         self.site.document(
@@ -89,7 +86,7 @@ impl Fixture {
     }
 
     async fn pause(&self, since: Instant, why: &str) {
-        assert!(since.elapsed() < TIMEOUT, "{why}\n{}\n{}", self.run("status").await.1, self.site.log());
+        assert!(since.elapsed() < TIMEOUT, "{why}\n{}", self.run("status").await.1);
         tokio::time::sleep(Duration::from_millis(100).max(since.elapsed() / 5)).await;
     }
 }

@@ -35,7 +35,7 @@ async fn bad_input_is_named_with_its_remedy_and_renewed_keys_take_effect() {
     proxy.heal();
     stores.from.secret_key = "a-wrong-secret".into();
     stores.migrate("start", 2, "CredentialsInvalid").await;
-    assert_eq!(stores.site.report().await.unwrap().migrations, []);
+    assert_eq!(stores.site.status().await.unwrap().migrations, []);
 
     // This user may not export the accounts.
     stores.from = add_user(&proxy.endpoint).await;

@@ -113,7 +113,7 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
     crate::process::rewrite(&stores.site.dir.join(format!("rules/{}.yaml", stores.name())), "Cutover", "Copy");
     stores.site.start().await;
     stores.until("the store remembers the cutover", |bucket| bucket.phase == Phase::Completed).await;
-    assert_eq!(stores.site.report().await.unwrap().links, []);
+    assert_eq!(stores.site.status().await.unwrap().links, []);
     stores.minio.kill().await;
     assert_eq!(get(app, "plain", "by-app").await.as_deref(), Some("local"));
     assert_eq!(get(app, "versioned", "rewritten").await, None, "the user is still restricted");

@@ -1,31 +1,37 @@
 //! Two sites that are set up with the commands of the guide: `fra` on an external store, and `ams` on the bundled one.
 use crate::external::rig::{Endpoint, TIMEOUT, get, isthmus, read, unique};
-use crate::process;
+use crate::process::files::{self, Scratch};
+use crate::process::{self, Process};
+use anyhow::ensure;
 use aws_sdk_s3::Client;
-use isthmus::cli::{socket, status};
+use isthmus::cli::status;
 use isthmus::report::SiteReport;
-use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
-use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::Child;
 
 /// One `isthmus` process, and a client of its site's store.
-pub struct Process {
+pub struct Member {
     pub name: &'static str,
     pub s3: Client,
-    pub environment: Vec<(String, String)>,
     store: Endpoint,
-    child: Option<Child>,
-    root: TempDir,
+    process: Process,
+    root: Scratch,
 }
 
-impl Process {
-    pub async fn new(name: &'static str, store: &Endpoint) -> Process {
-        let root = tempfile::tempdir().unwrap();
-        let environment = [store.environment(), vec![("AWS_CA_BUNDLE".into(), String::new())]].concat();
-        Process { name, s3: store.client().await, environment, store: store.clone(), child: None, root }
+impl std::ops::Deref for Member {
+    type Target = Process;
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl Member {
+    pub async fn new(name: &'static str, store: &Endpoint) -> Member {
+        let root = Scratch::create();
+        let process = Process::new(&root.path().join(name), &[]).working_in(root.path());
+        let process = process.logging_to(root.path().join("log")).with_deadline(TIMEOUT);
+        store.environment().iter().for_each(|(name, value)| process.set(name, value));
+        process.set("AWS_CA_BUNDLE", "");
+        Member { name, s3: store.client().await, store: store.clone(), process, root }
     }
 
     /// Runs `isthmus site` with these options.
@@ -35,29 +41,17 @@ impl Process {
 
     /// Starts a role, and waits until it reports its status.
     pub async fn spawn(&mut self, line: &str) {
-        let args: Vec<_> = line.split_whitespace().collect();
-        self.child = Some(process::spawn_with(self.root.path(), &args, &self.environment));
+        self.spawn_with(&Vec::from_iter(line.split_whitespace()));
         self.shows("a status", |site| !site.site.is_empty()).await;
-    }
-
-    pub async fn kill(&mut self) {
-        if let Some(child) = self.child.take() {
-            process::kill(child).await;
-        }
     }
 
     /// A file in the site's directory.
     pub fn path(&self, file: &str) -> PathBuf {
-        self.root.path().join(self.name).join(file)
+        self.dir.join(file)
     }
 
     pub fn write(&self, file: &str, text: &str) {
-        fs::create_dir_all(self.path(file).parent().unwrap()).unwrap();
-        fs::write(self.path(file), text).unwrap();
-    }
-
-    pub fn edit(&self, file: &str, from: &str, to: &str) {
-        process::rewrite(&self.path(file), from, to);
+        files::write(&self.path(file), text);
     }
 
     async fn output(&self, line: &str) -> (i32, String) {
@@ -73,50 +67,31 @@ impl Process {
 
     /// Repeats a command until it succeeds.
     pub async fn until_ok(&self, line: &str) -> String {
-        let attempt = async || match self.output(line).await {
-            (0, text) => Ok(text),
-            (_, text) => Err(format!("{line}: {text}")),
-        };
-        self.retry(attempt).await
+        self.eventually(async || {
+            let (code, text) = self.output(line).await;
+            ensure!(code == 0, "{line}: {text}\n{}", self.describe().await);
+            Ok(text)
+        })
+        .await
     }
 
     /// Waits until the status report satisfies a condition.
     pub async fn shows(&self, what: &str, holds: impl Fn(&SiteReport) -> bool) -> SiteReport {
-        self.retry(async || Some(self.report().await).filter(&holds).ok_or(format!("expected {what}"))).await
+        self.until_status(what, holds).await
     }
 
     /// Waits until a key reads as this text, or as absent.
     pub async fn holds(&self, bucket: &str, key: &str, text: Option<&str>) {
         let attempt = async || {
             let found = get(&self.s3, bucket, key).await;
-            if found.as_deref() == text { Ok(()) } else { Err(format!("{key} is {found:?}, not {text:?}")) }
+            ensure!(found.as_deref() == text, "{key} is {found:?}, not {text:?}\n{}", self.describe().await);
+            Ok(())
         };
-        self.retry(attempt).await;
-    }
-
-    /// Fetches a page of the admin listener.
-    pub async fn page(&self, path: &str) -> String {
-        let mut stream = tokio::net::UnixStream::connect(self.path("admin.sock")).await.unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nhost: isthmus\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).await.unwrap();
-        text
-    }
-
-    async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T, String>) -> T {
-        let since = Instant::now();
-        loop {
-            match attempt().await {
-                Ok(value) => return value,
-                Err(why) => assert!(since.elapsed() < TIMEOUT, "{why}\n{}", self.describe().await),
-            }
-            tokio::time::sleep(Duration::from_millis(100).max(since.elapsed() / 10)).await;
-        }
+        crate::wait::within(TIMEOUT, attempt).await;
     }
 
     pub async fn report(&self) -> SiteReport {
-        socket::get(&self.path("admin.sock"), "/status").await.unwrap_or_default()
+        self.status().await.unwrap_or_default()
     }
 
     async fn describe(&self) -> String {
@@ -124,19 +99,9 @@ impl Process {
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.root.disable_cleanup(true);
-            let log = self.root.path().join("log");
-            eprintln!("Site {}, {}:\n{}", self.name, log.display(), process::tail(&log));
-        }
-    }
-}
-
 pub struct Pair {
-    pub fra: Process,
-    pub ams: Process,
+    pub fra: Member,
+    pub ams: Member,
 }
 
 impl Pair {
@@ -144,11 +109,11 @@ impl Pair {
     pub async fn start(store: &Endpoint, options: &str) -> Pair {
         let [s3_port, peer_port] = process::free_ports();
         let bundled = Endpoint { url: format!("http://127.0.0.1:{s3_port}"), ca: None, ..store.clone() };
-        let mut ams = Process::new("ams", &bundled).await;
-        ams.environment.push(("ISTHMUS_ACCESS_KEY".into(), bundled.access_key));
-        ams.environment.push(("ISTHMUS_SECRET_KEY".into(), bundled.secret_key));
+        let mut ams = Member::new("ams", &bundled).await;
+        ams.set("ISTHMUS_ACCESS_KEY", &bundled.access_key);
+        ams.set("ISTHMUS_SECRET_KEY", &bundled.secret_key);
         ams.start(&format!("--listen 127.0.0.1:{s3_port} --drives ams/drive")).await;
-        let mut fra = Process::new("fra", store).await;
+        let mut fra = Member::new("fra", store).await;
         // The admin port is the first free one. On an address of its own, no other test takes it during a restart.
         let [high, low] = peer_port.to_be_bytes();
         fra.start(&format!("--store {} --listen 127.1.{high}.{low}:{peer_port} {options}", store.url)).await;

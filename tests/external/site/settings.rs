@@ -1,5 +1,5 @@
 //! Tests that the options and fields of a site on an external store take effect, or are refused.
-use super::pair::{Pair, Process};
+use super::pair::{Member, Pair};
 use crate::external::rig::{Endpoint, Fault, Proxy, Seen, Site, put, until};
 use isthmus::setup::documents;
 use std::fs;
@@ -36,7 +36,8 @@ async fn the_fields_of_an_external_store_decide_how_it_is_reached() {
     // The recorder acts as an HTTP proxy, so these host names are never resolved.
     fra.kill().await;
     for (name, value) in [("HTTP_PROXY", recorder.endpoint.url.as_str()), ("NO_PROXY", "")] {
-        fra.environment.extend([(name.into(), value.into()), (name.to_lowercase(), value.into())]);
+        fra.set(name, value);
+        fra.set(&name.to_lowercase(), value);
     }
     fra.edit("rules/site.yaml", trust, "pathStyle: false");
     fra.edit("rules/site.yaml", &endpoint.url, "http://store.test");
@@ -50,7 +51,7 @@ async fn what_an_external_store_cannot_do_is_refused() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let keys = Endpoint { url: url.clone(), access_key: "key".into(), secret_key: "secret".into(), ca: None };
-    let mut fra = Process::new("fra", &keys).await;
+    let mut fra = Member::new("fra", &keys).await;
     let options = format!("--listen 127.0.0.1:0 --store {url}");
     for (more, expected) in
         [("/photos", "without a path"), (" --bucket photos", "does not apply"), (" --sqs-queue q", "--sqs-queue:")]
@@ -86,6 +87,6 @@ async fn a_site_with_both_endpoints_keeps_the_bundled_store() {
         format!("store: {{s3: {{endpoint: \"{}/path\", credentialsSecretRef: {{name: absent}}}}, ", site.s3().url);
     crate::process::rewrite(&site.dir.join("rules/site.yaml"), "store: {", &both);
     site.start().await;
-    let report = site.report().await.unwrap();
+    let report = site.status().await.unwrap();
     assert!(report.external_store.is_none() && report.problems.is_empty(), "{report:?}");
 }

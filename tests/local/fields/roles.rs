@@ -1,6 +1,6 @@
 //! Tests the top-level configuration keys: paths, listeners, joining and the rate of background verification.
 use super::{link, patch, peer, read, write};
-use crate::local::commands::{ended, verb};
+use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::shape::Shape;
 use crate::local::site::{Fleet, TRUST_DOMAIN};
@@ -62,7 +62,7 @@ async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoin
         patch(site, "rules/site.yaml", json!({"spec": {"listener": listener}}));
     }
     fra.start().await;
-    let invitation = ended(&verb(fra, &["invite", "ams"]).await, 0);
+    let invitation = ended(&fra.cli(&["invite", "ams"]).await, 0);
     let token = invitation.split_whitespace().find(|word| word.starts_with("isthmus1-")).expect("a join token");
     write(ams, "token", token);
     patch(ams, "site.yaml", json!({"join_token_file": "token"}));

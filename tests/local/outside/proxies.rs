@@ -1,5 +1,5 @@
 //! `HTTPS_PROXY` and `HTTP_PROXY`. The servers have names that only the test's proxy maps to loopback.
-use super::{address, cause_event, log, present_token, status_text, until_status_has};
+use super::{address, cause_event, present_token, status_text, until_status_has};
 use crate::local::events::until;
 use crate::local::fields::recorder::{Recorder, acceptor, read_until};
 use crate::local::fields::{add, add_credentials, patch, write};
@@ -87,5 +87,5 @@ async fn outside_services_are_reached_through_the_proxy_and_loopback_is_not() {
     until("the object is replicated", site, async || !target.s3().ids(BUCKET, "a.csv").await.is_empty()).await;
     assert!(!proxied.has(&[&web.to_string()]) && !served.has(&[LOGIN]), "{proxied:?} {served:?}");
     until_status_has(site, "cannot reach denied.test through the proxy HTTPS_PROXY=http://***@127.0.0.1").await;
-    assert!(!(status_text(site).await + &log(site)).contains("hunter2"));
+    assert!(!(status_text(site).await + &site.log()).contains("hunter2"));
 }

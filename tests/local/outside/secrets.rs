@@ -1,5 +1,5 @@
 //! Secrets in URLs reach their server, and nothing that a site logs or shows.
-use super::{ask, cause_event, log, present_token, status_text, until_status_has};
+use super::{ask, cause_event, present_token, status_text, until_status_has};
 use crate::local::events::until;
 use crate::local::fields::recorder::Recorder;
 use crate::local::fields::{add, patch, write};
@@ -63,10 +63,10 @@ async fn secrets_in_urls_are_sent_and_never_shown() {
     {
         until_status_has(site, text).await;
     }
-    until("the failed export is logged", site, async || log(site).contains("/v1/traces")).await;
-    shown.extend([status_text(site).await, ask(site, "admin", "GET /", "\r\n").await, site.metrics().await]);
+    until("the failed export is logged", site, async || site.log().contains("/v1/traces")).await;
+    shown.extend([status_text(site).await, ask(site, "admin", "GET /", "").await, site.metrics().await]);
     site.stop().await;
-    for line in shown.iter().chain([&log(site)]).flat_map(|text| text.lines()) {
+    for line in shown.iter().chain([&site.log()]).flat_map(|text| text.lines()) {
         assert!(!line.contains(SECRET) && !line.contains(&basic), "{line}");
     }
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 /// Waits until `pool list` exits with 1 and prints `expected`.
 async fn until_degraded(site: &Site, expected: &str) {
     until(expected, site, async || {
-        let output = verb(site, &["store", "pool", "list"]).await;
+        let output = site.cli(&["store", "pool", "list"]).await;
         output.status.code() == Some(1) && String::from_utf8_lossy(&output.stdout).contains(expected)
     })
     .await;
@@ -62,12 +62,12 @@ async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() 
         until_degraded(site, expected).await;
     }
     until("status names the pool", site, async || {
-        let output = verb(site, &["status"]).await;
+        let output = site.cli(&["status"]).await;
         !output.status.success() && String::from_utf8_lossy(&output.stdout).contains("no longer configured")
     })
     .await;
     rewrite(&file, entry, "{id: 2, drives: [a, b]}\n    - {id: 3, drives: [c, d]}");
-    until("status is healthy again", site, async || verb(site, &["status"]).await.status.success()).await;
+    until("status is healthy again", site, async || site.cli(&["status"]).await.status.success()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +75,7 @@ async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() 
 async fn a_drained_pool_has_no_workers_and_an_unreadable_one_is_reported() {
     let fleet = Fleet::start(&["fra"], 2).await;
     let site = &fleet.sites[0];
-    let workers = async || String::from_utf8(verb(site, &["workers"]).await.stdout).unwrap();
+    let workers = async || String::from_utf8(site.cli(&["workers"]).await.stdout).unwrap();
     let lists = |table: &str, name: &str| table.lines().any(|line| line.split(' ').next() == Some(name));
     let old = ["heal", "drive-deadlines", "drive-check/0", "gc/0", "scrub/0"];
     let has_workers = async |is_old_listed: bool| {
@@ -94,6 +94,6 @@ async fn a_drained_pool_has_no_workers_and_an_unreadable_one_is_reported() {
         let line: Json = serde_json::from_str(line).unwrap_or_default();
         line["level"] == "ERROR" && line["fields"]["path"].as_str().is_some_and(|path| path.ends_with("new/1"))
     };
-    let is_logged = async || fs::read_to_string(site.dir.join("log")).unwrap().lines().any(names_drive);
+    let is_logged = async || site.log().lines().any(names_drive);
     until("the log names the drive's directory", site, is_logged).await;
 }

@@ -5,18 +5,18 @@
 //! `kubectl` command is only checked, and `helm install` only renders the chart.
 use super::{read, root, split};
 use crate::manifests::tool;
-use crate::process;
+use crate::process::{self, Process};
+use anyhow::Context;
 use clap::CommandFactory;
 use isthmus::cli::Cli;
 use isthmus::joining::token::Token;
 use isthmus::rule::resource::crd;
 use regex::Regex;
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 /// The longest that one command may take on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ const APPLY: &str = "| kubectl apply --server-side -f -";
 struct Reader {
     directory: TempDir,
     /// The running sites, which are killed on drop.
-    sites: Vec<Child>,
+    sites: Vec<Process>,
     /// The real S3 endpoint of each site, by the one in the page.
     endpoints: BTreeMap<String, String>,
     /// The `export` commands so far.
@@ -113,7 +113,7 @@ impl Reader {
 
     /// Runs a command in bash, checks its exit code, and returns its standard output.
     async fn shell(&mut self, command: &str, code: u8) -> String {
-        let binaries = Path::new(env!("CARGO_BIN_EXE_isthmus")).parent().expect("a directory");
+        let binaries = Path::new(process::ISTHMUS).parent().expect("a directory");
         let running = Command::new("bash")
             .args(["-ec", &format!("{}{command}", self.exports)])
             .current_dir(self.directory.path())
@@ -138,22 +138,14 @@ impl Reader {
         let port = listen.and_then(|at| args.drain(at..at + 2).next_back()).unwrap_or(":9000");
         // One section of two-sites.md assumes that the bucket `logs` exists at both sites.
         args.extend(["--listen", "127.0.0.1:0", "--bucket", "logs"]);
-        let log = self.directory.path().join("log");
-        let skipped = fs::read(&log).unwrap_or_default().len();
-        self.sites.push(process::spawn(self.directory.path(), &args));
+        let site = Process::new(self.directory.path(), &args).with_deadline(TIMEOUT);
+        let skipped = site.log().len();
+        site.spawn();
         let endpoint = Regex::new(r"--endpoint-url[ =](http://127\.0\.0\.1:\d+)\s").expect("a valid pattern");
-        let started = Instant::now();
-        loop {
-            let bytes = fs::read(&log).expect("read the log");
-            let text = String::from_utf8_lossy(&bytes[skipped..]);
-            if let Some(found) = endpoint.captures(&text) {
-                self.endpoints.insert(format!("http://127.0.0.1{port}"), found[1].into());
-                return;
-            }
-            let exit = self.sites.last_mut().and_then(|site| site.try_wait().expect("poll the site"));
-            assert!(exit.is_none() && started.elapsed() < TIMEOUT, "isthmus {args:?} did not start:\n{text}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let printed =
+            async || endpoint.captures(&site.log()[skipped..]).map(|it| it[1].to_owned()).context("no endpoint");
+        self.endpoints.insert(format!("http://127.0.0.1{port}"), site.eventually(printed).await);
+        self.sites.push(site);
     }
 
     /// Checks that the command, directory or resource type that a `kubectl` command names exists.

@@ -1,5 +1,5 @@
 //! Tests the audit log of four nodes with a separate replicator.
-use super::cluster::{Cluster, log_of};
+use super::cluster::Cluster;
 use super::sites::Sites;
 use super::{BUCKET, SECRET};
 use crate::admin_api::audit::Audit;
@@ -11,7 +11,7 @@ async fn changes_through_a_follower_and_a_separate_replicator_are_audited() {
     let sites = Sites::start(false).await;
     let replicator = sites.start_replicator();
     sites.until_prints("suspend --peer b", 0, "").await;
-    assert!(log_of(&replicator).contains("SuspendReplication"));
+    assert!(replicator.log().contains("SuspendReplication"));
 
     let cluster = Cluster::start(&sites.a, sites.api, |node, settings| {
         settings["store"]["audit_dir"] = json!(format!("audit{node}"));

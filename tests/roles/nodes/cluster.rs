@@ -60,11 +60,6 @@ impl Cluster {
     }
 }
 
-/// Returns the whole log of a process.
-pub fn log_of(process: &Process) -> String {
-    fs::read_to_string(process.config.with_extension("log")).unwrap()
-}
-
 /// Repeats a request while the store is unavailable. Returns its result, or the code of any other error.
 pub async fn answered<T, E: ProvideErrorMetadata + Debug>(
     request: impl AsyncFn() -> Result<T, SdkError<E>>,

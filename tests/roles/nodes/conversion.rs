@@ -1,5 +1,5 @@
 //! Converts stores from one machine to four nodes.
-use super::cluster::{Cluster, answered, download, log_of, write};
+use super::cluster::{Cluster, answered, download, write};
 use super::sites::Sites;
 use crate::roles::{BUCKET, Process, client, free_ports, store_section, until, write_certificates};
 use aws_sdk_s3::Client;
@@ -15,7 +15,7 @@ use std::process::Command;
 async fn a_link_keeps_its_position_through_an_interrupted_conversion() {
     /// The versions that are replicated before the conversion.
     const SENT: u64 = 20;
-    let mut sites = Sites::start(false).await;
+    let sites = Sites::start(false).await;
     let [s3] = free_ports();
     let listeners = fs::read_to_string(sites.a.join("replicator.yaml")).unwrap();
     fs::write(sites.a.join("site.yaml"), store_section(s3) + &listeners).unwrap();
@@ -31,23 +31,23 @@ async fn a_link_keeps_its_position_through_an_interrupted_conversion() {
     })
     .await;
     sites.until_equal(&at_a, &site, &acked).await;
-    sites.b.kill();
+    sites.b.kill().await;
     for key in ["backlog/1", "backlog/2"] {
         acked.push(write(&at_a, key).await);
     }
-    assert_eq!(site.stop(), Some(0));
-    sites.b.restart();
+    assert_eq!(site.stop().await.code(), Some(0));
+    sites.b.spawn();
     acked.push(write(&sites.at_b, "backlog/of-b").await);
 
     // The first term runs the conversion.
-    let mut cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
-    let has_begun = async || cluster.nodes.iter().any(|node| log_of(node).contains("This node is the primary."));
+    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let has_begun = async || cluster.nodes.iter().any(|node| node.log().contains("This node is the primary."));
     until("the conversion begins", &cluster.nodes.each_ref(), has_begun).await;
-    cluster.nodes.iter_mut().for_each(Process::kill);
-    cluster.nodes.iter_mut().for_each(Process::restart);
+    futures::future::join_all(cluster.nodes.iter().map(Process::kill)).await;
+    cluster.nodes.iter().for_each(Process::spawn);
     let replicator = sites.start_replicator();
     cluster.until_healthy().await;
-    cluster.nodes[0].kill();
+    cluster.nodes[0].kill().await;
     let at_a = cluster.client(2).await;
     acked.push(write(&at_a, "converted").await);
     sites.until_equal(&at_a, &replicator, &acked).await;
@@ -70,7 +70,7 @@ async fn the_data_of_earlier_releases_is_intact_after_a_conversion_and_the_loss_
         write_certificates(root.path());
         let dir = root.path().join("fra");
         fs::write(dir.join("secret-key"), crate::roles::SECRET).unwrap();
-        let mut cluster = Cluster::start(&dir, free_ports(), |node, settings| {
+        let cluster = Cluster::start(&dir, free_ports(), |node, settings| {
             settings["origin"] = json!("fra");
             let store = &mut settings["store"];
             store["drives"] = json!([format!("drives/{}", 2 * node), format!("drives/{}", 2 * node + 1)]);
@@ -80,7 +80,7 @@ async fn the_data_of_earlier_releases_is_intact_after_a_conversion_and_the_loss_
             }
         });
         cluster.until_healthy().await;
-        cluster.nodes[0].kill();
+        cluster.nodes[0].kill().await;
         cluster.move_primary(1).await;
         let client = cluster.client(2).await;
         let manifest: Json = serde_json::from_slice(&fs::read(fixtures.join(format!("{name}.json"))).unwrap()).unwrap();

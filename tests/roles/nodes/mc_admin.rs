@@ -8,10 +8,10 @@ use crate::mc::Mc;
 #[ignore = "needs mc"]
 async fn mc_reports_replication_and_nodes_and_its_quota_survives_a_takeover() {
     let sites = Sites::start(false).await;
-    let mut cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
     let url = format!("http://127.0.0.1:{}", cluster.s3_port(2));
     let mc = Mc::new(&sites.a, &url, &format!("demo:{SECRET}")).expect("mc is installed");
-    let mut replicator = sites.start_replicator();
+    let replicator = sites.start_replicator();
     cluster.until_healthy().await;
     cluster.move_primary(0).await;
     mc.until("admin info s", &["Network: 4/4", "4 drives online, 0 drives offline, EC:2"]).await;
@@ -24,12 +24,12 @@ async fn mc_reports_replication_and_nodes_and_its_quota_survives_a_takeover() {
     at_b.until("replicate status s/orders", &[" online "]).await;
     write(&sites.at_b, "sent").await;
     at_b.until("replicate status s/orders", &["1 objects (4 B)", "● 0 objects"]).await;
-    replicator.kill();
+    replicator.kill().await;
     write(&sites.at_b, "waiting").await;
     at_b.until("replicate status s/orders", &[" offline ", "● 1 objects, 7 B"]).await;
     at_b.until("replicate status s/orders --json", &[r#""curr":{"count":1,"bytes":7}"#]).await;
 
-    cluster.nodes[0].kill();
+    cluster.nodes[0].kill().await;
     cluster.move_primary(1).await;
     mc.until("admin info s", &["1 node offline, 3 drives online, 1 drive offline"]).await;
     mc.until("admin heal s --verbose", &["n0: OFFLINE"]).await;

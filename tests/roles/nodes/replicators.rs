@@ -15,10 +15,10 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
         server.url_file().display()
     );
     let sites = Sites::start(false).await;
-    let mut cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
     let file = sites.a.join("replicator.yaml");
     fs::write(&file, fs::read_to_string(&file).unwrap() + &journal).unwrap();
-    let mut owner = sites.start_replicator();
+    let owner = sites.start_replicator();
     cluster.until_healthy().await;
     let at_a = cluster.client(1).await;
     let mut acked = vec![write(&at_a, "replicated").await];
@@ -42,8 +42,8 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
 
     cluster.move_primary(3).await;
     acked.push(write(&at_a, "in-flight").await);
-    owner.kill();
-    cluster.nodes[3].kill();
+    owner.kill().await;
+    cluster.nodes[3].kill().await;
     acked.push(write(&at_a, "afterwards").await);
     sites.until_equal(&at_a, &standby, &acked).await;
 }

@@ -1,5 +1,4 @@
 //! [`Sites`]: the files of site `a`, whose processes each test starts itself, and its running peer `b`.
-use super::cluster::log_of;
 use crate::roles::{
     Process, client, free_ports, get, listens, store_section, until, versions, write_certificates, write_site,
 };
@@ -83,7 +82,7 @@ impl Sites {
             there.is_some() && there == versions(at_a).await
         })
         .await;
-        for log in [replicator, &self.b].map(log_of) {
+        for log in [replicator, &self.b].map(Process::log) {
             assert!(!log.contains("has lost data") && !log.contains("comparing all keys"), "{log}");
         }
     }

@@ -1,6 +1,7 @@
 //! Tests replication, users, notifications, the audit log and drills while the primary changes.
 use super::cluster::{CUSTOMER_KEY, Cluster, answered, download, write};
 use super::sites::Sites;
+use crate::process::http;
 use crate::roles::{BUCKET, DEADLINE, SECRET, until};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::Credentials;
@@ -13,7 +14,6 @@ use axum::http::StatusCode;
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::sync::{Arc, Mutex};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
 /// The events that a webhook has accepted. It refuses them while this is `None`.
@@ -25,7 +25,7 @@ async fn features_continue_through_handovers_and_the_death_of_the_primary() {
     let sites = Sites::start(true).await;
     let events = Events::default();
     let url = webhook(events.clone()).await;
-    let mut cluster = Cluster::start(&sites.a, sites.api, |node, settings| {
+    let cluster = Cluster::start(&sites.a, sites.api, |node, settings| {
         let store = &mut settings["store"];
         store["buckets"][0]["object_lock"] = json!(true);
         store["encryption_keys_file"] = json!("keys");
@@ -54,7 +54,7 @@ async fn features_continue_through_handovers_and_the_death_of_the_primary() {
     acked.extend(write_each_kind(&at_a, "a2").await);
     acked.push(write_as_named(&sites.at_b, "sse/b/large").await);
     acked.push(write_as_named(&at_a, "ssec/a/large").await);
-    cluster.nodes[0].kill();
+    cluster.nodes[0].kill().await;
     *events.lock().unwrap() = Some(String::new());
     acked.extend(write_each_kind(&sites.at_b, "b2").await);
     cluster.move_primary(1).await;
@@ -183,11 +183,9 @@ async fn a_forwarded_request_is_audited_once_with_its_client(sites: &Sites, clus
         // The nodes connect to each other from 127.0.0.1.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 2], 0).into()).unwrap();
-        let mut stream = socket.connect(([127, 0, 0, 1], cluster.s3_port(2)).into()).await.unwrap();
-        let request = format!("DELETE /{BUCKET}/{key} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.is_ok() && response.starts_with("HTTP/1.1 403")
+        let stream = socket.connect(([127, 0, 0, 1], cluster.s3_port(2)).into()).await.unwrap();
+        let response = http::exchange(stream, "127.0.0.1", &format!("DELETE /{BUCKET}/{key}"), "").await;
+        response.is_ok_and(|response| response.status == 403)
     })
     .await;
     let files = (0..4).flat_map(|node| fs::read_dir(sites.a.join(format!("audit{node}"))).unwrap());
