@@ -64,22 +64,10 @@ class Host:
         finally:
             move_thread("harness")
 
-    @contextmanager
-    def tiny_send_buffers(self) -> Iterator[None]:
-        """Limits connections to a few packets per round trip, without any loss or delay that TCP would remember."""
-        setting = Path("/proc/sys/net/ipv4/tcp_wmem")
-        with self.entered():
-            original = setting.read_text()
-            setting.write_text("4096 4096 4096")
-        yield
-        with self.entered():
-            setting.write_text(original)
-
     def connect(self, port: int) -> socket.socket:
         with self.entered():
             stream = socket.create_connection(("127.0.0.1", port), SOCKET_TIMEOUT_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
         return stream
 
     def check_processes(self) -> None:

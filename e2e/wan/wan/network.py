@@ -6,6 +6,9 @@ import os
 import struct
 import subprocess
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import NamedTuple
 
 from harness.expect import expect
@@ -14,6 +17,7 @@ from harness.paths import REPOSITORY
 from .host import Host, cpu_seconds
 
 EMULATOR = REPOSITORY / "target/wan/link/release/wan-link"
+THROTTLE_FILE = Path("/run/wan-throttle")
 TUNSETIFF = 0x400454CA
 TUNSETOFFLOAD = 0x400454D0
 IFF_TUN_NO_PI_VNET_HDR = 0x5001
@@ -86,6 +90,15 @@ class Network:
         for host, other in (self.hosts, self.hosts[::-1]):
             host.ip(f"route replace {other.address} dev {device} src {host.address} congctl {self._congestion}")
             host.ip("tcp_metrics flush all")
+
+    @contextmanager
+    def throttled(self) -> Iterator[None]:
+        """Limits connections to a few packets per round trip, without any loss or delay that TCP would remember."""
+        THROTTLE_FILE.touch()
+        try:
+            yield
+        finally:
+            THROTTLE_FILE.unlink()
 
     def cpu_seconds(self) -> float:
         if not self._emulator:

@@ -179,7 +179,7 @@ class Minio(System):
         self.source.run("mc", "admin", "replicate", "add", "source", "destination")
         request(self.source, "PUT", f"/{BUCKET}")
         wait("the bucket is replicated", partial(request, self.source, "GET", f"/{BUCKET}?replication="), 60, 0.2)
-        with self.source.tiny_send_buffers():
+        with self.network.throttled():
             self.objects.write(self.source, count)
             self.objects.write(self.source, self.arrived())
             self.arrived()

@@ -1,6 +1,6 @@
 //! One direction of the link: random loss, a drop-tail queue, a rate limit and a delay. Time is passed in.
 use crate::TICK;
-use crate::frame::Frame;
+use crate::frame::{self, Frame};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
@@ -83,6 +83,14 @@ impl Line {
     /// Returns the next frame that has reached the far end.
     pub fn deliver(&mut self, now: Duration) -> Option<Vec<u8>> {
         self.bursts.front().filter(|burst| burst.due <= now)?;
+        let mut frame = self.pop()?;
+        while self.bursts.front().is_some_and(|next| next.due <= now && frame::merge(&mut frame, &next.frame)) {
+            self.pop();
+        }
+        Some(frame)
+    }
+
+    fn pop(&mut self) -> Option<Vec<u8>> {
         let burst = self.bursts.pop_front()?;
         self.held_bytes -= burst.wire_bytes;
         self.counters.packets += burst.packets;

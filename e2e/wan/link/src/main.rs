@@ -17,6 +17,8 @@ const TICK: Duration = Duration::from_millis(1);
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit on reads per device and tick, so that a flood cannot delay deliveries.
 const READS_MAX: usize = 1024;
+/// While this file exists, the sender at the input sees tiny TCP receive windows.
+const THROTTLE_FILE: &str = "/run/wan-throttle";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let numbers = std::env::args().skip(1).map(|text| text.parse()).collect::<Result<Vec<f64>, _>>()?;
@@ -35,13 +37,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut lines = [(); 2].map(|()| Line::new(settings, fastrand::Rng::new()));
     let mut buffer = vec![0; frame::BYTES_MAX];
     let mut next_report = Duration::ZERO;
+    let mut is_throttled = false;
     let started = Instant::now();
     loop {
         let now = started.elapsed();
-        for (line, mut device) in lines.iter_mut().zip(devices.iter().rev()) {
-            while let Some(frame) = line.deliver(now) {
-                device.write_all(&frame)?;
+        while let Some(frame) = lines[0].deliver(now) {
+            (&devices[1]).write_all(&frame)?;
+        }
+        while let Some(mut frame) = lines[1].deliver(now) {
+            if is_throttled {
+                frame::shrink_window(&mut frame);
             }
+            (&devices[0]).write_all(&frame)?;
         }
         for (line, mut device) in lines.iter_mut().zip(&devices) {
             for _ in 0..READS_MAX {
@@ -54,6 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         if now >= next_report {
             next_report = now + REPORT_INTERVAL;
+            is_throttled = std::fs::exists(THROTTLE_FILE)?;
             io::stderr().write_all(lines[0].report(now).as_bytes())?;
         }
         std::thread::sleep((now + TICK).saturating_sub(started.elapsed()));
