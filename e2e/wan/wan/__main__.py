@@ -4,6 +4,7 @@ import argparse
 import dataclasses
 import re
 import shutil
+import signal
 import sys
 from contextlib import ExitStack, closing
 from itertools import product
@@ -113,6 +114,8 @@ def measure(
 def main() -> int:
     options = parse_options()
     claim_namespaces()
+    # The first process of a PID namespace ignores signals that it does not handle.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     set_environment()
     given = {field.name: getattr(options, field.name, None) for field in dataclasses.fields(Scenario)}
     overrides = {name: value for name, value in given.items() if value is not None}

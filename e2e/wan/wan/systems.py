@@ -159,7 +159,8 @@ class Resync(Peers):
 
     def start(self) -> None:
         self.destination.spawn(self.binary, "site", self.destination.data, "--new-store")
-        wait("the bucket is back", partial(request, self.destination, "GET", f"/{BUCKET}?list-type=2"), interval=0.2)
+        wait_for_s3(self.destination)
+        create_bucket(self.destination)
 
 
 class ResyncOwn(Resync):
