@@ -4,6 +4,7 @@ pub mod audit;
 mod authorization;
 mod browser;
 mod cli;
+mod console_forms;
 mod limits;
 mod raw;
 mod relay;

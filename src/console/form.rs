@@ -27,7 +27,26 @@ const FIELD_BYTES: usize = 200;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Adds the fields of a form to the visit's parameters. The reservation must be kept while they are in use.
+/// A refusal is audited, because no request for the form reaches the store.
 pub async fn read(visit: &mut Visit<'_>, body: Body, activity: &Arc<Activity>) -> Result<Option<LocalReservation>> {
+    let result = read_fields(visit, body, activity).await;
+    if let Err(error) = &result
+        && visit.client.keys.is_some()
+    {
+        let status = error.status();
+        let details = [
+            ("path", visit.head.uri.path()),
+            ("status", status.as_str()),
+            ("bucket", visit.params.text("bucket")),
+            ("key", visit.params.text("key")),
+        ];
+        // The form has changed nothing, so the refusal stands even if the store cannot audit it.
+        _ = visit.client.report("ConsoleForm", &details).await;
+    }
+    result
+}
+
+async fn read_fields(visit: &mut Visit<'_>, body: Body, activity: &Arc<Activity>) -> Result<Option<LocalReservation>> {
     let is_logged_in = visit.client.keys.is_some();
     let bytes_max = if is_logged_in { BYTES_MAX } else { LOGIN_BYTES_MAX };
     let size_bytes = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());

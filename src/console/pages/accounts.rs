@@ -5,7 +5,7 @@ use crate::console::params::url;
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
 use storage_engine::access::{action, canned_policies, user_policy_warnings};
-use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, Secret};
+use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
 use storage_engine::s3::admin::AccessQuestion;
 
 /// The admin API leaves out the lists that the user may not see, and a page must not show those as empty.
@@ -27,6 +27,7 @@ pub async fn show(visit: &Visit<'_>, template: &'static str, action: &str) -> Re
     let values = json!({
         "accounts": accounts,
         "user": user,
+        "may_issue": user.is_some_and(|user| may_add_key(visit, &accounts, user)),
         "built_in": built_in,
         "policy_names": built_in.iter().copied().chain(own()).collect::<Vec<_>>(),
         "warnings": accounts.policies.iter().map(|policy| user_policy_warnings(&policy.document)).collect::<Vec<_>>(),
@@ -34,6 +35,18 @@ pub async fn show(visit: &Visit<'_>, template: &'static str, action: &str) -> Re
         "now": visit.now_millis(),
     });
     Ok(Reply::Page(template, values))
+}
+
+/// Whether the admin API lets the visitor add a key to a user.
+fn may_add_key(visit: &Visit<'_>, accounts: &AccountList, user: &ListedUser) -> bool {
+    // Configured users are listed first. Those of a resource, a peer or an import get their keys from there.
+    let configuration = accounts.users.first().and_then(|first| first.declared_in.as_ref());
+    let may_add_to_others = match &user.declared_in {
+        None => visit.may("admin:CreateUser"),
+        Some(place) if Some(place) == configuration => action::ADMIN.iter().all(|action| visit.may(action)),
+        Some(_) => return false,
+    };
+    visit.may("admin:CreateServiceAccount") && (user.name == visit.permissions.user || may_add_to_others)
 }
 
 pub async fn change(visit: &Visit<'_>) -> Result<Reply> {

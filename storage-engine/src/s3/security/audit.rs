@@ -36,7 +36,9 @@ const FILE_MILLIS_MAX: u64 = 60 * 60 * 1000;
 const DOCUMENT_BYTES_MAX: usize = 2 << 10;
 /// Where the console asks for its user's permissions. With the parameter `event`, it reports what the user is doing.
 const CONSOLE_PATH: &str = "/_isthmus/console/permissions";
-const CONSOLE_EVENTS: [&str; 3] = ["ConsoleLogin", "ConsoleLogout", "ShareObject"];
+const CONSOLE_EVENTS: [&str; 4] = ["ConsoleLogin", "ConsoleLogout", "ShareObject", REFUSED_FORM];
+/// The event for a form that the console has refused without passing it to the store.
+const REFUSED_FORM: &str = "ConsoleForm";
 
 /// The audit log of one process.
 pub struct AuditLog {
@@ -59,6 +61,8 @@ pub struct AuditedRequest {
     /// One of [`CONSOLE_EVENTS`], which replaces the name of the operation.
     event: Option<&'static str>,
     link_seconds: Option<u64>,
+    /// The path of a refused form, and the status of the refusal.
+    refusal: Option<(String, u16)>,
 }
 
 /// The object that CopyObject or UploadPartCopy reads.
@@ -151,6 +155,7 @@ impl AuditLog {
         let results = labels.results.get().map_or(&[][..], Vec::as_slice);
         let read_version = header("x-amz-copy-source-version-id").map(str::to_owned);
         let source = labels.source.get().cloned();
+        let refusal = request.refusal.as_ref();
         let line = Line {
             time: date(now_millis).to_string(),
             request: header("x-amz-request-id").unwrap_or_default(),
@@ -158,7 +163,7 @@ impl AuditLog {
             user: labels.user.get().map(String::as_str),
             access_key: labels.form_access_key.get().unwrap_or(&request.access_key),
             operation: request.event.or(labels.name.get().map(String::as_str)).unwrap_or("none"),
-            target: labels.target.get(),
+            target: refusal.map(|(path, _)| path).or(labels.target.get()),
             bucket: &request.bucket,
             key: request.key.as_ref().or(labels.form_key.get()),
             keys: results.iter().map(|result| &result.key).chain(labels.form_key.get()).collect(),
@@ -169,9 +174,9 @@ impl AuditLog {
             link_seconds: request.link_seconds,
             document: labels.document.get(),
             changes: labels.changes.get().map(RequestChanges::take).unwrap_or_default(),
-            status: response.status().as_u16(),
+            status: refusal.map_or(response.status().as_u16(), |(_, status)| *status),
             error,
-            decided: labels.verdict.get().map(String::as_str),
+            decided: labels.verdict.get().filter(|_| refusal.is_none()).map(String::as_str),
             millis: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
         };
         self.write_line(&line, now_millis);
@@ -251,11 +256,12 @@ impl AuditedRequest {
             is_presigned,
             event: None,
             link_seconds: None,
+            refusal: None,
         }
     }
 
-    /// Describes a login, a logout or a shared link, if the request reports one. This does not depend on the signature, so
-    /// that failed logins are named too.
+    /// Describes a login, a logout, a shared link or a refused form, if the request reports one. This does not depend on the
+    /// signature, so that failed logins are named too.
     pub(in crate::s3) fn with_console_event(mut self, uri: &Uri, accounts: &Accounts, now_millis: u64) -> Self {
         // Under a bucket's host name, the path is an object's key.
         if uri.path() != CONSOLE_PATH || self.bucket.is_some() {
@@ -267,6 +273,9 @@ impl AuditedRequest {
         if self.event.is_some() {
             (self.bucket, self.key) = (value("bucket"), value("key"));
             self.link_seconds = value("seconds").and_then(|seconds| seconds.parse().ok());
+            if self.event == Some(REFUSED_FORM) {
+                self.refusal = value("path").zip(value("status").and_then(|status| status.parse().ok()));
+            }
             // An unknown access key may be a secret key that was typed into the wrong field.
             if accounts.now().secret(&self.access_key, now_millis).is_none() {
                 self.access_key.clear();
