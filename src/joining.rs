@@ -180,7 +180,7 @@ impl Joining {
 #[async_trait]
 impl Reception for Joining {
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
-        if let Some(answer) = self.answer_account_poll(&visitor, &question).await {
+        if let Some(answer) = self.answer_about_users(&visitor, &question).await {
             return answer;
         }
         let question = serde_json::from_slice(&question);

@@ -5,6 +5,7 @@ mod authorization;
 mod browser;
 mod cli;
 mod console_forms;
+mod imports;
 mod limits;
 mod raw;
 mod relay;

@@ -11,6 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+mod namesakes;
 mod nodes;
 pub mod pair;
 mod policies;

@@ -10,8 +10,10 @@ use crate::exit;
 use crate::rule::accept::parse_duration;
 use crate::rule::resource::shared::Duration;
 use clap::Subcommand;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, Secret};
+use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ManagedAccounts, Secret};
 
 /// The subcommands of `isthmus store user`.
 #[derive(Subcommand, Debug)]
@@ -253,13 +255,22 @@ pub async fn user(verb: &UserVerb) -> u8 {
         },
         UserVerb::Import { file, from, request } => {
             let accounts = read(file).and_then(|text| {
-                serde_json::from_str(&text).map_err(|e| format!("{}: invalid user export: {e}", file.display()))
+                parse_export(&text).map_err(|e| format!("{}: invalid user export: {e}", file.display()))
             });
             let from = format!("site {from}");
             let change = accounts.map(|accounts| AccountRequest::Replace { from, accounts, kept: None });
             change_to(request, change, "imported").await
         }
     }
+}
+
+/// Parses an export. Any other JSON object would pass for an empty one, and remove the accounts of the previous import.
+fn parse_export(text: &str) -> serde_json::Result<ManagedAccounts> {
+    let fields: BTreeMap<String, IgnoredAny> = serde_json::from_str(text)?;
+    if !["users", "groups", "policies"].iter().any(|field| fields.contains_key(*field)) {
+        return Err(serde::de::Error::custom("expected the output of `isthmus store user export`"));
+    }
+    serde_json::from_str(text)
 }
 
 /// Runs an `isthmus store group` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.

@@ -21,7 +21,7 @@ impl Joining {
     /// it.
     pub(super) async fn describe(&self, peer: &str, bucket: &str) -> Result<Answer, Error> {
         let mut side = self.half(peer, bucket)?.read().await?;
-        let is_shared = side.grant.is_some() || !side.rules.is_empty() || side.consent.is_some();
+        let is_shared = side.is_shared();
         let offered = side.consent.clone().filter(|consent| consent.send && !side.is_suspended).unwrap_or_default();
         side.bucket = side.bucket.map(|settings| with_texts(&settings, &offered.copy));
         Ok(Answer::Described(is_shared.then(|| Box::new(side))))

@@ -146,13 +146,17 @@ impl Joining {
                 site.site_id
             )));
         }
+        self.wait_to_compare().await;
+        compare(asked, &self.fingerprints(salt).await?).map(Answer::Compared)
+    }
+
+    /// Waits until a peer may compare secret keys again.
+    pub(super) async fn wait_to_compare(&self) {
         let mut next_at = self.comparing.lock().await;
         if let Some(at) = *next_at {
             tokio::time::sleep_until(at).await;
         }
         *next_at = Some(tokio::time::Instant::now() + COMPARISON_INTERVAL);
-        drop(next_at);
-        compare(asked, &self.fingerprints(salt).await?).map(Answer::Compared)
     }
 }
 

@@ -21,6 +21,8 @@ use storage_engine::s3::provision::settings::BucketSettings;
 /// Versions on one page of the search for null versions, and the most pages that it reads within a command's timeout.
 const PAGE_VERSIONS: usize = 1000;
 const PAGES_MAX: usize = 100;
+/// The setting that a store reports only for a bucket whose ACLs are enabled.
+const ACLS_ENABLED: &str = "ownership controls";
 
 impl Joining {
     /// Reads the state of a bucket's replication from both sites.
@@ -126,10 +128,14 @@ impl<'a> Command<'a> {
             _ => {}
         }
         self.half.check(self.here, terms, &self.pulled).await?;
+        self.check_namesakes().await?;
         if terms.send {
             self.offer().await?;
         }
         self.open().await?;
+        if self.has_acls() && self.can_ask_peer() {
+            self.done.files.extend(self.half.separate_namesakes().await?);
+        }
         if terms.receive {
             self.ask_to_send().await?;
         }
@@ -142,6 +148,26 @@ impl<'a> Command<'a> {
         } else {
             self.half.remove_consent()
         }
+    }
+
+    fn can_ask_peer(&self) -> bool {
+        !matches!(self.there, Remote::Older | Remote::Unreachable(_))
+    }
+
+    /// Whether the bucket has ACLs enabled at either site.
+    fn has_acls(&self) -> bool {
+        let mut buckets = self.there.side().into_iter().chain([self.here]).flat_map(|side| &side.bucket);
+        buckets.any(|bucket| bucket.digests.contains_key(ACLS_ENABLED))
+    }
+
+    /// Checks that what the command creates or copies gives nothing to unrelated users of the same names.
+    async fn check_namesakes(&self) -> Result<(), Error> {
+        if !self.can_ask_peer() {
+            return Ok(());
+        }
+        let theirs = self.there.side().and_then(|side| side.bucket.clone()).unwrap_or_default();
+        let offered = with_texts(&self.offered, &to_copy(&self.terms.copy, &self.offered, &theirs));
+        self.half.check_namesakes(self.here.bucket.is_none(), self.terms.send.then_some(&offered), &self.pulled).await
     }
 
     /// Asks the peer for a bucket and a grant.
@@ -218,7 +244,7 @@ impl<'a> Command<'a> {
         let Half { joining, peer, bucket } = &self.half;
         let mut known_as = joining.own()?.site_id;
         // An earlier version would send any bucket without its administrator's consent, so `--from` does not ask it.
-        if self.terms.send || !matches!(self.there, Remote::Older | Remote::Unreachable(_)) {
+        if self.terms.send || self.can_ask_peer() {
             let proposal = self.proposal(with_texts(&self.offered, &Default::default()));
             let error = match joining.ask(peer, &Question::SendBack { bucket: (*bucket).into(), proposal }).await {
                 Ok(Answer::Done { files }) => {

@@ -86,6 +86,11 @@ impl Remote {
 }
 
 impl Side {
+    /// Whether this site has given the peer, or offered it, some access to the bucket.
+    pub(super) fn is_shared(&self) -> bool {
+        self.grant.is_some() || !self.rules.is_empty() || self.consent.is_some()
+    }
+
     /// Whether the bucket exists and has versioning enabled.
     pub fn is_versioned(&self) -> bool {
         self.bucket.as_ref().is_some_and(|bucket| bucket.versioned)

@@ -3,11 +3,14 @@
 //!
 //! The receiving site polls, so a peer can never push users. The two stores decide what to send, and this module carries
 //! their messages. The local store keeps the copies while the peer is unreachable. `give` answers the polls.
+//! `namesakes` compares the users of two sites, whether or not they share them.
 mod give;
+mod namesakes;
 
 use super::error::Error;
 use super::message::{Answer, Question};
 use super::{Joining, is_unknown_question, read};
+use crate::peer::visit::Visitor;
 use crate::rule::PeerDoc;
 use crate::store::{AccountRequest, Administration};
 use futures::StreamExt;
@@ -29,6 +32,8 @@ const ROUNDS_MAX: u32 = 32;
 enum Message {
     AccountPoll(Poll),
     AccountUpdate(Update),
+    CompareUsers(namesakes::Comparison),
+    UsersCompared(namesakes::Compared),
 }
 
 impl Joining {
@@ -71,6 +76,21 @@ impl Joining {
             }
             // A refresh that outlasted the trust in its peer may have brought the users back.
             followed.take_if(|_| has_left);
+        }
+    }
+
+    /// Answers a peer's [`Message`]. Returns `None` for any other request, and if the local store is too old for polls.
+    pub(super) async fn answer_about_users(&self, visitor: &Visitor, question: &[u8]) -> Option<Vec<u8>> {
+        let peer = &visitor.peer.as_ref()?.peer;
+        let message: Message = serde_json::from_slice(question).ok()?;
+        let answer = match message {
+            Message::AccountPoll(poll) => self.answer_poll(peer, poll).await.transpose()?.map(Message::AccountUpdate),
+            Message::CompareUsers(asked) => self.answer_comparison(peer, asked).await.map(Message::UsersCompared),
+            Message::AccountUpdate(_) | Message::UsersCompared(_) => return None,
+        };
+        match answer {
+            Ok(message) => Some(message.to_bytes()),
+            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
         }
     }
 

@@ -7,7 +7,7 @@
 //!
 //! Each account is an `entry` of a `table`. A transaction edits only the entries in its `scope`, and `commit` writes those that
 //! changed (`stored`) and audits them (`describe`). `sharing` and `import` bring the accounts of other sites, whose names
-//! `source` keeps apart from local ones.
+//! `source` keeps apart from local ones. `namesakes` finds the user names that mean somebody else at another site.
 //!
 //! `assume` issues temporary credentials (`session`), also for web identities (`issuer`, `jwt`). `history` and `recreated`
 //! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
@@ -28,6 +28,7 @@ mod issuer;
 mod jwt;
 mod list;
 mod managed;
+mod namesakes;
 mod policy_warnings;
 mod principal;
 mod recreated;

@@ -1,25 +1,20 @@
 //! Answers the peers that ask for the users of this site.
-use super::Message;
 use crate::joining::Joining;
 use crate::joining::error::Error;
 use crate::joining::message::{Answer, Question};
 use crate::joining::verdict::Difference;
-use crate::peer::visit::{CALL_MAX, Visitor};
+use crate::peer::visit::CALL_MAX;
 use crate::rule::PeerDoc;
 use crate::store::AccountRequest;
-use storage_engine::account::sharing::{Request, Response};
+use storage_engine::account::sharing::{Poll, Request, Response, Update};
 use storage_engine::s3::provision::settings::{Fingerprint, FingerprintKind};
 
 impl Joining {
-    /// Answers a peer's poll. Returns `None` for any other request, and if the local store is too old for polls.
-    pub(in crate::joining) async fn answer_account_poll(&self, visitor: &Visitor, question: &[u8]) -> Option<Vec<u8>> {
-        let name = &visitor.peer.as_ref()?.peer;
-        let Ok(Message::AccountPoll(poll)) = serde_json::from_slice(question) else { return None };
-        let given = async { self.share(Request::Give { peer: self.receiver(name)?.site_id, poll }).await };
-        match given.await {
-            Ok(Some(Response::Update(update))) => Some(Message::AccountUpdate(update).to_bytes()),
-            Ok(_) => None,
-            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
+    /// Answers a peer's poll. Returns `None` if the local store is too old for polls.
+    pub(super) async fn answer_poll(&self, name: &str, poll: Poll) -> Result<Option<Update>, Error> {
+        match self.share(Request::Give { peer: self.receiver(name)?.site_id, poll }).await? {
+            Some(Response::Update(update)) => Ok(Some(update)),
+            _ => Ok(None),
         }
     }
 

@@ -180,7 +180,8 @@ impl Roster {
             }
         };
         // A session without a binding was issued by an earlier release, and therefore before any recorded reuse of a name.
-        let is_same_user = |user: &&Arc<User>| session.binding.is_some() || !self.recreated.0.contains_key(&user.name);
+        let is_same_user =
+            |user: &&Arc<User>| session.binding.is_some() || !self.recreated.since.contains_key(&user.name);
         let owner = owner.filter(is_same_user).ok_or(SignerError::Ended)?;
         match session.policy {
             None => Ok(owner.clone()),

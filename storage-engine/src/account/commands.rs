@@ -228,7 +228,7 @@ impl ManagedAccounts {
             AccountRequest::DisableUser { user, disabled } => self.user(&user)?.disabled = disabled,
             AccountRequest::Inherit { user } => {
                 let unknown = || format!("no earlier user named {user:?} is recorded, so there is nothing to inherit");
-                self.history.recreated.remove(&user).ok_or_else(unknown)?;
+                self.history.inherit(&user).then_some(()).ok_or_else(unknown)?;
             }
             AccountRequest::AddGroup { group, policies } => {
                 is_name("group", &group)?;

@@ -1,7 +1,8 @@
 //! Describes a change of the accounts for the audit log, without secrets. Pure.
 //!
 //! The text comes from the stored difference, so it is the same for every command and protocol.
-use super::entry::{Entry, Id};
+use super::entry::{Entry, Id, Kind};
+use super::history::NameHistory;
 use super::managed::ManagedKey;
 use super::table::Table;
 use sha2::{Digest, Sha256};
@@ -13,9 +14,8 @@ pub(super) fn changes(before: &Table, after: &Table, ids: &BTreeSet<Id>) -> Vec<
 }
 
 fn change(id: &Id, before: Option<&Entry>, after: Option<&Entry>) -> Option<String> {
-    if let Some(Entry::History(history)) = before {
-        let inherits = history.recreated.is_some() && !history.is_removed() && after.is_none();
-        return inherits.then(|| format!("gave {id} the buckets and grants of earlier users of that name"));
+    if id.kind == Kind::History {
+        return history_change(id, &NameHistory::of(before), &NameHistory::of(after));
     }
     let mut details = properties(after.or(before)?)?;
     let action = match (before, after) {
@@ -39,6 +39,17 @@ fn change(id: &Id, before: Option<&Entry>, after: Option<&Entry>) -> Option<Stri
         }
     };
     Some(details.iter().fold(format!("{action} {id}"), |line, (name, value)| format!("{line}; {name}={value}")))
+}
+
+fn history_change(id: &Id, before: &NameHistory, after: &NameHistory) -> Option<String> {
+    let mut parts = Vec::new();
+    if before.recreated.is_some() && !before.is_removed() && after.recreated.is_none() {
+        parts.push(format!("gave {id} the buckets and grants of earlier users of that name"));
+    }
+    if before.separate_sites() != after.separate_sites() {
+        parts.push(format!("changed {id}; ignores_acls_of={}", Vec::from_iter(after.separate_sites()).join(",")));
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 fn properties(entry: &Entry) -> Option<Vec<(&'static str, String)>> {

@@ -93,6 +93,13 @@ impl Entry {
     }
 }
 
+impl NameHistory {
+    /// Returns the history in an entry, or an empty one.
+    pub fn of(entry: Option<&Entry>) -> NameHistory {
+        if let Some(Entry::History(history)) = entry { history.clone() } else { NameHistory::default() }
+    }
+}
+
 pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("accounts have only maps with string keys")
 }

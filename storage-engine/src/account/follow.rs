@@ -4,6 +4,7 @@
 //! name is taken is skipped, so the peer's other changes, such as revoked keys, still take effect.
 use super::commands::is_valid_name;
 use super::managed::ManagedAccounts;
+use super::namesakes::are_namesakes;
 use super::roster::Declaration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -47,6 +48,11 @@ impl ManagedAccounts {
         self.localize(declared, &from, &mut theirs);
         self.remove_source(&from);
         theirs.set_source(&from);
+        for (name, user) in &theirs.users {
+            if let Some(own) = self.users.get(name) {
+                self.history.record_namesake(name, peer, are_namesakes(own, user));
+            }
+        }
         let mut left_out = Vec::new();
         let mut admits = |what: &str, name: &str, is_valid: bool, is_taken: bool| {
             if !is_valid {

@@ -29,11 +29,23 @@ pub struct History {
     removed: BTreeMap<String, Removed>,
     /// For each reused user name, the time at which it was given to its current user.
     pub(super) recreated: BTreeMap<String, Moment>,
+    /// For each user, the sites at which its name means another user.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    namesakes: BTreeMap<String, BTreeMap<String, Namesake>>,
     /// Entries were dropped from `removed`, so any new name may have been used before.
     has_overflowed: bool,
     /// Fields of a later version.
     #[serde(flatten)]
     unknown: Map<String, Value>,
+}
+
+/// Whether a user gets what the object ACLs of another site grant to its namesake there.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Namesake {
+    Separate,
+    /// An administrator has decided so, and later comparisons do not change that.
+    Inherited,
 }
 
 /// The part of the history that concerns one name.
@@ -42,11 +54,18 @@ pub struct History {
 pub(super) struct NameHistory {
     removed: Option<Removed>,
     pub recreated: Option<Moment>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    namesakes: BTreeMap<String, Namesake>,
 }
 
 impl NameHistory {
     pub fn recreated_at(moment: Moment) -> NameHistory {
-        NameHistory { removed: None, recreated: Some(moment) }
+        NameHistory { recreated: Some(moment), ..NameHistory::default() }
+    }
+
+    /// Returns the sites whose object ACLs mean somebody else by this name.
+    pub fn separate_sites(&self) -> BTreeSet<String> {
+        self.namesakes.iter().filter(|(_, it)| **it == Namesake::Separate).map(|(site, _)| site.clone()).collect()
     }
 
     pub fn is_removed(&self) -> bool {
@@ -115,12 +134,42 @@ impl History {
         for (name, removed) in std::mem::take(&mut self.removed) {
             names.entry(name).or_default().removed = Some(removed);
         }
+        for (name, namesakes) in std::mem::take(&mut self.namesakes) {
+            names.entry(name).or_default().namesakes = namesakes;
+        }
         names
     }
 
     pub(super) fn insert_name(&mut self, name: String, history: NameHistory) {
+        if !history.namesakes.is_empty() {
+            self.namesakes.insert(name.clone(), history.namesakes);
+        }
         self.removed.extend(history.removed.map(|removed| (name.clone(), removed)));
         self.recreated.extend(history.recreated.map(|since| (name, since)));
+    }
+
+    /// Records whether a name means another user at `site`. Returns whether this has newly separated the two.
+    pub(super) fn record_namesake(&mut self, name: &str, site: &str, is_namesake: bool) -> bool {
+        let sites = self.namesakes.entry(name.to_owned()).or_default();
+        let is_new = is_namesake && !sites.contains_key(site);
+        if is_new {
+            sites.insert(site.to_owned(), Namesake::Separate);
+        } else if !is_namesake {
+            sites.remove(site);
+        }
+        if sites.is_empty() {
+            self.namesakes.remove(name);
+        }
+        is_new
+    }
+
+    /// Gives a user what refers to earlier users and namesakes. Returns false if there are none.
+    pub(super) fn inherit(&mut self, name: &str) -> bool {
+        let mut has_changed = self.recreated.remove(name).is_some();
+        for namesake in self.namesakes.get_mut(name).into_iter().flat_map(BTreeMap::values_mut) {
+            has_changed |= std::mem::replace(namesake, Namesake::Inherited) == Namesake::Separate;
+        }
+        has_changed
     }
 
     fn record(&mut self, before: &BTreeMap<String, Identity>, after: &BTreeMap<String, Identity>, now: Moment) {
@@ -132,6 +181,7 @@ impl History {
             };
             if is_recreated {
                 self.recreated.insert(name.clone(), now);
+                self.namesakes.remove(name);
             }
         }
         for (name, identity) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
@@ -142,6 +192,7 @@ impl History {
         for (_, name) in by_age.iter().rev().skip(REMOVED_MAX) {
             self.removed.remove(name);
             self.recreated.remove(name);
+            self.namesakes.remove(name);
             self.has_overflowed = true;
         }
     }

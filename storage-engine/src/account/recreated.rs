@@ -2,16 +2,20 @@
 //!
 //! A bucket owner, an ACL or a bucket policy that was written before the present user was created means the earlier user.
 //! Such a reference is read as `NAME(deleted)`, which matches nobody. Stored data is never rewritten.
+//! Likewise, the object ACL of a site at which the name means another user is read with `NAME(at SITE)`.
 use crate::access::Acl;
 use crate::access::acl::Grantee;
 use crate::object::{Bucket, DocumentKind, Error, Objects};
-use crate::version::Hlc;
+use crate::version::{AccessList, Hlc};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Appended to the name of an earlier user. The CLI and resources do not allow parentheses in names.
 const DELETED: &str = "(deleted)";
+/// Follows the name of another site's user, before the ID of that site and a closing parenthesis.
+const AT_SITE: &str = "(at ";
 /// Condition keys whose values name a user.
 const USER_KEYS: [&str; 3] = ["aws:username", "aws:userid", "aws:principalarn"];
 
@@ -24,20 +28,25 @@ pub struct Moment {
     pub hlc: u64,
 }
 
-/// The user names that were reused, each with the moment at which it passed to its present user.
+/// The user names that do not always mean their present user.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct RecreatedUsers(pub(super) RedBlackTreeMapSync<String, Moment>);
+pub struct RecreatedUsers {
+    /// The moment at which each reused name passed to its present user.
+    pub(super) since: RedBlackTreeMapSync<String, Moment>,
+    /// The sites at which each name means another user.
+    pub(super) namesakes: RedBlackTreeMapSync<String, BTreeSet<String>>,
+}
 
 impl RecreatedUsers {
     /// Whether `name`, stored at time `written`, refers to an earlier user who had the same name.
     pub(super) fn meant_earlier_user(&self, name: &str, written: Hlc) -> bool {
-        self.0.get(name).is_some_and(|since| written.bits() < since.hlc)
+        self.since.get(name).is_some_and(|since| written.bits() < since.hlc)
     }
 
     /// Returns the recorded owner of a bucket. If the name has since passed to a new user, returns `NAME(deleted)`.
     pub fn owner(&self, bucket: &Bucket) -> Option<String> {
         let name = bucket.owner.as_ref()?;
-        let is_earlier = self.0.get(name).is_some_and(|since| bucket.created_millis < since.millis);
+        let is_earlier = self.since.get(name).is_some_and(|since| bucket.created_millis < since.millis);
         Some(if is_earlier { format!("{name}{DELETED}") } else { name.clone() })
     }
 
@@ -45,12 +54,26 @@ impl RecreatedUsers {
     /// `NAME(deleted)`.
     pub fn acl(&self, text: &str, written: Hlc) -> Acl {
         let mut acl = Acl::of_text(text);
-        let grantees = acl.grants.iter_mut().filter_map(|grant| match &mut grant.to {
-            Grantee::User(name) => Some(name),
-            _ => None,
-        });
-        for name in grantees.chain(&mut acl.owner).filter(|name| self.meant_earlier_user(name, written)) {
+        for name in users_of(&mut acl).filter(|name| self.meant_earlier_user(name, written)) {
             name.push_str(DELETED);
+        }
+        acl
+    }
+
+    /// Parses the ACL of an object, which another site may have written.
+    pub fn object_acl(&self, list: &AccessList) -> Acl {
+        let mut acl = Acl::of_text(&list.text);
+        for user in users_of(&mut acl) {
+            // A site that replaces an ACL keeps its owner as it was read there.
+            let qualified = user.strip_suffix(')').and_then(|rest| rest.split_once(AT_SITE));
+            let (name, site) = qualified.unwrap_or((user.as_str(), list.stamp.origin.as_str()));
+            *user = if self.namesakes.get(name).is_some_and(|sites| sites.contains(site)) {
+                format!("{name}{AT_SITE}{site})")
+            } else if self.meant_earlier_user(name, list.stamp.hlc) {
+                format!("{name}{DELETED}")
+            } else {
+                name.to_owned()
+            };
         }
         acl
     }
@@ -63,7 +86,7 @@ impl RecreatedUsers {
         let Some(document) = objects.stamped_document(bucket, kind).await? else { return Ok(None) };
         let written = document.stamp.hlc;
         Ok(document.text.map(|text| match kind {
-            _ if self.0.is_empty() => text,
+            _ if self.since.is_empty() => text,
             DocumentKind::Acl => self.acl(&text, written).to_text(),
             DocumentKind::Policy => self.policy(&text, written).unwrap_or(text),
             _ => text,
@@ -75,36 +98,59 @@ impl RecreatedUsers {
     fn policy(&self, text: &str, written: Hlc) -> Option<String> {
         let stored: Value = serde_json::from_str(text).ok()?;
         let mut policy = stored.clone();
-        for statement in one_or_many(policy.get_mut("Statement")?) {
-            let allows = statement["Effect"] == "Allow";
-            if let Some(principals) = statement.get_mut(if allows { "Principal" } else { "NotPrincipal" }) {
-                self.mark(principals, written);
+        visit_grantees(&mut policy, &mut |text| {
+            if self.meant_earlier_user(user_name(text), written) {
+                text.push_str(DELETED);
             }
-            let operators = statement.get_mut("Condition").and_then(Value::as_object_mut).into_iter().flatten();
-            for (_, keys) in operators.filter(|(operator, _)| allows != operator.contains("Not")) {
-                for (key, values) in keys.as_object_mut().into_iter().flatten() {
-                    if USER_KEYS.iter().any(|user_key| key.eq_ignore_ascii_case(user_key)) {
-                        self.mark(values, written);
-                    }
-                }
-            }
-        }
+        });
         (policy != stored).then(|| policy.to_string())
     }
+}
 
-    /// Marks the names and ARNs of earlier users within `value`.
-    fn mark(&self, value: &mut Value, written: Hlc) {
-        match value {
-            Value::String(text) => {
-                let name = text.split_once(":user/").map_or(text.as_str(), |(_, name)| name);
-                if self.meant_earlier_user(name, written) {
-                    text.push_str(DELETED);
+fn users_of(acl: &mut Acl) -> impl Iterator<Item = &mut String> {
+    let grantees = acl.grants.iter_mut().filter_map(|grant| match &mut grant.to {
+        Grantee::User(name) => Some(name),
+        _ => None,
+    });
+    grantees.chain(&mut acl.owner)
+}
+
+/// Returns the user names that a bucket policy allows something, or exempts from a Deny.
+pub fn grantees_of_policy(text: &str) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let mut policy: Value = serde_json::from_str(text).unwrap_or_default();
+    visit_grantees(&mut policy, &mut |text| _ = names.insert(user_name(text).to_owned()));
+    names
+}
+
+fn user_name(name_or_arn: &str) -> &str {
+    name_or_arn.split_once(":user/").map_or(name_or_arn, |(_, name)| name)
+}
+
+/// Calls `visit` with each user name or ARN that gains from being in a bucket policy.
+fn visit_grantees(policy: &mut Value, visit: &mut dyn FnMut(&mut String)) {
+    for statement in policy.get_mut("Statement").into_iter().flat_map(one_or_many) {
+        let allows = statement["Effect"] == "Allow";
+        if let Some(principals) = statement.get_mut(if allows { "Principal" } else { "NotPrincipal" }) {
+            visit_strings(principals, visit);
+        }
+        let operators = statement.get_mut("Condition").and_then(Value::as_object_mut).into_iter().flatten();
+        for (_, keys) in operators.filter(|(operator, _)| allows != operator.contains("Not")) {
+            for (key, values) in keys.as_object_mut().into_iter().flatten() {
+                if USER_KEYS.iter().any(|user_key| key.eq_ignore_ascii_case(user_key)) {
+                    visit_strings(values, visit);
                 }
             }
-            Value::Array(items) => items.iter_mut().for_each(|item| self.mark(item, written)),
-            Value::Object(fields) => fields.values_mut().for_each(|field| self.mark(field, written)),
-            _ => {}
         }
+    }
+}
+
+fn visit_strings(value: &mut Value, visit: &mut dyn FnMut(&mut String)) {
+    match value {
+        Value::String(text) => visit(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| visit_strings(item, visit)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| visit_strings(field, visit)),
+        _ => {}
     }
 }
 
@@ -122,7 +168,8 @@ mod tests {
 
     #[test]
     fn an_older_policy_loses_its_grants_and_exemptions_and_keeps_its_denials() {
-        let recreated = RecreatedUsers([("bob".to_owned(), Moment { millis: 0, hlc: 10 })].into_iter().collect());
+        let since = [("bob".to_owned(), Moment { millis: 0, hlc: 10 })].into_iter().collect();
+        let recreated = RecreatedUsers { since, ..RecreatedUsers::default() };
         let bob = json!({"AWS": ["arn:aws:iam:::user/ann", "arn:aws:iam:::user/bob"]});
         let when = |operator: &str| json!({operator: {"aws:UserName": "bob"}});
         for (effect, field, value, is_marked) in [
@@ -137,6 +184,7 @@ mod tests {
             ("Allow", "Condition", json!({"StringEquals": {"s3:prefix": "bob"}}), false),
         ] {
             let text = json!({"Statement": {"Effect": effect, field: value}}).to_string();
+            assert_eq!(grantees_of_policy(&text).contains("bob"), is_marked, "{text}");
             let expected = is_marked.then(|| text.replace("bob", "bob(deleted)"));
             assert_eq!(recreated.policy(&text, Hlc::from_bits(9)), expected, "{text}");
             assert_eq!(recreated.policy(&text, Hlc::from_bits(11)), None, "{text} was written for the new user");

@@ -9,15 +9,18 @@ mod partitions;
 
 use super::entry::{Id, Kind};
 use super::follow::source_of_peer;
+pub use super::namesakes::{Namesakes, UserDigests};
+pub use super::recreated::grantees_of_policy;
 use super::table::Table;
 use super::{AccountRequest, Accounts, ManagedAccounts};
+use crate::entropy;
 use crate::object::Error;
 use freshness::Freshness;
 use offer::Offers;
 use partitions::Partitions;
 pub use partitions::{Poll, Update};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
@@ -43,6 +46,12 @@ pub enum Request {
     Marker { peer: String },
     /// Returns the accounts for such a peer. `has_marker` is `None` if the peer could not be asked.
     Offer { peer: String, has_marker: Option<bool> },
+    /// Returns the digests of the named users, or of all users, for a peer to compare.
+    Digest { names: Option<BTreeSet<String>> },
+    /// Compares the users of a peer with those of this store.
+    Compare { users: UserDigests },
+    /// Records which names mean other users in the object ACLs of a peer.
+    Separate { peer: String, namesakes: Namesakes },
 }
 
 /// The response to a [`Request`].
@@ -57,6 +66,10 @@ pub enum Response {
     Update(Update),
     Marker(String),
     Offer(ManagedAccounts),
+    Digests(Vec<UserDigests>),
+    Namesakes(Namesakes),
+    /// The users whose namesakes were not known before.
+    Separated(Vec<String>),
 }
 
 #[derive(Default)]
@@ -126,9 +139,35 @@ impl Accounts {
                 lock(freshness).polled(&peer, problem, now);
                 Response::Offer(offer)
             }
+            Request::Digest { names } => {
+                let (declared, table) = self.snapshot();
+                Response::Digests(UserDigests::of(&entropy::id().to_string(), names, &declared, &table.whole()))
+            }
+            Request::Compare { users } => {
+                let (declared, table) = self.snapshot();
+                Response::Namesakes(users.compare(&declared, &table.whole()))
+            }
+            Request::Separate { peer, namesakes } => {
+                Response::Separated(Box::pin(self.separate(&peer, &namesakes)).await?)
+            }
         };
         self.show_trouble();
         Ok(response)
+    }
+
+    async fn separate(&self, peer: &str, namesakes: &Namesakes) -> Result<Vec<String>, Error> {
+        self.commit(&source_of_peer(peer), |steps| {
+            let mut separated = Vec::new();
+            for (name, is_namesake) in namesakes {
+                if steps.declared.has_user(name) || steps.draft.table.get(&Id::new(Kind::User, name)).is_some() {
+                    steps.draft.edit([Id::new(Kind::History, name)].into(), |part| {
+                        separated.extend(part.history.record_namesake(name, peer, *is_namesake).then(|| name.clone()));
+                    });
+                }
+            }
+            Ok(separated)
+        })
+        .await
     }
 
     fn own_partitions(&self) -> Arc<Partitions> {

@@ -2,6 +2,7 @@
 use super::{Key, Roster};
 use crate::access::{self, AccessRequest, NamedPolicy, Owner, Policy, Terms, User, canned_actions};
 use crate::account::entry::{Entry, Id, Kind};
+use crate::account::history::NameHistory;
 use crate::account::managed::{ManagedKey, ManagedUser};
 use crate::account::session::Mint;
 use crate::account::source::Source;
@@ -54,7 +55,7 @@ impl Roster {
         }
         match id.kind {
             Kind::Common => self.mint = table.common().and_then(|common| common.session_secret.clone()).map(Mint::new),
-            Kind::History => self.resolve_history(name, entry),
+            Kind::History => self.resolve_history(name, &NameHistory::of(entry)),
             Kind::Policy => self.users.set_policy(name, None),
             Kind::Group => _ = self.groups.remove_mut(name),
             Kind::User => {
@@ -83,14 +84,21 @@ impl Roster {
         Ok(())
     }
 
-    fn resolve_history(&mut self, name: &str, entry: Option<&Entry>) {
-        let since = if let Some(Entry::History(history)) = entry { history.recreated } else { None };
+    fn resolve_history(&mut self, name: &str, history: &NameHistory) {
         // Cached bucket policies are read again whenever this pointer changes.
-        if self.recreated.0.get(name) != since.as_ref() {
-            let recreated = &mut Arc::make_mut(&mut self.recreated).0;
-            match since {
+        if self.recreated.since.get(name) != history.recreated.as_ref() {
+            let recreated = &mut Arc::make_mut(&mut self.recreated).since;
+            match history.recreated {
                 Some(since) => recreated.insert_mut(name.to_owned(), since),
                 None => _ = recreated.remove_mut(name),
+            }
+        }
+        let sites = Some(history.separate_sites()).filter(|sites| !sites.is_empty());
+        if self.recreated.namesakes.get(name) != sites.as_ref() {
+            let namesakes = &mut Arc::make_mut(&mut self.recreated).namesakes;
+            match sites {
+                Some(sites) => namesakes.insert_mut(name.to_owned(), sites),
+                None => _ = namesakes.remove_mut(name),
             }
         }
     }
@@ -158,6 +166,10 @@ impl Roster {
         let Some(mut user) = user.cloned() else { return Ok(()) };
         if self.users.by_key(&id.access_key).is_some() {
             return Err(format!("the {id} is already in use; choose another access key"));
+        }
+        // Anybody could sign with an empty secret, which an export has after its secrets were removed.
+        if key.secret_key.0.is_empty() {
+            return Err(format!("the {id} has no secret key"));
         }
         if let Some(restriction) = &key.restriction {
             let session = self.policies_of(table, id, std::slice::from_ref(&restriction.policy))?.pop();

@@ -36,7 +36,7 @@ const GRANT_HEADERS: [(&str, Permission); 5] = [
 impl BucketRules {
     /// The ACL of a version in this bucket.
     pub fn acl_of(&self, version: &Version) -> Cow<'static, Acl> {
-        let stored = version.access.as_ref().map(|list| self.recreated.acl(&list.text, list.stamp.hlc));
+        let stored = version.access.as_ref().map(|list| self.recreated.object_acl(list));
         stored.map_or(Cow::Borrowed(&PRIVATE), Cow::Owned)
     }
 }
