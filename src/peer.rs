@@ -2,11 +2,14 @@
 //! streams acknowledgements back.
 //!
 //! `peer/client.rs` is the sender, `peer/server.rs` is the receiver and `peer/frame.rs` is the wire format. Links
-//! decide what to send, and the [`Receiver`] decides what to accept.
+//! decide what to send, and the [`Receiver`] decides what to accept. On a long or slow link, bulk data uses a second session of
+//! the same protocol over many connections (`peer/pool.rs`).
 pub mod client;
 pub mod connection;
 pub mod frame;
+mod pool;
 pub mod server;
+mod socket;
 pub mod visit;
 
 use crate::link::Why;

@@ -38,8 +38,10 @@ use storage_engine::version::Origin;
 /// The maximum number of versions in flight on one link. At a 200 ms round trip this allows about 20,000 versions per second,
 /// or fewer if the stores are slow.
 pub const WINDOW_VERSIONS: usize = 4096;
-/// Maximum bytes in flight on one link: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
+/// Maximum bytes in flight on one link to an external target: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
 pub const WINDOW_BYTES: u64 = 32 << 20;
+/// The same for a link to a peer site. On a lossy link, a version takes several round trips.
+const SITE_WINDOW_BYTES: u64 = 96 << 20;
 
 /// All valid resources of one namespace, by name.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -395,7 +397,7 @@ impl RuleSet {
 /// Returns the settings of the link from `rule` to `destination`.
 ///
 /// Limits that several links share (those of the rule, the peer and the site) are not included: `replicator/send/limits.rs`
-/// enforces them. A link of a bulk rule may have only a quarter as much in flight, which leaves bandwidth for interactive
+/// enforces them. A link of a bulk rule may have only a quarter as much in flight (to a site, half the bytes), which leaves bandwidth for interactive
 /// links to the same peer.
 ///
 /// `yields_to` is left empty: it depends on other rules ([`RuleSet::higher`]).
@@ -419,7 +421,10 @@ pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far
         by_arrival: matches!(far, FarDoc::S3(_)) && !rule.is_import(),
         bandwidth: destination.bandwidth,
         window_versions: (window_versions / share).max(1),
-        window_bytes: window_bytes / share as u64,
+        window_bytes: match far {
+            FarDoc::Site(_) => SITE_WINDOW_BYTES / share.min(2) as u64,
+            FarDoc::S3(_) => window_bytes / share as u64,
+        },
         brake: Some(rule.brake),
         brake_release: rule.brake_release,
         suspend: site.suspend || far.is_suspended() || rule.suspend || destination.suspend,

@@ -1,46 +1,55 @@
 //! The sending side of the peer protocol: one multiplexed connection to a peer, with many versions in flight and
-//! acknowledgements in any order.
+//! acknowledgements in any order. `client/pooling.rs` adds a second session for bulk data where the link needs one.
 //!
 //! Links decide what to send and when to retry. The client does not reconnect: the owner of a [`Connection`]
 //! (`replicator/send/line.rs`) waits for [`Connection::closed`] and then connects again.
 mod abilities;
+mod dial;
+mod flow;
+mod members;
+pub(crate) mod meter;
+mod pooling;
 mod pulse;
 mod push;
 mod requests;
 
 use super::Ack;
-use super::connection::{self, Ended, FrameReader, HANDSHAKE_MAX, Outbox, PING_INTERVAL, SILENCE_MAX};
+use super::connection::{
+    self, Ended, FrameReader, Outbox, PING_INTERVAL, POOLED_OUTBOX_BYTES, SENDER_SILENCE_MAX, SILENCE_MAX,
+};
 use super::frame::read::ReadAnswer;
 use super::frame::reconcile::Answer;
-use super::frame::{Frame, Hello, Message, PROTOCOL_VERSION, Windows, frame_bytes, release_among};
-use crate::report::cause::PeerCause;
+use super::frame::{Frame, Hello, Message, frame_bytes};
+use super::pool::Pool;
 use abilities::Abilities;
 pub use abilities::Drilling;
-use async_trait::async_trait;
+pub use dial::{Dial, DialError, PeerClient};
+use dial::{Greeting, Opener};
+use flow::{Flow, check_credit};
+use meter::Meter;
+use pooling::Pooling;
+pub(crate) use pooling::Priority;
 use pulse::Pulse;
-use rustls::CertificateError;
-use rustls::pki_types::ServerName;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
-use storage_engine::identity::{self, Identity};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long a stopped connection may take to send its last frames.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
-/// The maximum number of chunks of large versions in flight on one connection. Each is held in memory and has its own stream.
+/// The maximum number of chunks of large versions that are held in memory for one peer.
 const PIECES_AT_ONCE: usize = 4;
-/// The most bytes of small bodies that are being read or wait for the outbox, on one connection.
-const READ_AHEAD_BYTES: usize = 8 << 20;
-/// The most reads under way on one connection: half a MiB each, and no more than the other end lets wait.
-const READS_AT_ONCE: usize = 16;
+/// The ranges of half a MiB that all readers of a distant peer together may request ahead, beyond a few each.
+const EXTRA_READS: usize = 88;
+/// A peer may be silent for this many round trips, in which TCP retransmits a packet about three times.
+const SILENT_ROUND_TRIPS_MAX: u32 = 20;
+/// The first pings follow each other without a pause, to find the shortest round trip before data fills a queue.
+const FIRST_PINGS: u64 = 3;
 
 /// The peer to connect to, and how it must identify itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,220 +111,25 @@ impl Error {
     }
 }
 
-/// A failed attempt to connect to a peer, with its cause.
-#[derive(Debug)]
-pub struct DialError {
-    pub cause: PeerCause,
-    pub error: Error,
-}
-
-impl DialError {
-    fn unreachable(target: &Target, cause: PeerCause, reason: impl ToString) -> Self {
-        DialError { cause, error: Error::Unreachable { endpoint: target.endpoint.clone(), reason: reason.to_string() } }
-    }
-
-    fn wrong_identity(target: &Target, cause: PeerCause, reason: impl ToString) -> Self {
-        DialError {
-            cause,
-            error: Error::WrongIdentity { endpoint: target.endpoint.clone(), reason: reason.to_string() },
-        }
-    }
-
-    /// Classifies an error of the TLS handshake.
-    fn of_handshake(target: &Target, error: &std::io::Error) -> Self {
-        let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
-            let is_hang_up = error.kind() == std::io::ErrorKind::UnexpectedEof;
-            return DialError::unreachable(
-                target,
-                if is_hang_up { PeerCause::Tls } else { PeerCause::Unreachable },
-                error,
-            );
-        };
-        let cause = match tls {
-            rustls::Error::InvalidCertRevocationList(_)
-            | rustls::Error::InvalidCertificate(CertificateError::ExpiredRevocationListContext { .. }) => {
-                PeerCause::RevocationList
-            }
-            rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => PeerCause::Identity,
-            _ => PeerCause::Tls,
-        };
-        DialError::wrong_identity(target, cause, error)
-    }
-}
-
-/// Opens connections to peers. Simulations implement it to replace TCP.
-#[async_trait]
-pub trait Dial: Send + Sync + 'static {
-    /// Connects to a peer over this implementation's transport, authenticates both ends and exchanges Hello frames.
-    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error>;
-
-    /// Connects like [`Dial::dial`], and names the cause of a failure. The default knows only the kind of error.
-    async fn dial_with_cause(
-        &self,
-        target: &Target,
-        identity: &Identity,
-        tasks: &TaskTracker,
-    ) -> Result<Connection, DialError> {
-        self.dial(target, identity, tasks).await.map_err(|error| match error {
-            Error::WrongIdentity { .. } => DialError { cause: PeerCause::Identity, error },
-            _ => DialError { cause: PeerCause::Unreachable, error },
-        })
-    }
-}
-
-/// The default [`Dial`] implementation, which connects to peers over TCP.
-pub struct PeerClient;
-
-#[async_trait]
-impl Dial for PeerClient {
-    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
-        PeerClient::connect(target, identity, tasks).await
-    }
-
-    async fn dial_with_cause(
-        &self,
-        target: &Target,
-        identity: &Identity,
-        tasks: &TaskTracker,
-    ) -> Result<Connection, DialError> {
-        establish(open_tcp(target), target, identity, tasks).await
-    }
-}
-
-impl PeerClient {
-    /// Connects, authenticates both ends and exchanges Hello, within 10 s.
-    ///
-    /// Two tasks of the connection run on `tasks` until it is closed or dropped.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`], [`Error::WrongIdentity`]. Dropping the future leaves nothing behind.
-    pub async fn connect(target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
-        PeerClient::connect_over(open_tcp(target), target, identity, tasks).await
-    }
-
-    /// Connects to a peer over the stream that `opening` returns, authenticates both ends and exchanges Hello frames.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`]: the connection failed. [`Error::WrongIdentity`]: the server is not the expected site.
-    pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-        opening: impl Future<Output = std::io::Result<S>>,
-        target: &Target,
-        identity: &Identity,
-        tasks: &TaskTracker,
-    ) -> Result<Connection, Error> {
-        establish(opening, target, identity, tasks).await.map_err(|failed| failed.error)
-    }
-}
-
-async fn open_tcp(target: &Target) -> std::io::Result<TcpStream> {
-    let tcp = TcpStream::connect(&target.endpoint).await?;
-    tcp.set_nodelay(true)?;
-    Ok(tcp)
-}
-
-/// Completes the handshakes within [`HANDSHAKE_MAX`], and starts the connection's tasks.
-async fn establish<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-    opening: impl Future<Output = std::io::Result<S>>,
-    target: &Target,
-    identity: &Identity,
-    tasks: &TaskTracker,
-) -> Result<Connection, DialError> {
-    let timed_out = |_| DialError::unreachable(target, PeerCause::Unreachable, "the connection attempt timed out");
-    let opened = tokio::time::timeout(HANDSHAKE_MAX, open(opening, target, identity)).await.map_err(timed_out)??;
-    Ok(Connection::start(opened, tasks))
-}
-
-/// A connection after Hello.
-struct Opened<S> {
-    line: WriteHalf<TlsStream<S>>,
-    reader: FrameReader<ReadHalf<TlsStream<S>>>,
-    windows: Windows,
-    abilities: Abilities,
-    release: Option<String>,
-    /// Unix milliseconds.
-    certificate_until: u64,
-}
-
-async fn open<S: AsyncRead + AsyncWrite + Unpin>(
-    opening: impl Future<Output = std::io::Result<S>>,
-    target: &Target,
-    identity: &Identity,
-) -> Result<Opened<S>, DialError> {
-    let unreachable = |reason: String| DialError::unreachable(target, PeerCause::Unreachable, reason);
-    let wrong_identity = |cause, reason: String| DialError::wrong_identity(target, cause, reason);
-    let name = ServerName::try_from(target.server_name.clone())
-        .map_err(|err| wrong_identity(PeerCause::Unreachable, err.to_string()))?;
-    let stream = opening.await.map_err(|err| unreachable(err.to_string()))?;
-    let connecting = TlsConnector::from(identity.configs().client).connect(name, stream);
-    let line = connecting.await.map_err(|err| DialError::of_handshake(target, &err))?;
-    let named = identity::subject_of(line.get_ref().1.peer_certificates())
-        .map_err(|err| wrong_identity(PeerCause::Identity, err.to_string()))?;
-    if !target.identities.contains(&named.uri) {
-        return Err(wrong_identity(PeerCause::Identity, format!("its certificate was issued for {}", named.uri)));
-    }
-    let (read, mut line) = tokio::io::split(line);
-    let hello = hello(&target.site, Vec::new()).encode().map_err(|err| unreachable(err.to_string()))?;
-    line.write_all(&hello).await.map_err(|err| unreachable(err.to_string()))?;
-    line.flush().await.map_err(|err| unreachable(err.to_string()))?;
-    let mut reader = FrameReader::new(read, SILENCE_MAX, Arc::new(AtomicU64::new(0)));
-    let (answer, _) = reader
-        .next()
-        .await
-        .map_err(|err| DialError::unreachable(target, err.cause(), format!("no Hello frame received: {err}")))?;
-    let (windows, features) = match answer.message {
-        Message::Hello(hello) if hello.site != target.peer_site => {
-            return Err(wrong_identity(
-                PeerCause::SiteId,
-                format!("it reports site ID {}, which is not the siteID of the Peer resource", hello.site),
-            ));
-        }
-        Message::Hello(Hello {
-            versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
-            windows: Some(windows),
-            features,
-            ..
-        }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
-        Message::Goodbye(reason) => {
-            let cause = PeerCause::of_message(&reason);
-            return Err(DialError::unreachable(target, cause, format!("the peer closed the connection: {reason}")));
-        }
-        _ => {
-            return Err(DialError::unreachable(
-                target,
-                PeerCause::Protocol,
-                "the peer uses an incompatible protocol version",
-            ));
-        }
-    };
-    let (abilities, certificate_until) = (Abilities::of(&features), named.not_after_millis);
-    Ok(Opened { line, reader, windows, abilities, release: release_among(&features), certificate_until })
-}
-
-fn hello(site: &str, links: Vec<String>) -> Frame {
-    let versions = (PROTOCOL_VERSION, PROTOCOL_VERSION);
-    Frame::connection(Message::Hello(Hello { versions, site: site.into(), links, ..Hello::default() }))
-}
-
 /// An open connection to a peer, shared by concurrent transfers. Dropping it closes the connection.
 pub struct Connection {
     shared: Arc<Shared>,
+    opener: Option<Opener>,
 }
 
+/// One session of the protocol, over the main connection or over a pool.
 struct Shared {
     outbox: Outbox,
-    windows: Windows,
+    flow: Flow,
     abilities: Abilities,
     release: Option<String>,
-    pieces: Semaphore,
-    reads: Arc<Semaphore>,
-    /// Bytes that may still be sent on this connection before the receiver gives credit back.
-    credit: Arc<Semaphore>,
-    read_ahead: Arc<Semaphore>,
-    /// One permit per version that may still be in flight.
-    slots: Arc<Semaphore>,
-    /// Limits streamed bodies in flight. Their windows together leave a quarter of the connection's window free, so
-    /// bodies that the receiver reads slowly never hold up everything else.
-    bodies: Semaphore,
+    pieces: Arc<Semaphore>,
+    extra_reads: Arc<Semaphore>,
+    /// In the main session, the way to the pooled one.
+    pooling: OnceLock<Pooling>,
+    /// In the pooled session, its pool.
+    pool: Option<Pool>,
+    meter: Arc<Meter>,
     waiting: Mutex<Waiting>,
     pulse: Pulse,
     /// When the peer's certificate expires, Unix milliseconds.
@@ -350,26 +164,31 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Connection {
-    fn start<S>(opened: Opened<S>, tasks: &TaskTracker) -> Self
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let Opened { mut line, mut reader, windows, abilities, release, certificate_until } = opened;
-        let (outbox, mut outgoing) = connection::outbox();
-        let turns = (windows.connection_bytes / windows.stream_bytes * 3 / 4).max(1);
+    fn start(
+        (reader, mut line): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
+        greeting: Greeting,
+        meter: Arc<Meter>,
+        pool: Option<Pool>,
+        tasks: &TaskTracker,
+    ) -> Self {
+        let Greeting { windows, abilities, release, certificate_until, round_trip, .. } = greeting;
+        let ((outbox, mut outgoing), silence_max) = match pool {
+            Some(_) => (connection::outbox_of(POOLED_OUTBOX_BYTES), SENDER_SILENCE_MAX),
+            None => (connection::outbox(), SILENCE_MAX),
+        };
+        let mut reader = FrameReader::new(reader, silence_max, Arc::default());
         let shared = Arc::new(Shared {
             outbox,
-            windows,
+            flow: Flow::new(windows, pool.is_some()),
             abilities,
             release,
-            pieces: Semaphore::new(PIECES_AT_ONCE),
-            reads: Arc::new(Semaphore::new(READS_AT_ONCE)),
-            credit: Arc::new(Semaphore::new(windows.connection_bytes as usize)),
-            read_ahead: Arc::new(Semaphore::new(READ_AHEAD_BYTES)),
-            slots: Arc::new(Semaphore::new(windows.streams as usize)),
-            bodies: Semaphore::new(turns as usize),
+            pieces: Arc::new(Semaphore::new(PIECES_AT_ONCE)),
+            extra_reads: Arc::new(Semaphore::new(EXTRA_READS)),
+            pooling: OnceLock::new(),
+            pool,
+            meter,
             waiting: Mutex::default(),
-            pulse: Pulse::new(),
+            pulse: Pulse::new(round_trip),
             certificate_until,
             leaving: AtomicBool::new(false),
             ended: watch::Sender::new(None),
@@ -398,7 +217,7 @@ impl Connection {
             let ended = reading.stop.run_until_cancelled(reading.read(&mut reader)).await;
             reading.end(ended.unwrap_or(Ended::Stopped));
         });
-        Connection { shared }
+        Connection { shared, opener: None }
     }
 
     /// Whether the peer supports chunked transfer of large versions.
@@ -426,6 +245,11 @@ impl Connection {
     /// memory. Fails with [`Error::PeerGone`] if the connection ends.
     pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
         self.shared.pieces.acquire().await.map_err(|_| self.shared.gone())
+    }
+
+    /// Waits like [`Connection::piece_turn`], for a permit that can be kept with the chunk's data.
+    pub(crate) async fn owned_piece_turn(&self) -> Result<OwnedSemaphorePermit, Error> {
+        self.shared.pieces.clone().acquire_owned().await.map_err(|_| self.shared.gone())
     }
 
     /// Resolves when the connection has ended, with the reason; immediately if it already has.
@@ -487,13 +311,30 @@ impl Shared {
             let handled = tokio::select! {
                 frame = reader.next() => frame.and_then(|(frame, cost)| self.on_frame(frame, cost)),
                 _ = ping.tick() => {
-                    self.outbox.control(&Frame::connection(Message::Ping(self.pulse.ping())));
+                    self.ping_after(Duration::ZERO);
                     Ok(())
                 }
             };
-            if let Err(ended) = handled {
-                return ended;
+            match handled {
+                Err(Ended::Silent) if reader.extend_timeout(|heard_at| self.down_at(heard_at)) => {}
+                Err(ended) => return ended,
+                Ok(()) => {}
             }
+        }
+    }
+
+    /// Returns when a peer that was last heard at `heard_at` counts as down. Progress of its pool shows that the link is only
+    /// congested.
+    fn down_at(&self, heard_at: Instant) -> Instant {
+        let alive_at = self.pool_snapshot().and_then(|pool| pool.busy_at).map_or(heard_at, |at| at.max(heard_at));
+        let silence_max = SILENCE_MAX.max(self.pulse.round_trip().base * SILENT_ROUND_TRIPS_MAX);
+        (alive_at + silence_max).min(heard_at + SENDER_SILENCE_MAX)
+    }
+
+    /// Sends a ping if the last one is at least `pause` old.
+    fn ping_after(&self, pause: Duration) {
+        if self.pulse.since_ping() >= pause {
+            self.outbox.control(&Frame::connection(Message::Ping(self.pulse.ping())));
         }
     }
 
@@ -520,6 +361,9 @@ impl Shared {
             }
             Message::Pong { number, clock_millis } => {
                 self.pulse.pong(number, clock_millis);
+                if number < FIRST_PINGS && self.pooling.get().is_some() {
+                    self.ping_after(Duration::ZERO);
+                }
             }
             Message::Goodbye(reason) => {
                 self.leaving.store(true, Ordering::Release);
@@ -556,21 +400,15 @@ impl Shared {
         Ok(())
     }
 
-    /// Adds credit, but never more than the window, whatever the other end says.
     fn on_credit(&self, stream: u32, bytes: usize) -> Result<(), Ended> {
-        let (window, size) = if stream == 0 {
-            (self.credit.clone(), self.windows.connection_bytes)
-        } else {
-            match locked(&self.waiting).streams.get(&stream) {
-                Some(Waiter::Push { credit, .. }) => (credit.clone(), self.windows.stream_bytes),
-                // The version was acked in the meantime.
-                _ => return Ok(()),
-            }
-        };
-        if window.available_permits() + bytes > size as usize {
-            return Err(Ended::Protocol("the peer returned more flow-control credit than was used"));
+        if stream == 0 {
+            return self.flow.add_credit(bytes);
         }
-        window.add_permits(bytes);
+        // Without a waiter, the version was acknowledged in the meantime.
+        if let Some(Waiter::Push { credit, .. }) = locked(&self.waiting).streams.get(&stream) {
+            check_credit(credit, bytes, self.flow.windows.stream_bytes)?;
+            credit.add_permits(bytes);
+        }
         Ok(())
     }
 
@@ -578,7 +416,7 @@ impl Shared {
     fn end(&self, ended: Ended) {
         self.ended.send_if_modified(|seen| {
             let first = seen.is_none();
-            seen.get_or_insert(ended);
+            seen.get_or_insert(ended.clone());
             first
         });
         self.stop.cancel();
@@ -592,12 +430,9 @@ impl Shared {
                 credit.close();
             }
         }
-        self.credit.close();
-        self.read_ahead.close();
-        self.slots.close();
-        self.bodies.close();
+        self.flow.close();
         self.pieces.close();
-        self.reads.close();
         self.outbox.close();
+        self.close_pool(&ended);
     }
 }

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 /// The ping interval. Two pings fit in [`SILENCE_MAX`], so one late response does not cause a timeout.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The idle timeout after which a sender considers its peer down. Any received byte resets it, so slow connections stay
-/// up.
+/// up. It is extended on a very long link, and while the peer's connection pool makes progress.
 pub const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The idle timeout after which a receiver closes the connection. It is longer than the sender's, because the receiver
-/// is not waiting for anything.
-pub const SENDER_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// is not waiting for anything, and TCP can need this long to repair repeated losses on a congested link.
+pub const SENDER_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The combined timeout for TCP connect, TLS handshake and Hello, so that an idle client cannot hold a connection slot.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// The maximum size of a Data frame, small enough for many transfers to interleave on a slow connection.
@@ -28,6 +28,14 @@ pub const INLINE_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of frames that wait for the writer; further senders wait in their own tasks. Twice the largest
 /// inline body, so that one is written while the next is prepared.
 const OUTBOX_BYTES: usize = 2 << 20;
+/// The same for a pooled session, whose link may be so slow that an urgent frame must not find more ahead of it.
+pub(super) const POOLED_OUTBOX_BYTES: usize = 2 * DATA_BYTES_MAX + 1024;
+/// How many bodies of each of the two priorities a sender may have partly sent in a pooled session.
+pub(super) const POOLED_BODIES_PER_PRIORITY: usize = 6;
+/// The most reads that may wait or be answered in a pooled session.
+pub(super) const POOLED_READS_MAX: usize = 256;
+/// The most credit that a receiver collects before it returns it. A sender may be using only a part of a large window.
+const OWED_BYTES_MAX: u64 = 1 << 20;
 /// Waiting frames are joined into one write of up to about this size: 16 TLS records.
 const WRITE_BYTES: usize = 256 << 10;
 /// The most control frames that may wait for an end that does not read them. One that respects its windows causes at
@@ -88,6 +96,7 @@ pub struct Outbox {
     /// Put, Data, End. Bounded by `room`; an End needs no room, and each stream has only one.
     data: mpsc::UnboundedSender<(Bytes, Option<OwnedSemaphorePermit>)>,
     room: Arc<Semaphore>,
+    size_bytes: usize,
 }
 
 /// The receiving end of an [`Outbox`], from which the connection's writer task takes frames.
@@ -103,9 +112,14 @@ pub struct Outgoing {
 
 /// Creates an empty [`Outbox`] and the receiving end for the connection's writer task.
 pub fn outbox() -> (Outbox, Outgoing) {
+    outbox_of(OUTBOX_BYTES)
+}
+
+/// Creates an [`Outbox`] for `size_bytes` of data frames.
+pub(super) fn outbox_of(size_bytes: usize) -> (Outbox, Outgoing) {
     let (control, control_rx) = mpsc::unbounded_channel();
     let (data, data_rx) = mpsc::unbounded_channel();
-    let room = Arc::new(Semaphore::new(OUTBOX_BYTES));
+    let room = Arc::new(Semaphore::new(size_bytes));
     let control_waiting = Arc::new(AtomicUsize::new(0));
     let outgoing = Outgoing {
         control: control_rx,
@@ -114,7 +128,7 @@ pub fn outbox() -> (Outbox, Outgoing) {
         buffer: BytesMut::with_capacity(2 * WRITE_BYTES),
         large: Bytes::new(),
     };
-    (Outbox { control, control_waiting, data, room }, outgoing)
+    (Outbox { control, control_waiting, data, room, size_bytes }, outgoing)
 }
 
 impl Outbox {
@@ -144,7 +158,7 @@ impl Outbox {
 
     /// Waits for space in the outbox, in FIFO order. Cancel-safe.
     pub async fn room(&self, bytes: &Bytes) -> Result<OwnedSemaphorePermit, Ended> {
-        let wanted = u32::try_from(bytes.len().min(OUTBOX_BYTES)).expect("the outbox is below 4 GiB");
+        let wanted = u32::try_from(bytes.len().min(self.size_bytes)).expect("the outbox is below 4 GiB");
         self.room.clone().acquire_many_owned(wanted).await.map_err(|_| Ended::Stopped)
     }
 
@@ -237,6 +251,32 @@ impl Outgoing {
     }
 }
 
+/// Reads the first frame of a connection and not a byte more, because a pool's records may follow. Also returns the frame's size.
+///
+/// # Errors
+/// [`Ended`]: no valid frame came.
+pub(super) async fn read_first_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<(Frame, u64), Ended> {
+    let mut buffer = BytesMut::new();
+    loop {
+        if let Some((frame, cost)) = Frame::decode(&mut buffer)? {
+            return Ok((frame, frame::frame_bytes(cost)));
+        }
+        let missing = frame::missing_bytes(&buffer)?;
+        if (&mut *stream).take(missing as u64).read_buf(&mut buffer).await? == 0 {
+            return Err(Ended::Closed);
+        }
+    }
+}
+
+/// Writes the first frame of a connection.
+///
+/// # Errors
+/// [`Ended`]: the connection broke.
+pub(super) async fn write_first_frame(stream: &mut (impl AsyncWrite + Unpin), message: Message) -> Result<(), Ended> {
+    stream.write_all(&Frame::connection(message).encode()?).await?;
+    Ok(stream.flush().await?)
+}
+
 /// Reads frames from a connection.
 pub struct FrameReader<R> {
     line: R,
@@ -244,14 +284,22 @@ pub struct FrameReader<R> {
     silence_max: Duration,
     /// When the silence becomes too long. Only received bytes move it, not another call.
     silent_at: Instant,
+    heard_at: Instant,
     read: Arc<AtomicU64>,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that fails after `silence_max` without a byte, and adds the bytes it reads to `read`.
     pub fn new(line: R, silence_max: Duration, read: Arc<AtomicU64>) -> Self {
-        let silent_at = Instant::now() + silence_max;
-        FrameReader { line, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, read }
+        let heard_at = Instant::now();
+        let silent_at = heard_at + silence_max;
+        FrameReader { line, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, heard_at, read }
+    }
+
+    /// Moves the timeout to what `deadline` makes of the time of the last received byte. Returns whether that is still ahead.
+    pub(super) fn extend_timeout(&mut self, deadline: impl FnOnce(Instant) -> Instant) -> bool {
+        self.silent_at = deadline(self.heard_at);
+        self.silent_at > Instant::now()
     }
 
     /// Reads the next frame and returns it with its flow-control cost. Cancel-safe.
@@ -274,7 +322,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if count == 0 {
                 return Err(Ended::Closed);
             }
-            self.silent_at = Instant::now() + self.silence_max;
+            self.heard_at = Instant::now();
+            self.silent_at = self.heard_at + self.silence_max;
             self.read.fetch_add(count as u64, Ordering::Relaxed);
         }
     }
@@ -310,11 +359,11 @@ impl Window {
     }
 
     /// Records that received bytes were consumed. Returns the flow-control credit to send back once an eighth of the
-    /// window has accumulated. That threshold keeps the sender from stalling, and keeps the number of Credit frames
+    /// window or 1 MiB has accumulated. That threshold keeps the sender from stalling, and keeps the number of Credit frames
     /// low.
     pub fn consumed(&self, cost: usize) -> Option<u32> {
         let owed = self.owed.fetch_add(cost as u64, Ordering::AcqRel) + cost as u64;
-        if owed < self.size / 8 {
+        if owed < OWED_BYTES_MAX.min(self.size / 8) {
             return None;
         }
         let owed = self.owed.swap(0, Ordering::AcqRel);

@@ -9,6 +9,7 @@
 //! type.
 mod ack;
 pub mod bucket;
+mod compression;
 pub mod content;
 pub mod drill;
 mod hello;
@@ -19,11 +20,12 @@ pub mod roles;
 pub mod store;
 
 pub use ack::PIECES_MAX;
+pub(super) use compression::compress;
 pub use hello::{
     BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, FEATURES_MAX, Hello, LINKS_MAX, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES,
     PROTECTS, PROTOCOL_VERSION, READS, RECONCILES, RETURNS, UNDELETES, Windows,
 };
-pub(super) use hello::{release_among, release_feature};
+pub(super) use hello::{POOLS, PoolRole, release_among, release_feature};
 pub use put::{Put, PutBody};
 
 use super::Ack;
@@ -56,6 +58,8 @@ mod flag {
     pub const PUT_BODY_STREAMED: u8 = 2;
     pub const PUT_RELAYED: u8 = 4;
     pub const END_ABORT: u8 = 1;
+    /// The payload of a Put, Data or Found frame is compressed. Only pooled sessions use it.
+    pub const COMPRESSED: u8 = 128;
 }
 
 /// A list with a maximum length. A frame of 8 MiB can hold millions of empty values, and each takes far more memory
@@ -167,6 +171,15 @@ mod kind {
     pub const DRILL: u8 = 30;
     pub const CONTENTS: u8 = 40;
     pub const ROLES: u8 = 50;
+    pub const PADDING: u8 = 60;
+}
+
+/// A frame that only fills the link, to measure it. Its payload is skipped like that of an unknown frame.
+pub(super) const PADDING: u8 = kind::PADDING;
+
+/// Encodes a frame with `bytes` of padding.
+pub(super) fn padding(bytes: usize) -> Result<Bytes, Error> {
+    assemble(0, (kind::PADDING, 0, vec![0; bytes], None))
 }
 
 impl Frame {
@@ -197,8 +210,12 @@ impl Frame {
         let header = &frame[LENGTH_BYTES..];
         let (kind, flags) = (header[0], header[1]);
         let stream = u32::from_be_bytes([header[2], header[3], header[4], header[5]]);
-        let message = Message::parse(kind, flags, &frame.slice(LENGTH_BYTES + HEADER_BYTES..))?;
-        Ok(Some((Frame { stream, message }, credit_cost(&frame))))
+        let mut payload = frame.slice(LENGTH_BYTES + HEADER_BYTES..);
+        if flags & flag::COMPRESSED != 0 && matches!(kind, kind::PUT | kind::DATA | kind::FOUND) {
+            payload = compression::decompress(&payload)?;
+        }
+        let message = Message::parse(kind, flags, &payload)?;
+        Ok(Some((Frame { stream, message }, payload.len() + CREDIT_PER_FRAME)))
     }
 }
 
@@ -210,6 +227,11 @@ fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
         length if length < HEADER_BYTES => Err(Error::Malformed("the frame is shorter than a frame header".into())),
         length => Ok(Some(LENGTH_BYTES + length)),
     }
+}
+
+/// Returns how many more bytes are certain to belong to the incomplete frame in `buffer`.
+pub(super) fn missing_bytes(buffer: &[u8]) -> Result<usize, Error> {
+    Ok(announced(buffer)?.unwrap_or(LENGTH_BYTES) - buffer.len())
 }
 
 /// Reserves space for the next read in a buffer that holds no complete frame. A large frame gets an allocation of

@@ -2,15 +2,20 @@
 //!
 //! `server/session.rs` handles the frames of an authenticated peer, and the `Receiver` authorizes each version.
 //! `role/replication.rs` starts the server.
+mod pools;
 mod session;
 
 use super::Receiver;
-use super::connection::{self, Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX};
+use super::connection::{Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX, read_first_frame, write_first_frame};
 use super::frame::{
-    self, BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, Frame, Hello, LIVE_DRILLS, Message, ONE_WAY_DRILLS, PIECES,
-    PROTECTS, PROTOCOL_VERSION, READS, RECONCILES, RETURNS, UNDELETES, Windows,
+    self, BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, Hello, LIVE_DRILLS, Message, ONE_WAY_DRILLS, PIECES, POOLS,
+    PROTECTS, PROTOCOL_VERSION, PoolRole, READS, RECONCILES, RETURNS, UNDELETES, Windows,
 };
+use super::pool::PoolReader;
+use super::pool::budget::WINDOW_BYTES_TOTAL;
+use super::socket::tune_for_distance;
 use super::visit::{self, Reception};
+use pools::{Pools, Registration};
 use session::Session;
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +25,7 @@ use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::identity::{self, CaBundle, Identity};
 use storage_engine::listen::{ACCEPT_PAUSE, Activity, ConnectionSlots, OpenFileLimit, SlotLimits};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadHalf};
 use tokio::net::TcpListener;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
@@ -35,7 +40,7 @@ const STALL: Duration = Duration::from_secs(2);
 pub struct Settings {
     /// The flow-control windows of each connection.
     pub windows: Windows,
-    /// The maximum number of concurrent connections from all peers.
+    /// The maximum number of concurrent connections from all peers. A connection pool counts as one.
     pub connections_max: usize,
     /// The maximum number of concurrent store writes per connection. Further versions wait, bounded by flow control.
     pub receives_max: usize,
@@ -55,6 +60,22 @@ impl Default for Settings {
             receives_max: 256,
             lifetime: Duration::from_secs(3600),
             drain: Duration::from_secs(10),
+        }
+    }
+}
+
+impl Settings {
+    /// Returns the windows of a session. In a pool, data also waits for the slowest member, and a whole chunk of a large version
+    /// fits the window of its stream.
+    fn windows_of(&self, is_pooled: bool) -> Windows {
+        let Windows { connection_bytes, stream_bytes, streams } = self.windows;
+        if !is_pooled || connection_bytes as usize > WINDOW_BYTES_TOTAL / 3 {
+            return self.windows;
+        }
+        Windows {
+            connection_bytes: connection_bytes * 3,
+            stream_bytes: stream_bytes * 3,
+            streams: (streams * 3).min(1 << 20),
         }
     }
 }
@@ -193,6 +214,7 @@ impl Listen for TcpListener {
         let (tcp, from) = TcpListener::accept(self).await?;
         // If the caller is already gone, the first read will show it.
         tcp.set_nodelay(true).ok();
+        tune_for_distance(&tcp);
         Ok((tcp, from))
     }
 }
@@ -213,7 +235,11 @@ enum Caller<S> {
 
 /// An open connection.
 enum Opened<S> {
-    Session(Arc<Session>, FrameReader<ReadHalf<TlsStream<S>>>),
+    Session(Arc<Session>, ReadHalf<TlsStream<S>>),
+    /// The first member of a connection pool, with the pool's session.
+    Pool(Arc<Session>, PoolReader, Registration),
+    /// A further member, which has its own task.
+    Member,
     Visitor(TlsStream<S>, Option<KnownPeer>),
 }
 
@@ -231,6 +257,7 @@ impl Server {
             stall: STALL,
             waits_when_full: false,
         });
+        let pools = Pools::new();
         while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
@@ -244,7 +271,8 @@ impl Server {
                 self.counters.refuse(Refusal::ConnectionLimit);
                 continue;
             };
-            let connection = Box::pin(self.clone().serve(stream, from, slot.activity(), tasks.clone(), stop.clone()));
+            let connection =
+                Box::pin(self.clone().serve(stream, from, slot.activity(), pools.clone(), tasks.clone(), stop.clone()));
             let counters = self.counters.clone();
             tasks.spawn(async move {
                 if slot.run(connection).await.is_none() {
@@ -259,10 +287,11 @@ impl Server {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         from: SocketAddr,
         activity: Arc<Activity>,
+        pools: Arc<Pools>,
         tasks: TaskTracker,
         stop: CancellationToken,
     ) {
-        let opening = tokio::time::timeout(HANDSHAKE_MAX, self.clone().open(stream, from, tasks.clone()));
+        let opening = tokio::time::timeout(HANDSHAKE_MAX, self.clone().open(stream, from, &pools, &tasks));
         let opened = match stop.run_until_cancelled(opening).await {
             None => return,
             Some(opened) => opened.unwrap_or_else(|_| {
@@ -274,11 +303,13 @@ impl Server {
             }),
         };
         // An authenticated peer is never replaced by a new connection.
-        if matches!(opened, Ok(Opened::Session(..) | Opened::Visitor(_, Some(_)))) {
+        if matches!(opened, Ok(Opened::Session(..) | Opened::Pool(..) | Opened::Visitor(_, Some(_)))) {
             activity.clear_stall();
         }
         match opened {
             Ok(Opened::Session(session, reader)) => self.run_session(session, reader, stop).await,
+            Ok(Opened::Pool(session, reader, _registration)) => self.run_session(session, reader, stop).await,
+            Ok(Opened::Member) => {}
             Ok(Opened::Visitor(line, peer)) => {
                 let Some(reception) = &self.reception else { return };
                 let visit = visit::receive(line, from, peer, &**reception);
@@ -299,14 +330,16 @@ impl Server {
         }
     }
 
-    async fn run_session<R>(&self, session: Arc<Session>, reader: FrameReader<R>, stop: CancellationToken)
+    async fn run_session<R>(&self, session: Arc<Session>, reader: R, stop: CancellationToken)
     where
         R: AsyncRead + Unpin,
     {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         self.counters.connections_open.fetch_add(1, Ordering::Relaxed);
         let (site, peer) = (&session.known.site, &session.known.peer);
-        tracing::info!(site, peer, "A peer connected.");
+        let pooled = session.pool.is_some();
+        tracing::info!(site, peer, pooled, "A peer connected.");
+        let reader = FrameReader::new(reader, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
         let ended = session.run(reader, stop).await;
         self.counters.connections_open.fetch_sub(1, Ordering::Relaxed);
         let why = match &ended {
@@ -319,7 +352,7 @@ impl Server {
             self.counters.refuse(why);
             tracing::warn!(site, peer, error = %ended, "Disconnected a peer that violated the protocol.");
         } else {
-            tracing::info!(site, peer, reason = %ended, "A peer disconnected.");
+            tracing::info!(site, peer, pooled, reason = %ended, "A peer disconnected.");
         }
     }
 
@@ -328,17 +361,18 @@ impl Server {
         self: Arc<Self>,
         stream: S,
         from: SocketAddr,
-        tasks: TaskTracker,
+        pools: &Arc<Pools>,
+        tasks: &TaskTracker,
     ) -> Result<Opened<S>, RefusedCaller> {
         let refused = |why, detail: String| RefusedCaller { why, from: from.to_string(), detail };
         let caller = self.authenticate(stream).await.map_err(|(why, detail)| refused(why, detail))?;
-        let Authenticated { line, named, known } = match caller {
+        let Authenticated { mut line, named, known } = match caller {
             Caller::Peer(peer) => peer,
             Caller::Visitor(line, peer) => return Ok(Opened::Visitor(line, peer)),
         };
-        let (read, mut write) = tokio::io::split(line);
-        let mut reader = FrameReader::new(read, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
-        let (first, _) = reader.next().await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
+        let failed = |err: Ended| refused(Refusal::Handshake, err.to_string());
+        let (first, bytes) = read_first_frame(&mut line).await.map_err(failed)?;
+        self.counters.bytes_in.fetch_add(bytes, Ordering::Relaxed);
         let Message::Hello(hello) = first.message else {
             return Err(refused(Refusal::Handshake, "the first frame is not a Hello frame".into()));
         };
@@ -347,19 +381,9 @@ impl Server {
             return Err(refused(Refusal::ForgedSite, detail));
         }
         let (low, high) = hello.versions;
-        let answer = if (low..=high).contains(&PROTOCOL_VERSION) {
-            self.hello(&known.site, &hello.links).await
-        } else {
-            Message::Goodbye(format!("this site supports only protocol version {PROTOCOL_VERSION}"))
-        };
-        let is_accepted = matches!(answer, Message::Hello(_));
-        let bytes = Frame::connection(answer).encode().map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
-        let sent = async {
-            write.write_all(&bytes).await?;
-            write.flush().await
-        };
-        sent.await.map_err(|err| refused(Refusal::Handshake, err.to_string()))?;
-        if !is_accepted {
+        if !(low..=high).contains(&PROTOCOL_VERSION) {
+            let goodbye = Message::Goodbye(format!("this site supports only protocol version {PROTOCOL_VERSION}"));
+            write_first_frame(&mut line, goodbye).await.map_err(failed)?;
             return Err(refused(
                 Refusal::ProtocolVersion,
                 format!("the client supports only versions {low} to {high}"),
@@ -367,10 +391,35 @@ impl Server {
         }
         let expires_in = named.not_after_millis.saturating_sub(self.clock.now_millis());
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));
-        let (outbox, outgoing) = connection::outbox();
-        let session = Session::new(self.clone(), known, named.uri, outbox, lifetime, tasks.clone());
-        tasks.spawn(session.clone().write(outgoing, write));
-        Ok(Opened::Session(session, reader))
+        let mut answer = self.hello(&known.site, &hello.links).await;
+        let caller = (known, named.uri);
+        match PoolRole::among(&hello.features) {
+            None => {
+                write_first_frame(&mut line, Message::Hello(answer)).await.map_err(failed)?;
+                let (reader, writer) = tokio::io::split(line);
+                Ok(Opened::Session(Session::start(self, caller, writer, None, lifetime, tasks), reader))
+            }
+            Some(PoolRole::New) => {
+                // TLS has just produced a value that no other replicator or restart of this one will have.
+                let id = line.get_ref().1.export_keying_material([0; 16], b"EXPORTER-isthmus-pool", None);
+                let id = hex::encode(id.map_err(|err| refused(Refusal::Handshake, err.to_string()))?);
+                answer.features.push(PoolRole::Member(id.clone()).to_feature());
+                answer.windows = Some(self.settings.windows_of(true));
+                write_first_frame(&mut line, Message::Hello(answer)).await.map_err(failed)?;
+                let (registration, reader, writer) = pools.start(id, caller.clone(), line, tasks);
+                let session = Session::start(self, caller, writer, Some(registration.pool.clone()), lifetime, tasks);
+                Ok(Opened::Pool(session, reader, registration))
+            }
+            Some(PoolRole::Member(id)) => {
+                let full = || refused(Refusal::ConnectionLimit, "too many pooled connections".into());
+                let admission = pools.admit(&id, &caller).ok_or_else(full)?;
+                answer.features.extend(admission.pool.as_ref().map(|_| PoolRole::Member(id).to_feature()));
+                write_first_frame(&mut line, Message::Hello(answer)).await.map_err(failed)?;
+                // Its certificate may expire before that of the pool's first member.
+                tasks.spawn(tokio::time::timeout(lifetime + self.settings.drain, admission.serve(line)));
+                Ok(Opened::Member)
+            }
+        }
     }
 
     /// Runs the TLS handshake and finds the peer that the certificate names.
@@ -405,7 +454,7 @@ impl Server {
     }
 
     /// Builds the answer to a Hello: this end's windows and abilities, and the epochs asked for.
-    async fn hello(&self, asking: &str, links: &[String]) -> Message {
+    async fn hello(&self, asking: &str, links: &[String]) -> Hello {
         let mut hello = Hello {
             versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
             site: self.site.clone(),
@@ -423,6 +472,7 @@ impl Server {
                 UNDELETES,
                 PROTECTS,
                 DECIDES,
+                POOLS,
             ]
             .map(String::from)
             .to_vec(),
@@ -435,6 +485,6 @@ impl Server {
         for link in links {
             hello.epochs.insert(link.clone(), self.receiver.highest_epoch(asking, link).await);
         }
-        Message::Hello(hello)
+        hello
     }
 }

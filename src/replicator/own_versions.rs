@@ -8,7 +8,7 @@ use super::compare::reconcile::Sides;
 use super::compare::reconcile::lacking::VersionPlace;
 use super::connections::Connections;
 use super::links::{ActiveLink, Links};
-use super::read::neighbour::body;
+use super::read::neighbour::{body, while_answering};
 use super::receive::{deletes_data, well_formed};
 use super::refill::Refill;
 use super::send::far_end::FarEnd;
@@ -29,7 +29,7 @@ use std::time::Duration;
 use storage_engine::version::{Origin, VersionKind};
 use storage_engine::wire::Fields;
 use storage_engine::worker::{self, Worker};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// How often it checks whether there is something to fetch.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const PAGE_ITEMS: usize = 2_048;
 /// Buckets fetched, and versions of one bucket fetched, at once.
 const BUCKETS_AT_ONCE: usize = 2;
 const VERSIONS_AT_ONCE: usize = 32;
-/// How long a peer may take to answer for one version.
+/// How long a peer may take to answer any read.
 const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What is needed to fetch versions over one link.
@@ -246,9 +246,9 @@ impl Fetcher<'_> {
         let (bucket, unknown) = (self.peer_bucket.clone(), Fields::default());
         let read =
             ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: READ_BYTES_MAX, returns: true, unknown };
-        let found = timeout(PEER_TIMEOUT, self.line.read(read.clone()))
+        let found = while_answering(&self.line, PEER_TIMEOUT, self.line.read(read.clone()))
             .await
-            .map_err(|_| FetchError::Interrupted("the peer did not respond in time".into()))?;
+            .ok_or_else(|| FetchError::Interrupted("the peer did not respond in time".into()))?;
         let (version, bytes) = match found.map_err(|e| FetchError::Interrupted(e.to_string()))? {
             ReadAnswer::Version { version, bytes } => (*version, bytes),
             // Deleted there in the meantime, or written in part only by others.
@@ -271,11 +271,10 @@ impl Fetcher<'_> {
         }
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
         let is_object = version.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object);
-        let body = match version.is_live() && is_object && size > 0 {
-            true if bytes.len() as u64 == size => Some(stream::iter([Ok(bytes)]).boxed()),
-            true => Some(body(&self.line, &read, 0..size)),
-            false => None,
-        };
+        let body = (version.is_live() && is_object && size > 0).then(|| {
+            let rest = body(&self.line, &read, (bytes.len() as u64).min(size)..size);
+            stream::iter([Ok(bytes)]).chain(rest).boxed()
+        });
         match self.store.apply_version(&self.bucket, version, body, None).await {
             Ok(Applied::Applied) => {
                 self.refill.count_fetched();

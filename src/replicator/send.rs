@@ -11,4 +11,5 @@ pub mod limits;
 pub mod line;
 pub(super) mod link_watch;
 pub(super) mod losses;
+pub(super) mod open_reads;
 pub mod push;

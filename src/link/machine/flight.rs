@@ -57,7 +57,7 @@ impl Link {
             let weight = scope::weight(next.bytes());
             // In commit order nothing overtakes a version that will be retried by itself.
             let waits_for_row = self.settings.commit_order && self.rows.retrying() > 0;
-            if next.is_existing() && self.existing.flying >= (self.settings.window_versions / 2).max(1) {
+            if next.is_existing() && !self.has_backfill_room(weight) {
                 return;
             }
             let waits_for_count = self.is_counting && is_delete(&next.change.version);
@@ -88,6 +88,13 @@ impl Link {
         self.progress_of(item.batch).finish(item.batch);
         self.rows.wait(&row, now);
         self.land_key(&row.0, None);
+    }
+
+    /// A backfill leaves half of the window's versions and a sixteenth of its bytes to live changes.
+    fn has_backfill_room(&self, weight: u64) -> bool {
+        let Settings { window_versions, window_bytes, .. } = self.settings;
+        let fits = self.flying_bytes.saturating_add(scope::room(weight)) <= window_bytes - window_bytes / 16;
+        self.existing.flying == 0 || (fits && self.existing.flying < window_versions / 2)
     }
 
     fn has_room(&self, weight: u64) -> bool {

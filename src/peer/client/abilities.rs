@@ -1,7 +1,7 @@
 //! The optional protocol features that a peer announced in its Hello frame. Older releases support fewer of them.
 use crate::peer::frame::{
-    BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES, PROTECTS, READS, RECONCILES,
-    RETURNS, UNDELETES,
+    BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES, POOLS, PROTECTS, READS,
+    RECONCILES, RETURNS, UNDELETES,
 };
 
 /// The optional kinds of drill that a peer supports.
@@ -45,6 +45,8 @@ pub(super) struct Abilities {
     pub(super) protects: bool,
     /// Whether the peer supports a deciding site for conditional writes.
     pub(super) decides: bool,
+    /// Whether the peer accepts connection pools and compression.
+    pub(super) pools: bool,
 }
 
 impl Abilities {
@@ -79,6 +81,7 @@ impl Abilities {
             undeletes: says(UNDELETES),
             protects: says(PROTECTS),
             decides: says(DECIDES),
+            pools: says(POOLS),
         }
     }
 }

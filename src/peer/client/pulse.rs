@@ -1,8 +1,16 @@
 //! Estimates a connection's round-trip time and the peer's clock offset from the pings that `peer/client.rs` sends.
 use super::Connection;
+use crate::peer::connection::PING_INTERVAL;
+use crate::peer::pool::sizing::RoundTrip;
+use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// The most pings that are remembered until they are answered.
+const UNANSWERED_MAX: usize = 64;
+/// The current round trip is the shortest of this many, because a lost packet or a busy process delays single pings.
+const RECENT: usize = 3;
 
 impl Connection {
     /// The last measured round-trip time, or `None` before the first ping response.
@@ -23,37 +31,73 @@ pub(super) struct Pulse(Mutex<Measurements>);
 struct Measurements {
     /// The number of the last ping, and when it was sent.
     last: (u64, Instant),
-    rtt: Option<Duration>,
+    unanswered: VecDeque<(u64, Instant)>,
+    /// The last round trips, oldest first.
+    recent: VecDeque<Duration>,
+    shortest: Duration,
     /// The last time that the peer's clock showed, Unix milliseconds, and when.
     clock: Option<(u64, Instant)>,
 }
 
 impl Pulse {
-    pub(super) fn new() -> Pulse {
-        Pulse(Mutex::new(Measurements { last: (0, Instant::now()), rtt: None, clock: None }))
+    /// Starts with the time that the exchange of Hello frames took.
+    pub(super) fn new(handshake: Duration) -> Pulse {
+        Pulse(Mutex::new(Measurements {
+            last: (0, Instant::now()),
+            unanswered: VecDeque::new(),
+            recent: VecDeque::new(),
+            shortest: handshake,
+            clock: None,
+        }))
     }
 
     /// Records that a ping is being sent, and returns its sequence number.
     pub(super) fn ping(&self) -> u64 {
         let mut measurements = self.measurements();
-        measurements.last = (measurements.last.0 + 1, Instant::now());
-        measurements.last.0
+        let ping = (measurements.last.0 + 1, Instant::now());
+        measurements.last = ping;
+        if measurements.unanswered.len() < UNANSWERED_MAX {
+            measurements.unanswered.push_back(ping);
+        }
+        ping.0
     }
 
-    /// Records the response to a ping. The response is ignored if a newer ping has been sent since.
+    pub(super) fn since_ping(&self) -> Duration {
+        self.measurements().last.1.elapsed()
+    }
+
+    /// Records the response to a ping.
     pub(super) fn pong(&self, number: u64, clock_millis: Option<u64>) {
         let mut measurements = self.measurements();
-        let (last, sent) = measurements.last;
-        if last == number {
-            let took = sent.elapsed();
-            measurements.rtt = Some(took);
-            // The best guess is that the peer read its clock halfway through the round trip.
+        measurements.unanswered.retain(|(ping, _)| *ping >= number);
+        let Some((_, sent)) = measurements.unanswered.pop_front_if(|(ping, _)| *ping == number) else { return };
+        let took = sent.elapsed();
+        if measurements.recent.len() == RECENT {
+            measurements.recent.pop_front();
+        }
+        measurements.recent.push_back(took);
+        measurements.shortest = measurements.shortest.min(took);
+        // The best guess is that the peer read its clock halfway through the round trip. A long one makes that a poor guess.
+        if took < PING_INTERVAL {
             measurements.clock = clock_millis.map(|millis| (millis, sent + took / 2));
         }
     }
 
     pub(super) fn rtt(&self) -> Option<Duration> {
-        self.measurements().rtt
+        self.measurements().recent.back().copied()
+    }
+
+    pub(super) fn round_trip(&self) -> RoundTrip {
+        let measurements = self.measurements();
+        let base = measurements.shortest;
+        RoundTrip { base, current: measurements.recent.iter().copied().min().unwrap_or(base) }
+    }
+
+    /// Returns the longest recent round trip, counting a ping that is still on its way.
+    pub(super) fn slowest_recent(&self) -> Duration {
+        let measurements = self.measurements();
+        let pending = measurements.unanswered.front().map(|(_, sent)| sent.elapsed());
+        measurements.recent.iter().copied().chain(pending).fold(measurements.shortest, Duration::max)
     }
 
     /// How far the peer's clock is ahead of the local time `now_millis`, in milliseconds.
@@ -74,7 +118,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_is_compared_halfway_and_goes_on_since() {
-        let pulse = Pulse::new();
+        let pulse = Pulse::new(Duration::from_secs(1));
         assert_eq!((pulse.rtt(), pulse.clock_offset_millis(0)), (None, None));
         let number = pulse.ping();
         tokio::time::advance(Duration::from_millis(200)).await;
@@ -85,8 +129,11 @@ mod tests {
         tokio::time::advance(Duration::from_secs(2)).await;
         assert_eq!(pulse.clock_offset_millis(1_003_100), Some(-1_000), "ours ran on faster");
         let late = pulse.ping();
+        tokio::time::advance(Duration::from_secs(3)).await;
         pulse.ping();
-        pulse.pong(late, None);
-        assert_eq!(pulse.rtt(), Some(Duration::from_millis(200)), "an answer that came too late");
+        pulse.pong(late, Some(0));
+        assert_eq!(pulse.rtt(), Some(Duration::from_secs(3)));
+        assert_eq!(pulse.round_trip().current, Duration::from_millis(200), "one slow ping is not a queue");
+        assert_eq!(pulse.clock_offset_millis(1_006_100), Some(-1_000), "it says nothing about the clock");
     }
 }

@@ -1,10 +1,12 @@
 //! Sends one version over a peer connection, subject to credit-based flow control. A small body is sent inline in the
 //! Put frame, and a larger one in Data frames.
-use super::{Connection, Error, Shared, Waiter};
+use super::meter::Stage;
+use super::{Connection, Error, Priority, Shared, Waiter};
 use crate::link::planted::{self, Planted};
 use crate::peer::connection::{self, INLINE_BYTES_MAX, Outbox};
 use crate::peer::frame::{
-    FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, credit_cost, on_stream, with_room_for,
+    FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, compress, credit_cost, on_stream, padding,
+    with_room_for,
 };
 use crate::peer::{Ack, MaySend, Outgoing, Portion};
 use bytes::{Bytes, BytesMut};
@@ -15,6 +17,18 @@ use storage_engine::object::Body;
 use storage_engine::object::coordination::Terms;
 use storage_engine::wire::Fields;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::Instant;
+
+/// The least that a version counts against the bytes that are read ahead, which also limits the number of small ones.
+const READ_AHEAD_COST_MIN: usize = 16 << 10;
+
+/// What the frames of one version have in common.
+struct Transfer {
+    may_send: MaySend,
+    priority: Priority,
+    /// The compressed size of an encrypted object would tell an observer about its content.
+    may_compress: bool,
+}
 
 impl Connection {
     /// Sends one version and waits for the peer's answer; many may be in flight at once.
@@ -25,7 +39,30 @@ impl Connection {
     /// # Errors
     /// [`Error::PeerGone`], [`Error::Body`], [`Error::TooLarge`], [`Error::NotOwned`].
     pub async fn push(&self, outgoing: Outgoing) -> Result<Ack, Error> {
-        self.send_put(outgoing, None).await
+        self.push_with(outgoing, Priority::Urgent).await
+    }
+
+    /// Sends one version like [`Connection::push`], with a priority.
+    pub(crate) async fn push_with(&self, outgoing: Outgoing, priority: Priority) -> Result<Ack, Error> {
+        self.send_put(outgoing, None, priority).await
+    }
+
+    /// Whether the peer accepts connection pools, and with them [`Connection::send_padding`].
+    pub(crate) fn supports_pools(&self) -> bool {
+        self.shared.abilities.pools
+    }
+
+    /// Queues `bytes` that the peer discards, on the path of bulk data, to measure the link.
+    ///
+    /// # Errors
+    /// [`Error::PeerGone`], [`Error::TooLarge`].
+    pub(crate) async fn send_padding(&self, bytes: usize) -> Result<(), Error> {
+        let frame = padding(bytes).map_err(|_| Error::TooLarge { bytes })?;
+        let session = self.shared.path(Priority::Bulk, u64::MAX).await.session;
+        let transfer = Transfer { may_send: Arc::new(|| true), priority: Priority::Bulk, may_compress: false };
+        let (frame, room) = session.prepare(frame, &transfer).await?;
+        session.outbox.data(frame, room);
+        Ok(())
     }
 
     /// Sends a conditional write for the peer to decide. The answer is [`Ack::Decided`], unless the peer refuses the write.
@@ -36,15 +73,13 @@ impl Connection {
         if !self.decides() {
             return Err(Error::NoDecidingSite);
         }
-        self.send_put(outgoing, Some(terms)).await
+        self.send_put(outgoing, Some(terms), Priority::Urgent).await
     }
 
-    async fn send_put(&self, outgoing: Outgoing, terms: Option<Terms>) -> Result<Ack, Error> {
-        let slot = self.shared.slots.clone().acquire_owned().await.map_err(|_| self.shared.gone())?;
-        if self.shared.leaving.load(Ordering::Acquire) {
-            return Err(self.shared.gone());
-        }
+    async fn send_put(&self, outgoing: Outgoing, terms: Option<Terms>, priority: Priority) -> Result<Ack, Error> {
+        let may_compress = outgoing.version.birth.as_ref().is_none_or(|birth| birth.encryption.is_none());
         let size = match outgoing.portion {
+            _ if outgoing.body.is_none() => 0,
             // Pieces are too large to travel inside a Put.
             Portion::Piece { piece_bytes, .. } => piece_bytes,
             _ => outgoing.version.birth.as_ref().map_or(0, |b| b.sent_bytes()),
@@ -61,20 +96,22 @@ impl Connection {
             terms,
             unknown: Fields::default(),
         };
-        let may_send = outgoing.may_send;
+        let transfer = Transfer { may_send: outgoing.may_send, priority, may_compress };
         // The stream ID is set later, when the frame is sent.
         let head = put.encode(0).map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
         let head_bytes = credit_cost(&head);
-        let half = self.shared.windows.connection_bytes as usize / 2;
+        let path = self.shared.path(priority, size.saturating_add(head_bytes as u64)).await;
+        let session = &path.session;
+        let half = session.flow.windows.connection_bytes as usize / 2;
         if head_bytes > half {
             return Err(Error::TooLarge { bytes: head_bytes });
         }
         match outgoing.body {
             Some(body) if size > INLINE_BYTES_MAX || head_bytes + size as usize > half => {
                 // Boxed, so that the future of every small push does not have the size of this one.
-                Box::pin(self.shared.push_streamed(as_streamed(head), body, slot, &may_send)).await
+                Box::pin(session.push_streamed(as_streamed(head), body, size, &transfer)).await
             }
-            body => self.shared.push_whole(head, body.map(|body| (body, size as usize)), slot, &may_send).await,
+            body => session.push_whole(head, body.map(|body| (body, size as usize)), &transfer).await,
         }
     }
 }
@@ -106,48 +143,81 @@ impl Shared {
         window.clone().acquire_many_owned(cost).await.map_err(|_| self.gone())
     }
 
+    /// Takes `cost` from one of the receiver's windows.
+    async fn spend_credit(&self, window: &Arc<Semaphore>, cost: usize) -> Result<OwnedSemaphorePermit, Error> {
+        let _waiting = self.meter.enter(Stage::Credit);
+        self.spend(window, cost).await
+    }
+
+    /// Waits until the receiver takes another version.
+    async fn slot(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let slot = self.spend_credit(&self.flow.slots, 1).await?;
+        if self.leaving.load(Ordering::Acquire) { Err(self.gone()) } else { Ok(slot) }
+    }
+
+    /// Compresses a frame if that helps, and waits for room in the outbox. The caller must queue the frame without waiting again,
+    /// because this is also the last check that the link is still owned.
+    async fn prepare(&self, mut frame: Bytes, transfer: &Transfer) -> Result<(Bytes, OwnedSemaphorePermit), Error> {
+        let _waiting = self.meter.enter(Stage::Send);
+        let yields = transfer.priority == Priority::Bulk && self.pool.is_some();
+        let _turn = if yields { Some(self.spend(&self.flow.bulk_turn, 1).await?) } else { None };
+        if transfer.may_compress
+            && self.pool.as_ref().is_some_and(|pool| pool.is_network_limited())
+            && let Some(compressed) = compress(&frame)
+        {
+            self.meter.compression_saved_bytes.fetch_add((frame.len() - compressed.len()) as u64, Ordering::Relaxed);
+            frame = compressed;
+        }
+        let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
+        if (transfer.may_send)() { Ok((frame, room)) } else { Err(Error::NotOwned) }
+    }
+
+    async fn wait_for_ack<T>(&self, acked: impl Future<Output = T>) -> T {
+        let _waiting = self.meter.enter(Stage::Ack);
+        let since = Instant::now();
+        let ack = acked.await;
+        self.meter.record_ack(since.elapsed());
+        ack
+    }
+
     /// `head`: the encoded Put, without the bytes of its body.
-    async fn push_whole(
-        &self,
-        head: Bytes,
-        body: Option<(Body, usize)>,
-        slot: OwnedSemaphorePermit,
-        may_send: &MaySend,
-    ) -> Result<Ack, Error> {
-        // Credit first: a body is only read once it may be sent.
+    async fn push_whole(&self, head: Bytes, body: Option<(Body, usize)>, transfer: &Transfer) -> Result<Ack, Error> {
         let size = body.as_ref().map_or(0, |(_, size)| *size);
-        let credit = self.spend(&self.credit, credit_cost(&head) + size).await?;
-        let read_ahead = self.spend(&self.read_ahead, size).await?;
+        let cost = credit_cost(&head) + size;
+        // The queue of its priority comes first, so that few bulk versions wait in the queues that both share.
+        let queue = &self.flow.read_ahead[transfer.priority as usize];
+        let read_ahead = self.spend(queue, size.max(READ_AHEAD_COST_MIN)).await?;
+        let slot = self.slot().await?;
+        // A body is only read once it may be sent.
+        let credit = self.spend_credit(&self.flow.credit, cost).await?;
         let frame = match body {
             Some((body, _)) => {
+                let _waiting = self.meter.enter(Stage::Read);
                 let begun = with_room_for(&head, size).map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
                 append_whole(begun, body, size).await.map_err(Error::Body)?
             }
             None => head,
         };
-        let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
+        let (frame, room) = self.prepare(frame, transfer).await?;
         drop(read_ahead);
-        check_owned(may_send)?;
         let (ack, acked) = oneshot::channel();
         let stream = self.register(Waiter::Push { slot, credit: Arc::new(Semaphore::new(0)), ack })?;
         credit.forget();
         self.outbox.data(on_stream(frame, stream), room);
-        acked.await.map(|(ack, _slot)| ack).map_err(|_| self.gone())
+        self.wait_for_ack(acked).await.map(|(ack, _slot)| ack).map_err(|_| self.gone())
     }
 
     /// Sends `frame`, an encoded Put, and then its body in Data frames.
-    async fn push_streamed(
-        &self,
-        frame: Bytes,
-        mut body: Body,
-        slot: OwnedSemaphorePermit,
-        may_send: &MaySend,
-    ) -> Result<Ack, Error> {
-        let _turn = self.bodies.acquire().await.map_err(|_| self.gone())?;
-        let credit = self.spend(&self.credit, credit_cost(&frame)).await?;
-        let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
-        check_owned(may_send)?;
-        let window = Arc::new(Semaphore::new(self.windows.stream_bytes as usize));
+    async fn push_streamed(&self, frame: Bytes, body: Body, size: u64, transfer: &Transfer) -> Result<Ack, Error> {
+        let stream_bytes = self.flow.windows.stream_bytes as usize;
+        let turn = self.spend(&self.flow.open_bodies[transfer.priority as usize], 1).await?;
+        // Outside a pool, the receiver stores all bodies at once, so each counts as a whole window.
+        let reserved = if self.pool.is_some() { size.min(stream_bytes as u64) as usize } else { stream_bytes };
+        let _reserved = self.spend_credit(&self.flow.body_bytes, reserved).await?;
+        let slot = self.slot().await?;
+        let credit = self.spend_credit(&self.flow.credit, credit_cost(&frame)).await?;
+        let (frame, room) = self.prepare(frame, transfer).await?;
+        let window = Arc::new(Semaphore::new(stream_bytes));
         let (ack, mut acked) = oneshot::channel();
         let stream = self.register(Waiter::Push { slot, credit: window.clone(), ack })?;
         credit.forget();
@@ -157,7 +227,7 @@ impl Shared {
         let early = tokio::select! {
             biased;
             ack = &mut acked => Some(ack),
-            sent = self.send_body(stream, &window, &mut body, may_send) => {
+            sent = self.send_body(stream, &window, body, transfer) => {
                 sent?;
                 None
             }
@@ -166,7 +236,8 @@ impl Shared {
             Some(ack) => ack,
             None => {
                 open.complete();
-                (&mut acked).await
+                drop(turn);
+                self.wait_for_ack(&mut acked).await
             }
         };
         let (ack, slot) = answer.map_err(|_| self.gone())?;
@@ -180,14 +251,15 @@ impl Shared {
         &self,
         stream: u32,
         window: &Arc<Semaphore>,
-        body: &mut Body,
-        may_send: &MaySend,
+        mut body: Body,
+        transfer: &Transfer,
     ) -> Result<(), Error> {
-        let size = connection::data_bytes(self.windows);
+        let size = connection::data_bytes(self.flow.windows);
         let mut buffer = BytesMut::new();
         let mut more = true;
         while more || !buffer.is_empty() {
             while more && buffer.len() < size {
+                let _waiting = self.meter.enter(Stage::Read);
                 match body.next().await {
                     Some(chunk) => buffer.extend_from_slice(&chunk.map_err(Error::Body)?),
                     None => more = false,
@@ -199,22 +271,16 @@ impl Shared {
             }
             let frame = Frame { stream, message: Message::Data(piece) };
             let frame = frame.encode().expect("a chunk is smaller than the frame limit");
-            let of_stream = self.spend(window, credit_cost(&frame)).await?;
+            let of_stream = self.spend_credit(window, credit_cost(&frame)).await?;
             let cost = if planted::has(Planted::CreditIgnored) { 0 } else { credit_cost(&frame) };
-            let of_connection = self.spend(&self.credit, cost).await?;
-            let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
-            check_owned(may_send)?;
+            let of_connection = self.spend_credit(&self.flow.credit, cost).await?;
+            let (frame, room) = self.prepare(frame, transfer).await?;
             of_stream.forget();
             of_connection.forget();
             self.outbox.data(frame, room);
         }
         Ok(())
     }
-}
-
-/// The last check before a frame of a link is sent: no waiting follows it.
-fn check_owned(may_send: &MaySend) -> Result<(), Error> {
-    if may_send() { Ok(()) } else { Err(Error::NotOwned) }
 }
 
 /// Completes a frame with a body of exactly `size` bytes.

@@ -1,14 +1,16 @@
 //! Request-response calls to a peer: link epochs, key range digests, bucket settings, content hashes, drill steps and
 //! proxied reads. Each request uses its own stream.
-use super::{Connection, Drilling, Error, Waiter, hello};
+use super::dial::hello;
+use super::{Connection, Drilling, Error, Priority, Waiter};
 use crate::peer::frame::bucket::BucketAsk;
 use crate::peer::frame::content::ContentAsk;
 use crate::peer::frame::drill::{Act, DrillAsk};
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
 use crate::peer::frame::reconcile::{Answer, Question};
 use crate::peer::frame::roles::RoleNews;
-use crate::peer::frame::{FRAME_BYTES_MAX, Frame, Message, on_stream};
-use tokio::sync::oneshot;
+use crate::peer::frame::{FRAME_BYTES_MAX, Frame, Hello, Message, on_stream};
+use std::sync::atomic::Ordering;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 impl Connection {
     /// Asks the peer for the highest epoch (fencing token) that it has seen for one of this site's links.
@@ -18,7 +20,8 @@ impl Connection {
     pub async fn highest_epoch(&self, link: &str) -> Result<u64, Error> {
         let (tell, answered) = oneshot::channel();
         let stream = self.shared.register(Waiter::Hello(tell))?;
-        self.shared.outbox.control(&Frame { stream, ..hello("", vec![link.into()]) });
+        let message = Message::Hello(Hello { links: vec![link.into()], ..hello() });
+        self.shared.outbox.control(&Frame { stream, message });
         let hello = answered.await.map_err(|_| self.shared.gone())?;
         Ok(hello.epochs.get(link).copied().unwrap_or(0))
     }
@@ -110,13 +113,30 @@ impl Connection {
         if !self.shared.abilities.lends {
             return Ok(ReadAnswer::Refused("the peer does not support proxied reads; upgrade it".into()));
         }
-        let turn = self.shared.reads.clone().acquire_owned().await.map_err(|_| self.shared.gone())?;
-        let frame = Frame { stream: 0, message: Message::Read(Box::new(read)) }.encode();
-        let frame = frame.map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
-        let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.gone())?;
+        let priority = if read.returns { Priority::Bulk } else { Priority::Urgent };
+        let path = self.shared.path(priority, read.bytes.into()).await;
+        let session = &path.session;
+        let turn = session.flow.reads.clone().acquire_owned().await.map_err(|_| session.gone())?;
+        let mut frame = Frame { stream: 0, message: Message::Read(Box::new(read)) };
+        frame.encode().map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
         let (tell, answered) = oneshot::channel();
-        let stream = self.shared.register(Waiter::Found(tell, turn))?;
-        self.shared.outbox.data(on_stream(frame, stream), room);
-        answered.await.map_err(|_| self.shared.gone())
+        frame.stream = session.register(Waiter::Found(tell, turn))?;
+        // The request is small, and must not wait behind the versions that this site sends.
+        session.outbox.control(&frame);
+        let answer = answered.await.map_err(|_| session.gone())?;
+        session.meter.reads.fetch_add(1, Ordering::Relaxed);
+        Ok(answer)
+    }
+
+    /// Returns how many reads the peer has answered.
+    pub(crate) fn answered_reads(&self) -> u64 {
+        self.shared.meter.reads.load(Ordering::Relaxed)
+    }
+
+    /// Reserves memory for up to `wanted` more ranges that a reader requests ahead. Only a distant peer needs that.
+    pub(crate) fn extra_reads(&self, wanted: usize) -> Option<OwnedSemaphorePermit> {
+        let extra = self.is_distant().then(|| self.shared.extra_reads.clone())?;
+        let count = wanted.min(extra.available_permits()) as u32;
+        extra.try_acquire_many_owned(count).ok()
     }
 }

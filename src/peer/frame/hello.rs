@@ -37,6 +37,10 @@ pub const ONE_WAY_DRILLS: &str = "one-way-drills";
 pub const LIVE_DRILLS: &str = "live-drills";
 /// Feature flag in Hello: the receiver supports a deciding site (Roles frames, and Put frames with conditions).
 pub const DECIDES: &str = "decides";
+/// Feature flag in Hello: the receiver accepts connection pools, and compressed frames and padding in their sessions.
+pub(crate) const POOLS: &str = "pools";
+/// The prefix of the entry among the features that makes a connection part of a pool.
+const POOL: &str = "pool=";
 /// The prefix of the entry among the features that names the receiver's release. It is only shown to operators.
 const RELEASE: &str = "release=";
 /// The longest name of a release that is accepted from a peer.
@@ -51,6 +55,29 @@ pub(crate) fn release_feature() -> String {
 pub(crate) fn release_among(features: &[String]) -> Option<String> {
     let name = features.iter().find_map(|feature| feature.strip_prefix(RELEASE))?;
     (name.len() <= RELEASE_BYTES_MAX).then(|| name.to_owned())
+}
+
+/// The part that a connection takes in a connection pool. The receiver agrees to either by answering with the pool's ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PoolRole {
+    /// It is the first member of a new pool.
+    New,
+    /// It belongs to the pool with this ID.
+    Member(String),
+}
+
+impl PoolRole {
+    pub fn to_feature(&self) -> String {
+        match self {
+            PoolRole::New => POOL.into(),
+            PoolRole::Member(id) => format!("{POOL}{id}"),
+        }
+    }
+
+    pub fn among(features: &[String]) -> Option<PoolRole> {
+        let id = features.iter().find_map(|feature| feature.strip_prefix(POOL))?;
+        Some(if id.is_empty() { PoolRole::New } else { PoolRole::Member(id.into()) })
+    }
 }
 
 /// The first frame that each side sends, on stream 0. Later Hello frames, each on its own stream, request the epochs

@@ -3,13 +3,18 @@
 //!
 //! Memory use is bounded by the flow-control windows announced in Hello: bytes use up credit when they arrive, and the
 //! credit is returned once the store has consumed them. Authorization is left to the receiver.
+use super::pools::Owner;
 use super::{KnownPeer, Refusal, Server};
 use crate::link::planted::{self, Planted};
 use crate::link::{Reason, Why};
-use crate::peer::connection::{Ended, FrameReader, Outbox, Outgoing, PING_INTERVAL, Window};
+use crate::peer::connection::{
+    self, Ended, FrameReader, Outbox, Outgoing, PING_INTERVAL, POOLED_BODIES_PER_PRIORITY, POOLED_OUTBOX_BYTES,
+    POOLED_READS_MAX, Window,
+};
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
 use crate::peer::frame::reconcile::Answer;
-use crate::peer::frame::{Frame, Message, Put, PutBody};
+use crate::peer::frame::{Frame, Message, PADDING, Put, PutBody, Windows, compress};
+use crate::peer::pool::Pool;
 use crate::peer::{Ack, Incoming};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -41,6 +46,9 @@ const READS_MAX: usize = 64;
 const STORING_BYTES: usize = 8 << 20;
 /// Smaller bodies do not count, so that they never wait behind large ones.
 const STORING_BYTES_MIN: usize = 64 << 10;
+/// The most streamed bodies that the store works on at once, for a pooled session. It exceeds the number that a sender may leave
+/// incomplete, so some of them can always finish.
+const POOLED_BODIES_AT_ONCE: usize = 2 * POOLED_BODIES_PER_PRIORITY + 2;
 /// How long sending the last frames may take.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// When to retry a version that came after Goodbye: by then the sender has connected again.
@@ -52,6 +60,9 @@ pub(super) struct Session {
     pub(super) known: KnownPeer,
     uri: String,
     outbox: Outbox,
+    /// The pool that carries this session, if it is not on a single connection.
+    pub(super) pool: Option<Pool>,
+    windows: Windows,
     /// The flow-control window of all streams together.
     window: Window,
     streams: Mutex<HashMap<u32, StreamState>>,
@@ -59,10 +70,13 @@ pub(super) struct Session {
     fewer: Notify,
     receives: Semaphore,
     storing: Semaphore,
+    pooled_bodies: Semaphore,
     questions: Semaphore,
     questions_waiting: AtomicUsize,
     /// A separate limit for proxied reads, so that a waiting S3 client is not delayed by slow comparisons.
     reads: Semaphore,
+    /// Reads for a resync wait here first, so that they do not queue ahead of proxied reads.
+    resync_reads: Semaphore,
     reads_waiting: AtomicUsize,
     lifetime: Duration,
     /// Cancelled when the connection has ended: the writer sends what is waiting and stops.
@@ -85,16 +99,24 @@ enum Piece {
 }
 
 impl Session {
-    pub(super) fn new(
+    /// Creates a session, and starts the task that writes its frames.
+    pub(super) fn start(
         server: Arc<Server>,
-        known: KnownPeer,
-        uri: String,
-        outbox: Outbox,
+        (known, uri): Owner,
+        writer: impl AsyncWrite + Unpin + Send + 'static,
+        pool: Option<Pool>,
         lifetime: Duration,
-        tasks: TaskTracker,
+        tasks: &TaskTracker,
     ) -> Arc<Self> {
-        Arc::new(Session {
-            window: Window::new(server.settings.windows.connection_bytes),
+        let windows = server.settings.windows_of(pool.is_some());
+        let (outbox, outgoing) =
+            if pool.is_some() { connection::outbox_of(POOLED_OUTBOX_BYTES) } else { connection::outbox() };
+        let session = Arc::new(Session {
+            pool,
+            windows,
+            window: Window::new(windows.connection_bytes),
+            pooled_bodies: Semaphore::new(POOLED_BODIES_AT_ONCE),
+            resync_reads: Semaphore::new(READS_AT_ONCE),
             receives: Semaphore::new(server.settings.receives_max),
             storing: Semaphore::new(STORING_BYTES),
             questions: Semaphore::new(QUESTIONS_AT_ONCE),
@@ -109,12 +131,14 @@ impl Session {
             fewer: Notify::new(),
             lifetime,
             over: CancellationToken::new(),
-            tasks,
-        })
+            tasks: tasks.clone(),
+        });
+        tasks.spawn(session.clone().write(outgoing, writer));
+        session
     }
 
     /// Writes frames until the connection ends, then flushes the queued frames and closes the TLS session.
-    pub(super) async fn write(self: Arc<Self>, mut outgoing: Outgoing, mut line: impl AsyncWrite + Unpin) {
+    async fn write(self: Arc<Self>, mut outgoing: Outgoing, mut line: impl AsyncWrite + Unpin) {
         let written = self.server.counters.bytes_out.clone();
         if self.over.run_until_cancelled(outgoing.write_to(&mut line, &written)).await.is_some() {
             self.over.cancel();
@@ -210,7 +234,7 @@ impl Session {
                 self.outbox.control(&Frame::connection(Message::Pong { number, clock_millis }));
                 Ok(())
             }
-            Message::Pong { .. } => Ok(()),
+            Message::Pong { .. } | Message::Unknown(PADDING) => Ok(()),
             Message::Goodbye(_) => Err(Ended::Closed),
             Message::Question(question) => {
                 let session = self.clone();
@@ -259,7 +283,7 @@ impl Session {
     fn answer_hello(self: Arc<Self>, stream: u32, links: Vec<String>) {
         self.tasks.clone().spawn(async move {
             let Ok(_turn) = self.receives.acquire().await else { return };
-            let message = self.server.hello(&self.known.site, &links).await;
+            let message = Message::Hello(self.server.hello(&self.known.site, &links).await);
             self.outbox.control(&Frame { stream, message });
         });
     }
@@ -302,13 +326,16 @@ impl Session {
 
     /// Answers a read, on its own task; the answer waits for room among the data frames.
     fn on_read(self: Arc<Self>, stream: u32, read: ReadRequest) -> Result<(), Ended> {
-        if self.reads_waiting.fetch_add(1, Ordering::AcqRel) >= READS_MAX {
+        let reads_max = if self.pool.is_some() { POOLED_READS_MAX } else { READS_MAX };
+        if self.reads_waiting.fetch_add(1, Ordering::AcqRel) >= reads_max {
             return Err(Ended::Protocol("too many concurrent reads"));
         }
         self.tasks.clone().spawn(async move {
             let lent = async {
+                let _queued = self.resync_reads.acquire_many(read.returns.into()).await.ok()?;
                 let _turn = self.reads.acquire().await.ok()?;
                 let found = self.server.receiver.lend(&self.known.peer, read).await;
+                let may_compress = is_plaintext(&found) && self.pool.as_ref().is_some_and(Pool::is_network_limited);
                 let fits = Frame { stream, message: Message::Found(found) }.encode();
                 let too_large = || Frame {
                     stream,
@@ -317,6 +344,7 @@ impl Session {
                     )),
                 };
                 let frame = fits.or_else(|_| too_large().encode()).ok()?;
+                let frame = may_compress.then(|| compress(&frame)).flatten().unwrap_or(frame);
                 let room = self.outbox.room(&frame).await.ok()?;
                 self.outbox.data(frame, room);
                 Some(())
@@ -329,10 +357,11 @@ impl Session {
 
     fn on_put(self: &Arc<Self>, stream: u32, mut put: Put, cost: usize, leaving: bool) -> Result<(), Ended> {
         self.charge(cost)?;
+        let is_streamed = matches!(put.body, PutBody::Streamed);
         // Taken out, so that the bytes are freed once the store has coded them.
         let (sender, body) = match std::mem::replace(&mut put.body, PutBody::None) {
             PutBody::Streamed => {
-                let window = Arc::new(Window::new(self.server.settings.windows.stream_bytes));
+                let window = Arc::new(Window::new(self.windows.stream_bytes));
                 let (tell, pieces) = mpsc::unbounded_channel();
                 let body = ArrivingBody { session: self.clone(), stream, window: window.clone(), pieces, over: false };
                 (Some((tell, window)), Some(body.boxed()))
@@ -342,7 +371,7 @@ impl Session {
         };
         {
             let mut streams = self.streams();
-            if stream == 0 || streams.len() >= self.server.settings.windows.streams as usize {
+            if stream == 0 || streams.len() >= self.windows.streams as usize {
                 return Err(Ended::Protocol("too many versions in flight"));
             }
             if streams.insert(stream, StreamState { was_acked: false, body: sender }).is_some() {
@@ -357,15 +386,17 @@ impl Session {
         }
         self.server.counters.versions.fetch_add(1, Ordering::Relaxed);
         let session = self.clone();
-        self.tasks.spawn(async move { session.receive(stream, put, body, cost).await });
+        self.tasks.spawn(async move { session.receive(stream, put, body, is_streamed, cost).await });
         Ok(())
     }
 
     /// Hands one version to the receiver. It runs to its end even if the connection ends: a complete version is kept.
-    async fn receive(&self, stream: u32, put: Put, body: Option<Body>, cost: usize) {
+    async fn receive(&self, stream: u32, put: Put, body: Option<Body>, is_streamed: bool, cost: usize) {
         // A forwarded write can wait for a replicated one, so it must not take the room that this one needs.
         let bytes = if cost < STORING_BYTES_MIN || put.terms.is_some() { 0 } else { cost.min(STORING_BYTES) as u32 };
         let Ok(_room) = self.storing.acquire_many(bytes).await else { return };
+        let is_pooled_body = is_streamed && self.pool.is_some() && put.terms.is_none();
+        let Ok(_body) = self.pooled_bodies.acquire_many(is_pooled_body.into()).await else { return };
         let Ok(_turn) = self.receives.acquire().await else { return };
         let incoming = Incoming {
             site: self.known.site.clone(),
@@ -447,6 +478,12 @@ impl Session {
             self.outbox.control(&Frame::connection(Message::Credit(credit)));
         }
     }
+}
+
+/// Whether the response holds data of an object that is not encrypted.
+fn is_plaintext(found: &ReadAnswer) -> bool {
+    let ReadAnswer::Version { version, .. } = found else { return false };
+    version.birth.as_ref().is_some_and(|birth| birth.encryption.is_none())
 }
 
 /// The body of a streamed version. Reading it gives credit back.

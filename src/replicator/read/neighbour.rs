@@ -4,6 +4,7 @@
 use super::ReadSources;
 use crate::peer::client::Connection;
 use crate::peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
+use crate::replicator::send::open_reads::holding;
 use async_trait::async_trait;
 use futures::StreamExt;
 use std::collections::BTreeSet;
@@ -96,10 +97,12 @@ impl Neighbour for Neighbours {
     }
 }
 
-/// Streams a byte range of a version from the peer, with a small read-ahead.
+/// Streams a byte range of a version from the peer, with a read-ahead that is larger for a distant peer.
 pub(crate) fn body(line: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
     let (line, read) = (line.clone(), read.clone());
     let starts = (range.start..range.end).step_by(READ_BYTES_MAX as usize);
+    let extra = line.extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
+    let at_once = READS_AT_ONCE + extra.as_ref().map_or(0, |extra| extra.num_permits());
     let pieces = futures::stream::iter(starts).map(move |offset| {
         let bytes = u32::try_from(range.end - offset).map_or(READ_BYTES_MAX, |left| left.min(READ_BYTES_MAX));
         let (line, read) = (line.clone(), ReadRequest { offset, bytes, ..read.clone() });
@@ -111,5 +114,22 @@ pub(crate) fn body(line: &Arc<Connection>, read: &ReadRequest, range: Range<u64>
             }
         }
     });
-    pieces.buffered(READS_AT_ONCE).boxed()
+    holding(pieces.buffered(at_once).boxed(), extra)
+}
+
+/// Waits for a read, and gives up once the peer has answered no read at all for `silence_max`. On a slow link, a read can wait
+/// long behind others.
+pub(crate) async fn while_answering<T>(
+    line: &Connection,
+    silence_max: Duration,
+    read: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::pin!(read);
+    loop {
+        let answered = line.answered_reads();
+        let result = timeout(silence_max, &mut read).await.ok();
+        if result.is_some() || line.answered_reads() == answered {
+            return result;
+        }
+    }
 }

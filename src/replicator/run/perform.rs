@@ -4,6 +4,7 @@ use super::feed::PAUSE;
 use super::{RunningLink, receipt};
 use crate::journal;
 use crate::link::{Action, Change, Failure, Op, Outcome, PushId, Record, Settings};
+use crate::peer::client::Priority;
 use crate::replicator::send::attempts::Attempt;
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::push::{Pushed, Route};
@@ -13,6 +14,9 @@ use std::sync::Arc;
 use storage_engine::version::VersionId;
 use tokio::time::Instant;
 use tracing::Instrument;
+
+/// A change that has waited longer than this is part of a backlog, and yields to newer ones.
+const URGENT_FOR_MS: u64 = 3_000;
 
 /// A finished transfer and its result.
 pub(super) struct Landed {
@@ -80,11 +84,15 @@ impl RunningLink<'_> {
     fn push_change(&mut self, id: PushId, change: Change) {
         let (route, settings, far_end) = self.push_context();
         let is_synchronous = self.view.rule.synchronous.is_some();
-        let attempt = self.attempts.push(&self.labels, &change, self.clock.now_millis());
+        let now = self.clock.now_millis();
+        let is_new = now.saturating_sub(change.pending_since) < URGENT_FOR_MS;
+        let is_urgent = is_new && (is_synchronous || !self.view.rule.is_bulk);
+        let priority = if is_urgent { Priority::Urgent } else { Priority::Bulk };
+        let attempt = self.attempts.push(&self.labels, &change, now);
         self.under_way.flights.push(Box::pin(async move {
             let Some(far_end) = far_end else { return landed(id, gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or_else(|| change.traceparent.clone());
-            let pushing = far_end.push(&route, &settings, &change.version, traceparent);
+            let pushing = far_end.push_with(&route, &settings, &change.version, traceparent, priority);
             let pushed = pushing.instrument(in_log(&attempt)).await;
             if is_synchronous {
                 Box::pin(receipt::report(&route, &settings, &far_end, &change.version, &pushed)).await;

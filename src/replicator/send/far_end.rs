@@ -4,7 +4,7 @@ use super::foreign::{self, End};
 use super::import::Importer;
 use super::push::{Pushed, Route, unprepared};
 use crate::link::{Outcome, Settings, includes};
-use crate::peer::client::Connection;
+use crate::peer::client::{Connection, Priority};
 use std::borrow::Cow;
 use std::sync::Arc;
 use storage_engine::version::Version;
@@ -31,6 +31,18 @@ impl FarEnd {
         version: &Version,
         traceparent: Option<String>,
     ) -> Pushed {
+        self.push_with(route, settings, version, traceparent, Priority::Bulk).await
+    }
+
+    /// Sends a version like [`FarEnd::push`], with a priority on the connection to a peer site.
+    pub(crate) async fn push_with(
+        &self,
+        route: &Route,
+        settings: &Settings,
+        version: &Version,
+        traceparent: Option<String>,
+        priority: Priority,
+    ) -> Pushed {
         // An import completes the record itself, while it copies the data.
         let prepared =
             if route.is_import { Ok(Some(Cow::Borrowed(version))) } else { route.prepared(settings, version).await };
@@ -41,7 +53,7 @@ impl FarEnd {
         };
         match self {
             FarEnd::Import(importer) => importer.push(route, settings, version).await,
-            FarEnd::Site(line) => route.push(line, settings, version, traceparent).await,
+            FarEnd::Site(line) => route.push_with(line, settings, version, traceparent, priority).await,
             FarEnd::S3(end) => foreign::push(end, route, settings, version).await,
         }
     }

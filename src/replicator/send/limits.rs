@@ -1,6 +1,7 @@
 //! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
 //! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
 //! long. `replicator/links.rs` sets the limits from the resources.
+use super::open_reads::OpenReads;
 use crate::link::token_bucket::{Class, TokenBucket};
 use crate::rule::RuleSet;
 use futures::StreamExt;
@@ -126,6 +127,7 @@ pub struct LinkLimits {
     flights: Arc<Flights>,
     /// Microseconds that versions of the link have waited, per limit in the order of [`LIMITS`].
     waited: Arc<[AtomicU64; 4]>,
+    pub(super) open_reads: Arc<OpenReads>,
 }
 
 impl SiteLimits {
@@ -158,7 +160,14 @@ impl SiteLimits {
     pub fn of(&self, rule: &str, peer: &str) -> LinkLimits {
         let rule = self.rules.lock().expect("the lock is not poisoned").entry(rule.into()).or_default().clone();
         let peer = self.peers.lock().expect("the lock is not poisoned").entry(peer.into()).or_default().clone();
-        LinkLimits { rule, peer, site: self.site.clone(), flights: self.flights.clone(), waited: Arc::default() }
+        LinkLimits {
+            rule,
+            peer,
+            site: self.site.clone(),
+            flights: self.flights.clone(),
+            waited: Arc::default(),
+            open_reads: Arc::default(),
+        }
     }
 }
 

@@ -77,7 +77,11 @@ async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identi
     }
 }
 
-async fn dial<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>, identity: &Identity, stop: &CancellationToken) {
+async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
+    line: &Line<E>,
+    identity: &Arc<Identity>,
+    stop: &CancellationToken,
+) {
     let Line { peer, target, tasks, standing, trouble, ended: ended_at, .. } = line;
     let mut pauses = backoff();
     loop {
@@ -88,7 +92,7 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>, identity:
         match dialled {
             Ok(connection) => {
                 pauses = backoff();
-                let connection = Arc::new(connection);
+                let connection = Arc::new(connection.with_pool(target.clone(), identity.clone(), tasks.clone()));
                 trouble.send_replace(None);
                 standing.send_replace(Some(FarEnd::Site(connection.clone())));
                 tracing::info!(peer, endpoint = target.endpoint, "Connected.");

@@ -5,9 +5,10 @@ mod pieces;
 use super::claim::LinkClaim;
 use super::limits::LinkLimits;
 use super::losses::LinkLosses;
+use super::open_reads::holding;
 use crate::journal::LinkId;
 use crate::link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_send};
-use crate::peer::client::{Connection, Error};
+use crate::peer::client::{Connection, Error, Priority};
 use crate::peer::connection::INLINE_BYTES_MAX;
 use crate::peer::{Ack, Outgoing, Portion};
 use crate::store::source::Source;
@@ -144,6 +145,18 @@ impl Route {
         version: &Version,
         traceparent: Option<String>,
     ) -> Pushed {
+        self.push_with(line, settings, version, traceparent, Priority::Bulk).await
+    }
+
+    /// Sends a version like [`Route::push`], with a priority.
+    pub(crate) async fn push_with(
+        &self,
+        line: &Connection,
+        settings: &Settings,
+        version: &Version,
+        traceparent: Option<String>,
+        priority: Priority,
+    ) -> Pushed {
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
         // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
         // the peer is upgraded.
@@ -159,21 +172,26 @@ impl Route {
         let has_bytes = version.is_live()
             && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);
         let mut body = None;
-        if let Some(whole) = has_bytes.then(|| self.in_pieces(line, &version)).flatten() {
+        if let Some(whole) = has_bytes.then(|| self.in_pieces(line, &version, priority)).flatten() {
             return whole.push(&version, traceparent, settings.forward_all).await;
         }
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
         if has_bytes && self.losses.may_have_returned(written_at) {
             // The peer probably has it, since it was there when this site had lost it.
             self.limits.pass(HEAD_BYTES).await;
-            match line.push(self.outgoing(version.clone(), settings.forward_all)).await {
+            match line.push_with(self.outgoing(version.clone(), settings.forward_all), priority).await {
                 Ok(Ack::NeedsBody) => {}
                 answered => return answered.map_or_else(push_error, push_result),
             }
         }
+        // This comes before the permit to read, as for chunked transfers, so that neither waits for the other.
+        let _flight = self.limits.take_off().await;
         if has_bytes {
+            let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+            let permit = self.limits.open_reads.admit(size, priority).await;
+            let _reading = line.reading();
             match self.source.read_version(&self.bucket, &version.key, version.id).await {
-                Ok(bytes) => body = Some(bytes),
+                Ok(bytes) => body = Some(holding(bytes, permit)),
                 // Purged since the event was read: send its present state, without bytes.
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => {
                     match self.source.stat(&self.bucket, &version.key, version.id).await {
@@ -188,7 +206,6 @@ impl Route {
                 Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
             }
         }
-        let _flight = self.limits.take_off().await;
         let size = if body.is_some() { version.birth.as_ref().map_or(0, |b| b.sent_bytes()) } else { 0 };
         if size > INLINE_BYTES_MAX {
             body = body.map(|body| self.limits.pace(body));
@@ -196,7 +213,7 @@ impl Route {
             self.limits.pass(HEAD_BYTES + size).await;
         }
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
-        line.push(outgoing).await.map_or_else(push_error, push_result)
+        line.push_with(outgoing, priority).await.map_or_else(push_error, push_result)
     }
 
     /// A version to send, without bytes.

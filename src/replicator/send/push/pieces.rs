@@ -2,8 +2,9 @@
 //! and the rest are sent in parallel. Each chunk is durable on its own, so an interruption loses only the chunks in
 //! flight.
 use super::{Pushed, Route, push_error, push_result};
-use crate::peer::client::{Connection, Error};
+use crate::peer::client::{Connection, Error, Priority};
 use crate::peer::{Ack, Outgoing, Portion};
+use crate::replicator::send::open_reads::holding;
 use crate::store::{Body, PieceLayout, Pieces};
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
@@ -20,6 +21,8 @@ const PIECE_BYTES: u64 = 8 << 20;
 const WHOLE_BYTES_MAX: u64 = 2 * PIECE_BYTES;
 /// Pieces sent in parallel; the connection allows fewer if several versions are sent in pieces.
 const AT_ONCE: usize = 4;
+/// The same for a distant peer, where most of them only wait for their acknowledgement.
+const DISTANT_AT_ONCE: usize = 12;
 
 /// A chunked transfer of one large version.
 pub(crate) struct InPieces<'a> {
@@ -27,18 +30,26 @@ pub(crate) struct InPieces<'a> {
     line: &'a Connection,
     pieces: &'a dyn Pieces,
     layout: PieceLayout,
+    priority: Priority,
+    /// Only one chunk of a version waits for its turn at a time, so that the link's versions alternate.
+    next_piece: tokio::sync::Mutex<()>,
 }
 
 impl Route {
     /// Returns a chunked transfer for this version, or `None` if the version is to be sent in a single transfer.
-    pub(crate) fn in_pieces<'a>(&'a self, line: &'a Connection, version: &Version) -> Option<InPieces<'a>> {
+    pub(crate) fn in_pieces<'a>(
+        &'a self,
+        line: &'a Connection,
+        version: &Version,
+        priority: Priority,
+    ) -> Option<InPieces<'a>> {
         let size = version.birth.as_ref()?.sent_bytes();
         let pieces = self.store.pieces().filter(|_| line.takes_pieces())?;
         if size <= WHOLE_BYTES_MAX || version.id.is_null() {
             return None;
         }
         let layout = PieceLayout::about(size, PIECE_BYTES)?;
-        Some(InPieces { route: self, line, pieces, layout })
+        Some(InPieces { route: self, line, pieces, layout, priority, next_piece: Default::default() })
     }
 }
 
@@ -58,8 +69,9 @@ impl InPieces<'_> {
             other => return other.map_or_else(push_error, push_result),
         };
         let missing = (0..self.layout.count()).filter(|number| !present.contains(number));
+        let at_once = if self.line.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
         let mut sent =
-            stream::iter(missing).map(|number| self.push_piece(version, number, relayed)).buffer_unordered(AT_ONCE);
+            stream::iter(missing).map(|number| self.push_piece(version, number, relayed)).buffer_unordered(at_once);
         while let Some(piece) = sent.next().await {
             match piece {
                 Ok(Ack::Applied) => {}
@@ -70,7 +82,10 @@ impl InPieces<'_> {
     }
 
     async fn push_piece(&self, version: &Version, number: u32, relayed: bool) -> Result<Ack, Pushed> {
-        let _turn = self.line.piece_turn().await.map_err(push_error)?;
+        let next = self.next_piece.lock().await;
+        let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.priority).await;
+        drop(next);
+        let of_peer = self.line.owned_piece_turn().await.map_err(push_error)?;
         let (body, crc64nvme) = self.read(version, number).await.map_err(|e| push_error(Error::Body(e)))?;
         let mut slim = version.clone();
         // The sizes of its parts are sent with the whole version; the layout of the pieces follows from what is sent.
@@ -79,13 +94,15 @@ impl InPieces<'_> {
             birth.parts.clear();
         });
         let portion = Portion::Piece { piece_bytes: self.layout.piece_bytes(), number, crc64nvme };
-        let body = Some(self.route.limits.pace(body));
-        self.line.push(Outgoing { body, portion, ..self.route.outgoing(slim, relayed) }).await.map_err(push_error)
+        let body = Some(self.route.limits.pace(holding(body, (of_link, of_peer))));
+        let outgoing = Outgoing { body, portion, ..self.route.outgoing(slim, relayed) };
+        self.line.push_with(outgoing, self.priority).await.map_err(push_error)
     }
 
     /// Reads a piece and its checksum, which must be sent first. The bytes read for the checksum are kept and sent.
     /// Only a piece larger than [`PIECE_BYTES`], of a version above 78 GiB, is read a second time instead.
     async fn read(&self, version: &Version, number: u32) -> Result<(Body, u64), io::Error> {
+        let _reading = self.line.reading();
         let range = self.layout.range(number).expect("the chunk number is within the layout");
         let (size, mut read) = (range.end - range.start, 0);
         let (mut chunks, mut crc) = (Vec::new(), Digest::new(CrcAlgorithm::Crc64Nvme));

@@ -1,0 +1,162 @@
+//! Decides how many members a pool should have, without I/O.
+//!
+//! While data waits, the pool doubles as a trial, and keeps the new members if they raise the rate or fill the link. A round trip
+//! above its minimum shows that the link is full. Other traffic can cause that too, so trials go on, but ever more rarely.
+use super::budget::MEMBERS_MIN;
+use std::time::Duration;
+
+/// A pool with waiting data has at least this many members before its first trial.
+const MEMBERS_FIRST: usize = 4;
+/// By how much a trial must raise the rate on a link without a queue, and on one that already had a queue.
+const GAIN_MIN: f64 = 1.1;
+const GAIN_WHEN_FULL_MIN: f64 = 1.3;
+/// A rate below this share of the best one since the last trial starts another. TCP slows down for many seconds after its start.
+const DECLINE: f64 = 0.8;
+/// The measurements that a trial gets, because new members start slowly.
+const TRIAL_INTERVALS: u32 = 2;
+/// The pause after a failed trial doubles between these.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(64);
+/// A pool shrinks each time that no data has waited for this long.
+const SHRINK_AFTER: Duration = Duration::from_secs(10);
+/// Members that deliver less than this per round trip on a full link mostly cause loss for each other and for urgent traffic.
+const CROWDED_BYTES: f64 = 32_000.0;
+
+/// The round-trip time of the path.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::peer) struct RoundTrip {
+    /// The shortest one ever measured.
+    pub base: Duration,
+    pub current: Duration,
+}
+
+impl RoundTrip {
+    /// Whether packets wait in a queue somewhere on the path.
+    fn has_queue(self) -> bool {
+        self.current > self.base + self.base / 5 + Duration::from_millis(5)
+    }
+
+    /// Returns how long a segment should take at most. Two round trips let TCP double its rate. The cap keeps the pool from
+    /// filling a very deep buffer, in which urgent traffic would wait too.
+    pub fn target_delay(self) -> Duration {
+        self.current.min(self.base + Duration::from_millis(150)) * 2 + Duration::from_millis(50)
+    }
+
+    /// Returns how long one measurement of the rate takes.
+    pub fn interval(self) -> Duration {
+        (self.current * 4).max(Duration::from_millis(400))
+    }
+}
+
+/// What a pool did during one interval.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::peer) struct Measurement {
+    pub duration: Duration,
+    pub bytes_per_second: f64,
+    /// Whether data waited for the members most of the time.
+    pub is_backlogged: bool,
+    /// Whether the pool has recently carried any data.
+    pub is_busy: bool,
+    pub round_trip: RoundTrip,
+    pub members_max: usize,
+}
+
+#[derive(Debug)]
+pub(in crate::peer) struct Sizing {
+    members: usize,
+    trial: Option<Trial>,
+    /// Whether the last trial was undone. The absence of a queue then says nothing, as behind a policer.
+    has_failed: bool,
+    best_rate: f64,
+    pause: Duration,
+    pause_left: Duration,
+    without_backlog: Duration,
+}
+
+/// The state before a trial.
+#[derive(Clone, Copy, Debug)]
+struct Trial {
+    members: usize,
+    rate: f64,
+    had_queue: bool,
+    intervals_left: u32,
+}
+
+impl Sizing {
+    pub fn new() -> Self {
+        Sizing {
+            members: MEMBERS_FIRST,
+            trial: None,
+            has_failed: false,
+            best_rate: 0.0,
+            pause: PAUSE_MIN,
+            pause_left: PAUSE_MIN,
+            without_backlog: Duration::ZERO,
+        }
+    }
+
+    pub fn members(&self) -> usize {
+        self.members
+    }
+
+    pub fn update(&mut self, measured: Measurement) {
+        self.pause_left = self.pause_left.saturating_sub(measured.duration);
+        if measured.is_backlogged {
+            self.without_backlog = Duration::ZERO;
+            if self.judge_trial(measured) {
+                self.adjust(measured);
+            }
+        } else {
+            self.relax(measured);
+        }
+        self.members = self.members.min(measured.members_max).max(MEMBERS_MIN);
+    }
+
+    fn relax(&mut self, measured: Measurement) {
+        self.trial = None;
+        self.without_backlog += measured.duration;
+        if self.without_backlog >= SHRINK_AFTER {
+            let members = if measured.is_busy { self.members * 3 / 4 } else { MEMBERS_MIN };
+            *self = Sizing { members, ..Sizing::new() };
+        }
+    }
+
+    /// Keeps, undoes or extends the current trial. Returns whether the size may change again now.
+    fn judge_trial(&mut self, measured: Measurement) -> bool {
+        let Some(trial) = self.trial.take() else { return true };
+        let rate = measured.bytes_per_second;
+        let has_filled = measured.round_trip.has_queue() && !trial.had_queue;
+        let has_gained = rate > trial.rate * if trial.had_queue { GAIN_WHEN_FULL_MIN } else { GAIN_MIN };
+        self.best_rate = rate;
+        self.has_failed = false;
+        if has_filled {
+            self.pause_left = PAUSE_MAX / 4;
+        } else if has_gained {
+            self.pause = PAUSE_MIN;
+            self.pause_left = Duration::ZERO;
+        } else if trial.intervals_left > 1 {
+            self.trial = Some(Trial { intervals_left: trial.intervals_left - 1, ..trial });
+        } else {
+            self.members = trial.members;
+            self.has_failed = !trial.had_queue;
+            self.pause_left = if trial.had_queue { self.pause.max(PAUSE_MAX / 4) } else { self.pause };
+            self.pause = (self.pause * 2).min(PAUSE_MAX);
+        }
+        has_gained && !has_filled
+    }
+
+    fn adjust(&mut self, measured: Measurement) {
+        let rate = measured.bytes_per_second;
+        let has_queue = measured.round_trip.has_queue();
+        self.best_rate = self.best_rate.max(rate);
+        let may_gain = self.pause_left.is_zero() || rate < self.best_rate * DECLINE || !(has_queue || self.has_failed);
+        let bytes_per_member = rate * measured.round_trip.current.as_secs_f64() / self.members as f64;
+        if may_gain && self.members < measured.members_max {
+            self.trial =
+                Some(Trial { members: self.members, rate, had_queue: has_queue, intervals_left: TRIAL_INTERVALS });
+            self.members *= 2;
+        } else if has_queue && bytes_per_member < CROWDED_BYTES {
+            self.members -= self.members.div_ceil(8);
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Limits the objects that a link has opened in the local store and not yet handed to the peer's connection.
+//!
+//! A link's window must cover a long round trip, but only these few versions need memory here. The limit also keeps one link
+//! from taking all of a connection's turns.
+use crate::peer::client::Priority;
+use crate::peer::connection::INLINE_BYTES_MAX;
+use futures::StreamExt;
+use std::sync::Arc;
+use storage_engine::object::Body;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The most streamed bodies of one priority.
+const STREAMED_MAX: usize = 4;
+/// The most bytes of smaller bodies of one priority.
+const INLINE_BYTES: usize = 16 << 20;
+
+pub(crate) struct OpenReads {
+    streamed: [Arc<Semaphore>; 2],
+    inline_bytes: [Arc<Semaphore>; 2],
+}
+
+impl Default for OpenReads {
+    fn default() -> Self {
+        let permits = |count| Arc::new(Semaphore::new(count));
+        OpenReads { streamed: [STREAMED_MAX; 2].map(permits), inline_bytes: [INLINE_BYTES; 2].map(permits) }
+    }
+}
+
+impl OpenReads {
+    /// Waits until a body of `bytes` may be opened.
+    pub async fn admit(&self, bytes: u64, priority: Priority) -> OwnedSemaphorePermit {
+        let (permits, count) =
+            if bytes > INLINE_BYTES_MAX { (&self.streamed, 1) } else { (&self.inline_bytes, bytes as u32) };
+        permits[priority as usize].clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
+    }
+}
+
+/// Returns a body that keeps `permit` until it is dropped.
+pub(crate) fn holding(body: Body, permit: impl Send + 'static) -> Body {
+    body.inspect(move |_| _ = &permit).boxed()
+}
