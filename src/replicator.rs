@@ -47,6 +47,7 @@ pub mod send;
 pub mod store_users;
 mod suspensions;
 mod tasks;
+mod transport;
 mod verifications;
 
 use crate::drill::Plan;
@@ -467,7 +468,8 @@ impl Replicator {
 
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
-        self.shared.metrics.encode(&self.report())
+        let report = self.report();
+        self.shared.metrics.encode_with(&report, &transport::reports(&self.connections, &self.links, &report.links))
     }
 
     /// Starts comparing a rule's bucket with its peers, and resends missing versions if `repair` is set. If a

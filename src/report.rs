@@ -20,6 +20,7 @@ pub mod scan;
 pub mod site;
 pub(crate) mod software;
 pub mod traffic;
+pub(crate) mod transport;
 pub mod verdict;
 pub mod verification;
 pub mod workers;

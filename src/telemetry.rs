@@ -16,6 +16,7 @@ pub mod report_gauges;
 mod scans;
 pub mod store;
 pub mod trace;
+mod transport;
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::FilterExt;

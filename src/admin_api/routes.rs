@@ -21,6 +21,7 @@ use crate::report::lost::LostReport;
 use crate::report::migration::MigrationReport;
 use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome, RuleRequest};
 use crate::report::software::SoftwareReport;
+use crate::report::transport::TransportReport;
 use crate::report::{
     ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
 };
@@ -102,6 +103,8 @@ fn status() -> Vec<Route> {
             .hiding_keys::<SiteReport>(),
         Route::new::<SoftwareReport>(Method::GET, "/software", "GetSoftware", INFO)
             .about("Get the version and commit that the site and each of its peers run."),
+        Route::new::<Vec<TransportReport>>(Method::GET, "/transport", "GetTransport", INFO)
+            .about("Get the rate, round trip and limit of the network path to each connected peer."),
         Route::new::<Vec<LagHistory>>(Method::GET, "/lag-history", "GetLagHistory", INFO)
             .about("Get the recent lag of each link."),
         Route::new::<Vec<ResourceReport>>(Method::GET, "/resources", "ListResources", INFO)
@@ -178,6 +181,10 @@ fn control() -> Vec<Route> {
             .optional::<String>("key", "Only this object key.")
             .optional::<String>("version", "Only this version ID.")
             .optional::<bool>("parked", "Only parked versions."),
+        Route::new::<TransportReport>(Method::POST, "/transport", "MeasureTransport", CONTROL)
+            .about("Measure the network path to a peer by filling it with test data.")
+            .required::<String>("peer", "The peer.")
+            .required::<u64>("seconds", "How long to send, from 2 to 90."),
         Route::new::<VerifyReport>(Method::POST, "/verify", "StartVerification", CONTROL)
             .about("Start comparing a rule's bucket with its peers.")
             .required::<String>("rule", "The rule.")

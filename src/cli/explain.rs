@@ -1,12 +1,14 @@
 //! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not. With
-//! `--peer`, shows why that peer is behind.
+//! `--peer`, shows why that peer is behind, or measures the link to it.
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
 use crate::report::answer::{Explained, VersionPlaces};
+use crate::report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
 use crate::report::verdict::why;
 use crate::report::{LinkReport, PeerReport, SiteReport};
+use std::time::Duration;
 
 /// Arguments of `isthmus explain`.
 #[derive(clap::Args, Debug)]
@@ -19,13 +21,29 @@ pub struct Args {
     /// Explain why this peer is behind, instead of explaining an object.
     #[arg(long, value_name = "PEER", conflicts_with = "object")]
     peer: Option<String>,
+    /// Measure the link to the peer by filling it with test data, for 20 seconds unless a number is given.
+    #[arg(long, value_name = "SECONDS", requires = "peer", conflicts_with = "object", num_args = 0..=1)]
+    #[arg(default_missing_value = "20", value_parser = clap::value_parser!(u64).range(2..=MEASURE_SECONDS_MAX))]
+    measure: Option<u64>,
+}
+
+/// A peer in the JSON output.
+#[derive(serde::Serialize)]
+struct PeerWithTransport {
+    #[serde(flatten)]
+    peer: PeerReport,
+    transport: Option<TransportReport>,
 }
 
 /// Prints the explanation. Exit code: 0 if every version is replicated, 1 if one is not, 2 if unknown, 64 if the object
 /// does not exist at this site.
 pub async fn run(args: &Args) -> u8 {
     if let Some(peer) = &args.peer {
-        return of_peer(args, peer).await.unwrap_or_else(|e| e.report());
+        let result = match args.measure {
+            Some(seconds) => measure(args, peer, seconds).await,
+            None => of_peer(args, peer).await,
+        };
+        return result.unwrap_or_else(|e| e.report());
     }
     let named = args.object.as_deref().unwrap_or_default();
     let (object, version) = match named.rsplit_once("?versionId=") {
@@ -65,8 +83,13 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
     };
     report.links.retain(|l| l.peer == name);
     let (headline, code) = peer_verdict(&peer, &report.links);
+    // An older replicator lacks the route.
+    let transports: Vec<TransportReport> = socket::get(&args.request.socket, "/transport").await.unwrap_or_default();
+    let transport = transports.into_iter().find(|transport| transport.peer == name);
     match args.request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &(peer, report.links)),
+        format @ (Format::Json | Format::Yaml) => {
+            output::data(format, &(PeerWithTransport { peer, transport }, report.links))
+        }
         Format::Table | Format::Wide => {
             let row = |l: &LinkReport| {
                 let names = [l.rule.clone(), l.bucket.clone(), l.state.clone()];
@@ -74,9 +97,29 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
             };
             let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
             say!("{headline}\n\n{}", output::table(&head, report.links.iter().map(row).collect()));
+            if let Some(transport) = transport {
+                say!("\n{}", facts_table([transport.network_facts(), transport.backlog_facts()].concat()));
+            }
         }
     }
     Ok(code)
+}
+
+async fn measure(args: &Args, name: &str, seconds: u64) -> Result<u8, socket::Error> {
+    let path = socket::with_query("/transport", &[("peer", name), ("seconds", &seconds.to_string())]);
+    let timeout = Duration::from_secs(seconds + 20);
+    let report: TransportReport = socket::ask_within(&args.request.socket, Method::POST, &path, timeout).await?;
+    if args.request.output.is_data() {
+        output::data(args.request.output, &report);
+    } else {
+        let rate = report.sent_bytes_per_second.map_or("an unknown rate".into(), mbit);
+        say!("MEASURED  {rate} to {name}\n\n{}", facts_table(report.network_facts()));
+    }
+    Ok(exit::OK)
+}
+
+fn facts_table(facts: Vec<(&str, String)>) -> String {
+    output::table(&["NETWORK", "VALUE"], facts.into_iter().map(|(name, value)| vec![name.into(), value]).collect())
 }
 
 /// Returns the first line on a peer and the exit code. `CURRENT` means that the peer has acknowledged every change.

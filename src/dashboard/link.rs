@@ -8,7 +8,7 @@ pub(super) fn board() -> Board {
         title: "isthmus / Link and bucket",
         about: "Lag, throughput, backlog and failures for the selected buckets and peers.",
         choices: &[Choice::Bucket, Choice::Peer],
-        panels: [lateness(), flow(), trouble(), proof()].concat(),
+        panels: [lateness(), flow(), network(), trouble(), proof()].concat(),
     }
 }
 
@@ -116,7 +116,7 @@ fn flow() -> Vec<Panel> {
             "What is the replication throughput?",
             Unit::BytesPerSecond,
             "guides/replication-rules.md",
-            "A flat line indicates a bandwidth limit or a saturated network. Compare with the rate limit panel.",
+            "A flat line indicates a bandwidth limit or a saturated network. The next panels name the limit.",
         )
         .asks(
             "{{site}} to {{peer}}",
@@ -141,6 +141,57 @@ fn flow() -> Vec<Panel> {
         )
         .asks(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_bytes{{{CHOSEN}}})"))
         .worse_from(1e9, 1e11),
+    ]
+}
+
+fn network() -> Vec<Panel> {
+    const PAIR: &str = "{{site}} to {{peer}}";
+    let panel = |title: &'static str, unit, advice: &'static str| {
+        Panel::new(Chart::Lines, title, unit, "operations/network.md", advice).absent("no peer site is connected")
+    };
+    let of_peer = |metric: &str| format!(r#"isthmus_peer_{metric}{{peer=~"$peer"}}"#);
+    let rate = |metric: &str| format!("sum by (site, peer) (rate({}[$__rate_interval]))", of_peer(metric));
+    vec![
+        panel(
+            "What limits replication to each peer?",
+            Unit::Plain,
+            "The legend names the limit, for all buckets together. `isthmus explain --peer PEER` explains it.",
+        )
+        .asks("{{site}} to {{peer}}: {{limit}}", format!("max by (site, peer, limit) ({})", of_peer("limited_by"))),
+        panel(
+            "How long will the backlog take?",
+            Unit::Seconds,
+            "This assumes the current rate and no further writes. If it rises, clients write faster than the link carries.",
+        )
+        .asks(PAIR, format!("max by (site, peer) ({})", of_peer("backlog_left_seconds")))
+        .absent("unknown"),
+        panel(
+            "How much crosses the network?",
+            Unit::BytesPerSecond,
+            "Compare it with what `isthmus explain --peer PEER --measure` finds that the link can carry.",
+        )
+        .asks(PAIR, rate("sent_bytes_total"))
+        .asks("{{site}} to {{peer}}, saved by compression", rate("compression_saved_bytes_total")),
+        panel(
+            "How long is the round trip?",
+            Unit::Seconds,
+            "It rises while the link is full. If that disturbs other traffic, set a bandwidth limit on the Peer.",
+        )
+        .asks(PAIR, format!("max by (site, peer) ({})", of_peer("rtt_seconds")))
+        .worse_from(0.3, 1.0),
+        panel(
+            "How many packets are retransmitted?",
+            Unit::Share,
+            "Loss on a link that is not full indicates a faulty path or a policer. Ask the network's operator.",
+        )
+        .asks(PAIR, format!("{} / clamp_min({}, 1)", rate("retransmitted_packets_total"), rate("sent_packets_total")))
+        .worse_from(0.01, 0.05),
+        panel(
+            "How many connections are open?",
+            Unit::Plain,
+            "A long or lossy link needs many. If there is only one during a backlog, upgrade the peer or check the log.",
+        )
+        .asks(PAIR, format!("sum by (site, peer) ({})", of_peer("connections"))),
     ]
 }
 

@@ -18,7 +18,7 @@ pub mod verbs {
     pub use super::commands::*;
 }
 
-use super::Replicator;
+use super::{Replicator, transport};
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::report::answer::VersionRow;
 use crate::report::software::SoftwareReport;
@@ -67,6 +67,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
         .route("/status", get(status))
         .route("/software", get(software))
+        .route("/transport", get(transports).post(measure_transport))
         .route("/migrations", get(migrations))
         .route("/versions", get(versions))
         .route("/lost", get(lost))
@@ -121,6 +122,26 @@ async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareRep
     let peers = replicator.connections.all().into_iter();
     let peers = peers.map(|peer| (peer.doc.name.clone(), peer.connection().and_then(|open| open.release())));
     Json(SoftwareReport { release: storage_engine::release::name().into(), peers: peers.collect() })
+}
+
+async fn transports(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
+    let reports = transport::reports(&replicator.connections, &replicator.links, &replicator.report().links);
+    Json(reports.into_iter().map(|(report, _)| report).collect::<Vec<_>>())
+}
+
+/// The query parameters of a measurement of the link to a peer.
+#[derive(Deserialize)]
+struct MeasureQuery {
+    peer: String,
+    seconds: u64,
+}
+
+async fn measure_transport(
+    State(replicator): State<Arc<Replicator>>,
+    Query(query): Query<MeasureQuery>,
+) -> impl IntoResponse {
+    let measured = transport::measure(&replicator.connections, &replicator.links, &query.peer, query.seconds).await;
+    RouteGroup::Commands.respond(measured)
 }
 
 async fn migrations(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {

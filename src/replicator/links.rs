@@ -122,7 +122,7 @@ pub(super) struct Links {
     comparer: Comparer,
     tasks: Tasks,
     /// The bandwidth and transfer limits that the links share.
-    limits: SiteLimits,
+    pub limits: SiteLimits,
     /// The external stores that imports read.
     sources: Sources,
     state: Mutex<State>,

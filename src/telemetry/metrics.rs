@@ -8,8 +8,10 @@ use crate::drill::Plan;
 use crate::drill::machine::Step;
 use crate::drill::report::Report;
 use crate::link::{Op, Outcome, Reason};
+use crate::peer::client::meter::Totals;
 use crate::report::labels::{LIMITS, LinkLabels};
 use crate::report::lateness::IN_TIME_MS;
+use crate::report::transport::TransportReport;
 use crate::report::{LinkReport, SiteReport};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -433,6 +435,11 @@ impl Metrics {
 
     /// Encodes all metrics as OpenMetrics text, including those computed from `report`.
     pub fn encode(&self, report: &SiteReport) -> String {
+        self.encode_with(report, &[])
+    }
+
+    /// Encodes all metrics like [`Metrics::encode`], and those of the connections to peers.
+    pub(crate) fn encode_with(&self, report: &SiteReport, transports: &[(TransportReport, Totals)]) -> String {
         // A link does not know that its external bucket may have older, undetected changes. The report does.
         for link in report.links.iter().filter(|link| link.is_pushed_here()) {
             let is_scanned =
@@ -442,6 +449,7 @@ impl Metrics {
             }
         }
         let mut gauges = report_gauges::build(report);
+        super::transport::register(&mut gauges, transports);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
             gauges.register_collector(Box::new(RedundancyGauges(store.clone())));
         }

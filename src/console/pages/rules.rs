@@ -2,6 +2,7 @@
 use super::{Reply, Visit};
 use crate::console::error::Result;
 use crate::report::resources::{RuleOutcome, RuleRequest};
+use crate::report::transport::TransportReport;
 use hyper::Method;
 use serde_json::{Value as Json, json};
 
@@ -12,7 +13,13 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
-    Ok(Reply::Page("sites.html", resources(visit).await?))
+    let mut values = resources(visit).await?;
+    // An older replicator lacks the route.
+    let transports = visit.client.get::<Vec<TransportReport>>("/transport", &[]).await.unwrap_or_default();
+    let facts =
+        |it: &TransportReport| json!({ "peer": it.peer, "facts": ([it.network_facts(), it.backlog_facts()].concat()) });
+    values["transports"] = transports.iter().map(facts).collect();
+    Ok(Reply::Page("sites.html", values))
 }
 
 async fn resources(visit: &Visit<'_>) -> Result<Json> {

@@ -3,6 +3,7 @@
 //! long. `replicator/links.rs` sets the limits from the resources.
 use super::open_reads::OpenReads;
 use crate::link::token_bucket::{Class, TokenBucket};
+use crate::report::transport::TransportLimit;
 use crate::rule::RuleSet;
 use futures::StreamExt;
 use std::collections::BTreeMap;
@@ -24,11 +25,19 @@ struct Limit {
     /// Number of interactive callers that wait.
     interactive: AtomicUsize,
     began: Instant,
+    /// When a caller last had to wait.
+    reached_at: Mutex<Option<Instant>>,
 }
 
 impl Default for Limit {
     fn default() -> Self {
-        Limit { bucket: Mutex::default(), lanes: Default::default(), interactive: 0.into(), began: Instant::now() }
+        Limit {
+            bucket: Mutex::default(),
+            lanes: Default::default(),
+            interactive: 0.into(),
+            began: Instant::now(),
+            reached_at: Mutex::default(),
+        }
     }
 }
 
@@ -45,6 +54,10 @@ impl Limit {
         self.bucket.lock().expect("the lock is not poisoned")
     }
 
+    fn is_reached(&self) -> bool {
+        self.reached_at.lock().expect("the lock is not poisoned").is_some_and(|at| at.elapsed() < 2 * RECHECK_AFTER)
+    }
+
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
     async fn take(&self, bytes: u64, class: Class) {
         let _waits = (class == Class::Interactive).then(|| {
@@ -56,6 +69,7 @@ impl Limit {
             let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
             let is_wanted = self.interactive.load(Ordering::Relaxed) > 0;
             let Err(at) = self.bucket().take(now, bytes, class, is_wanted) else { return };
+            *self.reached_at.lock().expect("the lock is not poisoned") = Some(Instant::now());
             // Wakes at least every second, so that a limit that was lifted is noticed.
             let pause = Duration::from_micros(at.saturating_sub(now)).clamp(Duration::from_millis(1), RECHECK_AFTER);
             tokio::time::sleep(pause).await;
@@ -159,6 +173,12 @@ impl SiteLimits {
     /// The limits that apply to the link of a rule to a peer.
     pub fn of(&self, rule: &str, peer: &str) -> LinkLimits {
         let rule = self.rules.lock().expect("the lock is not poisoned").entry(rule.into()).or_default().clone();
+        LinkLimits { rule, ..self.of_peer(peer) }
+    }
+
+    /// The limits that apply to bulk data for a peer that belongs to no rule.
+    pub(crate) fn of_peer(&self, peer: &str) -> LinkLimits {
+        let rule = Arc::new(RuleLimits { limit: Arc::default(), is_bulk: true.into() });
         let peer = self.peers.lock().expect("the lock is not poisoned").entry(peer.into()).or_default().clone();
         LinkLimits {
             rule,
@@ -201,6 +221,18 @@ impl LinkLimits {
     /// The total seconds that versions have waited for each of [`LIMITS`] since the last call.
     pub fn waited_seconds(&self) -> [f64; 4] {
         self.waited.each_ref().map(|at| Duration::from_micros(at.swap(0, Ordering::Relaxed)).as_secs_f64())
+    }
+
+    /// Returns the limit that currently delays versions, if there is one.
+    pub(crate) fn reached(&self) -> Option<TransportLimit> {
+        let free_transfers = self.flights.permits.lock().expect("the lock is not poisoned").1.available_permits();
+        let limits = [
+            (self.site.is_reached(), TransportLimit::SiteBandwidth),
+            (self.peer.is_reached(), TransportLimit::PeerBandwidth),
+            (self.rule.limit.is_reached(), TransportLimit::RuleBandwidth),
+            (free_transfers == 0, TransportLimit::Transfers),
+        ];
+        limits.into_iter().find_map(|(is_reached, limit)| is_reached.then_some(limit))
     }
 
     fn add_waited(&self, limit: usize, time: Duration) {

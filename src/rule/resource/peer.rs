@@ -221,7 +221,8 @@ pub struct PeerSpec {
     /// Immutable.
     #[serde(rename = "type")]
     pub type_: PeerType,
-    /// Settings for type Replicator. Such a peer is pinged every 2 s and counts as down after 4 s without a reply.
+    /// Settings for type Replicator. Such a peer is pinged every 2 s and counts as down after 4 s without a reply,
+    /// or up to 30 s on a very long or congested link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicator: Option<ReplicatorPeer>,
     /// Settings for type S3. Such a peer only receives data.

@@ -281,7 +281,7 @@ pub struct ReplicationRuleSpec {
     /// Default: Disabled.
     #[serde(default = "off")]
     pub read_from_peers: Switch,
-    /// Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a quarter of the send
+    /// Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a smaller send
     /// window. Default: Interactive.
     #[serde(default)]
     pub transfer_class: TransferClass,

@@ -94,6 +94,28 @@ pub(super) const SITE: Section = Section {
              longest-lived CA counts",
         ),
         gauge(&["peer_rtt_seconds"], &["peer"], "Round-trip time of the last ping; absent while the peer is down"),
+        gauge(&["peer_connections"], &["peer"], "Connections that this replicator has open to a peer site"),
+        counter(
+            &["peer_sent_bytes", "peer_received_bytes"],
+            &["peer"],
+            "Bytes on those connections, after compression. Like the next counters, they restart when the peer reconnects",
+        ),
+        counter(
+            &["peer_sent_packets", "peer_retransmitted_packets"],
+            &["peer"],
+            "TCP packets with data sent on those connections, and the retransmissions among them; Linux only",
+        ),
+        counter(&["peer_compression_saved_bytes"], &["peer"], "Bytes that compression removed from what was sent"),
+        gauge(
+            &["peer_limited_by"],
+            &["peer", "limit"],
+            "1 for [what limits replication](operations/network.md#find-the-limit) to the peer",
+        ),
+        gauge(
+            &["peer_backlog_left_seconds"],
+            &["peer"],
+            "Time to send the backlog at the current rate; absent if it is unknown or a part of it is not being sent",
+        ),
         gauge(
             &["peer_last_seen_timestamp_seconds"],
             &["peer"],
