@@ -3,6 +3,7 @@
 //! `delta` and `opentofu` use real clients from `target/tables`, which `.ci/run` and `just guarantees` install.
 mod conditional;
 mod delta;
+mod distance;
 mod latency;
 mod layouts;
 mod moves;

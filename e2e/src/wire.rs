@@ -157,10 +157,23 @@ fn real_now() -> u64 {
 /// # Errors
 /// What did not hold.
 pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
+    run_with(ground, options, false)
+}
+
+/// Runs one seed with connection pools, of which single members stall or break.
+///
+/// # Errors
+/// What did not hold.
+pub fn run_pooled(ground: &Ground, options: &Options) -> Result<Report, Failure> {
+    run_with(ground, options, true)
+}
+
+fn run_with(ground: &Ground, options: &Options, has_pools: bool) -> Result<Report, Failure> {
+    let test = if has_pools { "wire_pooled_replay" } else { "wire_replay" };
     set_up(options);
     let log = Log::default();
     let _hearing = log.listen();
-    let fail = |what: String| Failure { options: *options, test: "wire_replay", what, log: log.last() };
+    let fail = |what: String| Failure { options: *options, test, what, log: log.last() };
     let mut rng = Rng::new(options.seed);
     let began = real_now();
     let clock: Arc<dyn Clock> = Arc::new(WorldClock { began });
@@ -174,6 +187,7 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
         })
         .collect();
     for site in &sites {
+        site.launcher.caller.set_pools(has_pools);
         let site = site.clone();
         sim.host(site.name, move || site.clone().live());
     }

@@ -1,7 +1,7 @@
 //! Runs the network simulation, with real replicators, frames and TLS, with many seeds. Every acknowledged change must
 //! reach every site, despite the faults.
 use e2e::wire::ground::Ground;
-use e2e::wire::{Failure, Options, Report, coordination, line, run, verdicts};
+use e2e::wire::{Failure, Options, Report, coordination, line, run, run_pooled, verdicts};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -73,6 +73,14 @@ fn a_few_seeds_of_each_kind_pass() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn pools_lose_nothing_when_single_connections_stall_or_break() {
+    for reports in [all("pooled sites", seeds_or(3), run_pooled), all("pooled lines", seeds_or(3), line::run_pooled)] {
+        assert!(reports.iter().any(|report| report.happened.contains_key("pooled session ended") && report.broken > 0));
+    }
+}
+
+#[test]
 #[ignore = "release: many seeds"]
 fn wire_sites_converge_whatever_the_network_does() {
     let reports = all("sites", seeds(), run);
@@ -118,6 +126,18 @@ fn wire_replay() {
 #[ignore = "a replay"]
 fn wire_line_replay() {
     replay(line::run);
+}
+
+#[test]
+#[ignore = "a replay"]
+fn wire_pooled_replay() {
+    replay(run_pooled);
+}
+
+#[test]
+#[ignore = "a replay"]
+fn wire_line_pooled_replay() {
+    replay(line::run_pooled);
 }
 
 #[test]

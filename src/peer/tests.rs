@@ -1,5 +1,7 @@
 //! Tests the peer protocol on loopback with real TLS: delivery, rejection, and the effect of a slow, dead or
 //! misbehaving side on the other.
+mod distance;
+mod network;
 mod refused;
 mod rig;
 mod rotation;

@@ -121,7 +121,7 @@ impl Sender {
         tokio::select! {
             () = pushers => {}
             // Pushes end by themselves; this only ends one that hangs.
-            _ = async { line.closed().await; tokio::time::sleep(Duration::from_secs(5)).await } => {}
+            _ = async { line.closed().await; tokio::time::sleep(Duration::from_secs(15)).await } => {}
         }
     }
 
@@ -172,28 +172,43 @@ impl Sender {
 /// # Errors
 /// What did not hold.
 pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
+    run_with(ground, options, false)
+}
+
+/// Runs one seed with connection pools, of which single members stall or break.
+///
+/// # Errors
+/// What did not hold.
+pub fn run_pooled(ground: &Ground, options: &Options) -> Result<Report, Failure> {
+    run_with(ground, options, true)
+}
+
+fn run_with(ground: &Ground, options: &Options, has_pools: bool) -> Result<Report, Failure> {
+    let test = if has_pools { "wire_line_pooled_replay" } else { "wire_line_replay" };
     super::set_up(options);
     let log = Log::default();
     let _hearing = log.listen();
-    let fail = |what: String| Failure { options: *options, test: "wire_line_replay", what, log: log.last() };
+    let fail = |what: String| Failure { options: *options, test, what, log: log.last() };
     let mut rng = Rng::new(options.seed ^ 0x11e);
     let began = super::real_now();
     let clock: Arc<dyn Clock> = Arc::new(WorldClock { began });
     // Few segments may be on their way, so a writer often waits with half of its data.
-    let segments = rng.range(8, 32) as usize;
+    // That number also limits the callers that may wait, and a pool has many.
+    let segments = if has_pools { 256 } else { rng.range(8, 32) as usize };
     let mut sim = super::network(&mut rng, began, segments);
     let is_rough = rng.chance(500);
     let mut settings = super::settings(&mut rng);
     // At least twice the longest round trip: a connection that is closed before its first version arrives never makes
     // progress.
     let lifetime = if rng.chance(300) { 3_600_000 } else { rng.range(1_000, 6_000) };
-    settings.lifetime = Duration::from_millis(lifetime);
+    settings.lifetime = Duration::from_millis(if has_pools { lifetime * 4 } else { lifetime });
     settings.drain = Duration::from_secs(60);
     settings.receives_max = rng.range(2, 16) as usize;
     let (observations, counters) = (Arc::new(Mutex::new(Observations::default())), Arc::new(Counters::default()));
     let receiver = Arc::new(TestReceiver { observations: observations.clone(), rng: Mutex::new(Rng::new(rng.bits())) });
     start_receiver(&mut sim, ground, receiver, settings, clock, counters.clone());
     let (sender, caller) = make_sender(&mut rng, is_rough, &observations);
+    caller.set_pools(has_pools);
     start_sender(&mut sim, ground, sender.clone(), caller.clone());
     let mut weather = Rng::new(rng.bits());
     let mut change_at = Duration::ZERO;
@@ -223,7 +238,7 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
     if let [first, ..] = log.violations().as_slice() {
         return Err(fail(format!("said between honest ends: {first}")));
     }
-    judge(&locked(&observations), is_rough).map_err(&fail)?;
+    judge(&locked(&observations), is_rough || has_pools).map_err(&fail)?;
     let observations = locked(&observations);
     Ok(Report {
         acked: observations.acked.len() as u64,
@@ -231,7 +246,7 @@ pub fn run(ground: &Ground, options: &Options) -> Result<Report, Failure> {
         connections: counters.connections.load(Ordering::Relaxed),
         broken: caller.broken.load(Ordering::Relaxed),
         simulated: sim.elapsed(),
-        happened,
+        happened: happened.into_iter().chain(log.endings()).collect(),
         ..Report::default()
     })
 }
@@ -272,7 +287,7 @@ fn start_receiver(
 fn start_sender(sim: &mut turmoil::Sim<'static>, ground: &Ground, sender: Arc<Sender>, caller: Arc<Caller>) {
     let files = ground.files("fra");
     sim.client("fra", async move {
-        let identity = Identity::load(files).await?;
+        let identity = Arc::new(Identity::load(files).await?);
         let target = Target {
             endpoint: format!("ams:{PORT}"),
             server_name: "ams".into(),
@@ -283,6 +298,7 @@ fn start_sender(sim: &mut turmoil::Sim<'static>, ground: &Ground, sender: Arc<Se
         while !locked(&sender.left).is_empty() {
             match caller.dial(&target, &identity, &TaskTracker::new()).await {
                 Ok(line) => {
+                    let line = line.with_pool(target.clone(), identity.clone(), TaskTracker::new());
                     sender.push_all(&line).await;
                     // How the connection ended is only logged; if it is still open, all versions are there.
                     if let Ok(reason) = tokio::time::timeout(Duration::ZERO, line.closed()).await {

@@ -16,7 +16,8 @@ const VIOLATIONS: [&str; 5] =
     ["protocol violation", "violated the protocol", "failed authentication", "Rejected a version", "panicked"];
 
 /// How a connection ended, by words in the logged reason: this shows the effect of the faults.
-const ENDINGS: [(&str, &str); 3] = [
+const ENDINGS: [(&str, &str); 4] = [
+    ("pooled=true reason", "pooled session ended"),
     ("timed out waiting for data", "ended by silence"),
     ("connection error", "ended by a break"),
     ("closed the connection gracefully", "ended by a goodbye"),

@@ -1,4 +1,4 @@
-//! Adapts turmoil's simulated network and clock to the peer protocol, and adds connections that break after a number of
+//! Adapts turmoil's simulated network and clock to the peer protocol, and adds connections that break or stall after a number of
 //! bytes, often in the middle of a frame. `wire/storm.rs` schedules the faults.
 use super::locked;
 use super::rng::Rng;
@@ -8,8 +8,8 @@ use isthmus::peer::server::Listen;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use storage_engine::clock::Clock;
 use storage_engine::identity::Identity;
@@ -53,13 +53,23 @@ impl Listen for Wire {
 pub struct Caller {
     pub breaks: AtomicBool,
     /// How many connections broke in that way.
-    pub broken: std::sync::Arc<AtomicU64>,
+    pub broken: Arc<AtomicU64>,
     rng: Mutex<Rng>,
+    has_pools: AtomicBool,
 }
 
 impl Caller {
     pub fn new(rng: Rng) -> Self {
-        Caller { breaks: AtomicBool::new(false), broken: Default::default(), rng: Mutex::new(rng) }
+        Caller {
+            breaks: AtomicBool::new(false),
+            broken: Default::default(),
+            rng: Mutex::new(rng),
+            has_pools: false.into(),
+        }
+    }
+    /// Lets later connections open pools. A third of their members stall or break after some bytes, whatever `breaks` says.
+    pub(crate) fn set_pools(&self, has_pools: bool) {
+        self.has_pools.store(has_pools, Ordering::Relaxed);
     }
     fn budget(&self) -> Option<u64> {
         let mut rng = locked(&self.rng);
@@ -71,31 +81,44 @@ impl Caller {
 #[async_trait]
 impl Dial for Caller {
     async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
-        let (left, broken) = (self.budget(), self.broken.clone());
-        let opening = async {
-            let (host, port) = target.endpoint.rsplit_once(':').unwrap_or_default();
-            let stream = TcpStream::connect((host, port.parse().unwrap_or(PORT))).await?;
-            Ok(BreakingStream { stream, left, broken })
-        };
-        PeerClient::connect_over(opening, target, identity, tasks).await
+        let opening = BreakingStream::open(target.endpoint.clone(), self.budget(), false, self.broken.clone());
+        let connection = PeerClient::connect_over(opening, target, identity, tasks).await?;
+        if !self.has_pools.load(Ordering::Relaxed) {
+            return Ok(connection);
+        }
+        let (endpoint, broken) = (target.endpoint.clone(), self.broken.clone());
+        let rng = Mutex::new(Rng::new(locked(&self.rng).bits()));
+        Ok(connection.with_more_streams(move || {
+            let mut rng = locked(&rng);
+            let left = rng.chance(333).then(|| rng.range(1_000, 400_000));
+            BreakingStream::open(endpoint.clone(), left, rng.chance(500), broken.clone())
+        }))
     }
 }
 
-/// A stream that is reset after this many bytes, counted in both directions; `None`: never.
+/// A stream that fails after `left` bytes, counted in both directions; `None`: never.
 struct BreakingStream {
     stream: TcpStream,
     left: Option<u64>,
-    broken: std::sync::Arc<AtomicU64>,
+    /// Whether it then hangs, instead of being reset.
+    stalls: bool,
+    broken: Arc<AtomicU64>,
 }
 
 impl BreakingStream {
+    async fn open(endpoint: String, left: Option<u64>, stalls: bool, broken: Arc<AtomicU64>) -> io::Result<Self> {
+        let (host, port) = endpoint.rsplit_once(':').unwrap_or_default();
+        let stream = TcpStream::connect((host, port.parse().unwrap_or(PORT))).await?;
+        Ok(BreakingStream { stream, left, stalls, broken })
+    }
     /// How many bytes may pass now, at most `wanted`.
-    fn may_pass(&self, wanted: usize) -> io::Result<usize> {
-        match self.left {
+    fn may_pass(&self, wanted: usize) -> Poll<io::Result<usize>> {
+        Poll::Ready(match self.left {
+            Some(0) if self.stalls => return Poll::Pending,
             Some(0) => Err(io::ErrorKind::ConnectionReset.into()),
             Some(left) => Ok(wanted.min(usize::try_from(left).unwrap_or(usize::MAX))),
             None => Ok(wanted),
-        }
+        })
     }
     fn passed(&mut self, count: usize) {
         if let Some(left) = &mut self.left {
@@ -110,7 +133,7 @@ impl BreakingStream {
 
 impl AsyncRead for BreakingStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.may_pass(1)?;
+        ready!(self.may_pass(1))?;
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         let count = buf.filled().len() - before;
@@ -121,7 +144,7 @@ impl AsyncRead for BreakingStream {
 
 impl AsyncWrite for BreakingStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let count = self.may_pass(bytes.len())?;
+        let count = ready!(self.may_pass(bytes.len()))?;
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &bytes[..count]))?;
         self.passed(written);
         Poll::Ready(Ok(written))

@@ -41,6 +41,17 @@ fn a_widened_filter_sends_what_was_there_behind_what_changes_now() {
 }
 
 #[test]
+fn a_backfill_leaves_bytes_of_the_window_to_live_changes() {
+    let (mut link, _) = narrow();
+    let Event::Changed { changes, .. } = changed(2..=2) else { unreachable!() };
+    let window_bytes = 4 * crate::link::scope::weight_of(&changes[0].version);
+    let out = link.step(1, Event::RuleAltered(Settings { window_versions: 100, window_bytes, ..settings() }));
+    link.step(1, Event::Recorded { seq: record(&out).unwrap().0 });
+    assert_eq!(pushes(&link.step(2, existing(1..=9, false))).len(), 3);
+    assert_eq!(pushes(&link.step(3, changed(30..=30))).len(), 1);
+}
+
+#[test]
 fn a_pass_survives_a_crash_and_ends_by_itself() {
     let (mut link, _) = narrow();
     let mut todo = link.step(1, Event::RuleAltered(settings()));

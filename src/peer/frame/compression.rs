@@ -49,3 +49,44 @@ pub(super) fn decompress(payload: &[u8]) -> Result<Bytes, Error> {
     let decompressed = DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress(payload, bytes));
     decompressed.map(Bytes::from).map_err(|error| Error::Malformed(format!("cannot decompress the payload: {error}")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::frame::{Frame, Message, credit_cost};
+    use proptest::prelude::*;
+
+    fn text() -> Frame {
+        let lines: String = (0..2000).map(|number| format!("{{\"line\":{number}}}\n")).collect();
+        Frame { stream: 7, message: Message::Data(lines.into()) }
+    }
+
+    #[test]
+    fn a_compressed_frame_is_small_and_costs_its_full_credit() {
+        let plain = text().encode().unwrap();
+        let compressed = compress(&plain).unwrap();
+        assert!(compressed.len() < plain.len() / 3);
+        assert_eq!(Frame::decode(&mut compressed.into()), Ok(Some((text(), credit_cost(&plain)))));
+        let mut noise = vec![0; 100_000];
+        aws_lc_rs::rand::fill(&mut noise).unwrap();
+        assert_eq!(compress(&noise), None);
+    }
+
+    #[test]
+    fn the_decompressed_size_is_bounded() {
+        let zeros = |count| zstd::bulk::compress(&vec![0; count], LEVEL).unwrap();
+        assert_eq!(decompress(&zeros(2 << 20)).unwrap().len(), 2 << 20);
+        assert!(decompress(&zeros((2 << 20) + 1)).is_err());
+        assert!(decompress(&[zeros(2000), zeros(4 << 20)].concat()).is_err(), "a second zstd frame");
+        assert!(decompress(&zstd::encode_all(&[0; 2000][..], LEVEL).unwrap()).is_err(), "no declared size");
+    }
+
+    proptest! {
+        #[test]
+        fn fuzz_a_damaged_payload_stays_within_the_bound(changes in prop::collection::vec((0..400usize, any::<u8>()), 1..4)) {
+            let mut payload = compress(&text().encode().unwrap()).unwrap()[PAYLOAD_AT..].to_vec();
+            changes.into_iter().for_each(|(at, byte)| payload[at] = byte);
+            prop_assert!(decompress(&payload).unwrap_or_default().len() <= *PAYLOAD_BYTES.end());
+        }
+    }
+}

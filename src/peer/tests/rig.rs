@@ -31,6 +31,7 @@ pub async fn within<T>(fact: impl Future<Output = T>) -> T {
 pub struct Rig {
     pub certificates: tempfile::TempDir,
     pub endpoint: String,
+    pub server: Arc<Server>,
     pub counters: Arc<Counters>,
     /// The listener's identity.
     pub identity: Arc<Identity>,
@@ -92,8 +93,9 @@ impl Rig {
             reception: None,
         };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        tasks.spawn(Arc::new(server).run(listener, tasks.clone(), stop.clone()));
-        Rig { certificates, endpoint, counters, identity, stop, tasks, client_tasks: TaskTracker::new() }
+        let server = Arc::new(server);
+        tasks.spawn(server.clone().run(listener, tasks.clone(), stop.clone()));
+        Rig { certificates, endpoint, server, counters, identity, stop, tasks, client_tasks: TaskTracker::new() }
     }
 
     /// An identity with this URI, signed by `ca`, that trusts the listener.

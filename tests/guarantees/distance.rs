@@ -1,0 +1,58 @@
+//! Replication over pooled connections between real processes, and what the operator sees of it.
+use super::s3::{MIB, content};
+use super::sites::{Layout, Site, Sites};
+use crate::process;
+use aws_sdk_s3::types::ServerSideEncryption;
+use serde_json::{Value as Json, json};
+
+async fn transport(site: &Site) -> Json {
+    let output = site.cli(&["explain", "--peer", "ams", "-o", "json"]).await;
+    serde_json::from_slice::<Json>(&output.stdout).map_or(Json::Null, |report| report[0]["transport"].clone())
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
+    let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::OneProcess, Layout::FourNodes], json!({})).await;
+    let [fra, ams] = sites.pair();
+    let mut written = Vec::new();
+    for (key, size) in [("inline", 300_000), ("streamed", 3 * MIB), ("chunked", 20 * MIB)] {
+        let body = content(key, size);
+        written.push((key, fra.write_object(key, &body).await, body.clone()));
+        let encrypted = fra.put(key, &body).server_side_encryption(ServerSideEncryption::Aes256).send().await.unwrap();
+        written.push((key, encrypted.version_id.unwrap(), body));
+    }
+    fra.until("a pool is open", async || transport(fra).await["connections"].as_u64() > Some(2)).await;
+    ams.kill().await;
+    ams.start();
+    for peer in &sites.all[1..] {
+        fra.until_succeeds(&format!("explain --peer {}", peer.name)).await;
+        peer.until_serving().await;
+        for (key, version, body) in &written {
+            peer.assert_has(key, version, body).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
+    let sites = Sites::start(json!({})).await;
+    let [fra, _] = sites.pair();
+    let measured = process::text(&fra.cli(&["explain", "--peer", "ams", "--measure", "2"]).await);
+    assert!(measured.starts_with("MEASURED") && measured.contains("the network"), "{measured}");
+    assert!(fra.run("explain --peer nobody --measure").await.unwrap_err().contains("not a peer site"));
+
+    sites.set_options(fra, &json!({"bandwidthLimit": "200Ki"}));
+    let body = content("slow", 8 * MIB);
+    fra.until("the limit applies", async || {
+        if fra.run("explain --peer ams").await.is_ok() {
+            fra.write_object("slow", &body).await;
+        }
+        let report = transport(fra).await;
+        let is_within = report["sent_bytes_per_second"].as_f64().is_some_and(|rate| (1e5..3e5).contains(&rate));
+        let left = report["backlog_seconds"].as_f64().unwrap_or_default();
+        report["limit"] == "rule_bandwidth" && is_within && (20.0..90.0).contains(&left)
+    })
+    .await;
+}
