@@ -13,7 +13,6 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use test_support::latency::{LineState, Wire};
 
 /// The size and number of the objects.
 const BUCKETS: [(usize, u64); 2] = [(SMALL, 12_000), (1 << 20, 800)];
@@ -25,33 +24,30 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
     let tools = Tool::installed();
-    for ((bytes, count), millis) in BUCKETS.into_iter().flat_map(|bucket| [(bucket, 0), (bucket, 50)]) {
-        let name = format!("to S3, {} KiB, {millis} ms away", bytes >> 10);
+    for (bytes, count) in BUCKETS {
+        let name = format!("to S3, {} KiB", bytes >> 10);
         eprintln!("Measuring a copy {name}.");
         let source = sites::start(args, dir, &["source"]).await?.remove(0);
         fill(&source.server, bytes, 0..count).await?;
         let copy = Copy { name: &name, bytes, count, span: args.span(5) };
         let mut beside = Vec::new();
         for tool in &tools {
-            let (target, at, _wire) = target(args, &dir.join(format!("tool{}", beside.len())), millis).await?;
-            let child = tool.copy(dir, source.server.s3, at).spawn()?;
+            let target = target(args, &dir.join(format!("tool{}", beside.len()))).await?;
+            let child = tool.copy(dir, source.server.s3, target.server.s3).spawn()?;
             let pids: Vec<u32> = child.id().into_iter().chain(source.server.pids.clone()).collect();
             beside.push((tool.name(), copy.watch(&pids, &target).await?));
             drop(child);
             sites::kill(&target).await?;
         }
-        let (target, at, _wire) = target(args, &dir.join("rule"), millis).await?;
-        write_peer(&dir.join("source"), at, "AWS")?;
+        let target = target(args, &dir.join("rule")).await?;
+        write_peer(&dir.join("source"), target.server.s3, "AWS")?;
         sites::write_rule(&dir.join("source"), "source", "external")?;
         let ours = copy.watch(&source.server.pids, &target).await?;
         rows.push(ours.clone());
         rows.extend(beside.into_iter().map(|(program, row)| row.beside(&program, &ours)));
         if bytes == SMALL {
             until_equal(&source).await?;
-            rows.push(
-                quiet_lag(&source.server, &target, ("  lag at 20 PUT/s", "p99 < 0.5 s + the way"), args.span(10))
-                    .await?,
-            );
+            rows.push(quiet_lag(&source.server, &target, ("  lag at 20 PUT/s", "p99 < 0.5 s"), args.span(10)).await?);
         }
         sites::kill(&source).await?;
         sites::kill(&target).await?;
@@ -116,12 +112,9 @@ async fn requests(site: &Site) -> anyhow::Result<(f64, f64)> {
     Ok(["\"PutObject\"", ""].map(|label| scraped.sum("isthmus_store_requests_total", label).unwrap_or(0.0)).into())
 }
 
-/// An empty endpoint, and its address behind a round trip of `millis`, which works while the wire is kept.
-async fn target(args: &Args, dir: &Path, millis: u64) -> anyhow::Result<(Site, SocketAddr, Wire)> {
-    let site = sites::start(&Args { drives: 1, ..args.clone() }, dir, &["target"]).await?.remove(0);
-    let wire = Wire::start(site.server.s3, LineState::Up(Duration::from_millis(millis))).await?;
-    let at = if millis == 0 { site.server.s3 } else { wire.addr };
-    Ok((site, at, wire))
+/// Starts an empty endpoint.
+async fn target(args: &Args, dir: &Path) -> anyhow::Result<Site> {
+    Ok(sites::start(&Args { drives: 1, ..args.clone() }, dir, &["target"]).await?.remove(0))
 }
 
 /// Gives the site in `dir` a Peer named `external` for the endpoint.

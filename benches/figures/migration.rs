@@ -14,8 +14,6 @@ use crate::tools::Tool;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
-use test_support::latency::{LineState, Wire};
 use tokio::process::Command;
 
 /// The size and number of the objects.
@@ -32,16 +30,13 @@ pub async fn measure(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     for (bytes, count) in BUCKETS {
         let (_running, minio) = start_minio(&dir.join(bytes.to_string())).await?;
         fill(&minio, bytes, 0..count).await?;
-        let wire = Wire::start(minio.s3, LineState::Up(Duration::from_millis(50))).await?;
-        for (millis, from) in [(0, minio.s3), (50, wire.addr)] {
-            let name = format!("from MinIO, {} KiB, {millis} ms away", bytes >> 10);
-            eprintln!("Measuring a copy {name}.");
-            let copy = Copy { args, dir: &site_dir, name: &name, from, bytes, count };
-            let ours = copy.by(None).await?;
-            rows.push(ours.clone());
-            for tool in &tools {
-                rows.push(copy.by(Some(*tool)).await?.beside(&tool.name(), &ours));
-            }
+        let name = format!("from MinIO, {} KiB", bytes >> 10);
+        eprintln!("Measuring a copy {name}.");
+        let copy = Copy { args, dir: &site_dir, name: &name, from: minio.s3, bytes, count };
+        let ours = copy.by(None).await?;
+        rows.push(ours.clone());
+        for tool in &tools {
+            rows.push(copy.by(Some(*tool)).await?.beside(&tool.name(), &ours));
         }
     }
     rows.push(lag(args, &dir.join("lag")).await?);

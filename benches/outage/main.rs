@@ -1,29 +1,21 @@
-//! Benchmarks replication between two sites at different round-trip times. It prints the results and test conditions,
-//! and asserts only that every version arrives.
+//! Measures an outage between two replicators without drives: the time to detect it, the memory that a large backlog takes,
+//! and the recovery. It asserts only that every version arrives.
 //!
-//! `cargo bench --bench distance [-- --only NAME] [--queued N] [--dir DIR]`
-//! - `rate`: 4 KiB versions replicated per second, without drives.
-//! - `stored`: the replication rate with real drives, at 0 and 200 ms.
-//! - `lag`: replication lag at half load, at 20 and 200 ms.
-//! - `queue`: a large backlog for an unreachable peer: memory use, time to detect the outage, and recovery speed.
+//! `cargo bench --bench outage [-- --queued N] [--dir DIR]`
 //!
-//! An in-process proxy adds the latency without limiting bandwidth. It does not model TCP window limits
-//! (`net.ipv4.tcp_rmem`, `tcp_wmem`) or packet loss.
-mod drives;
+//! A TCP proxy cuts the connection. It hides congestion control, so `just wan` measures the rates over a distance.
 mod pair;
 mod synthetic;
 
 use anyhow::{Context, ensure};
-use drives::DrivePair;
 use pair::{Pair, until};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use synthetic::{BYTES, Sink, SyntheticStore};
+use synthetic::{Sink, SyntheticStore};
 use test_support::latency::LineState;
 
-const NEAR: LineState = LineState::Up(Duration::ZERO);
 const FAR: Duration = Duration::from_millis(200);
 /// How long each rate is measured.
 const SPAN: Duration = Duration::from_secs(10);
@@ -37,9 +29,7 @@ fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
 
 fn main() -> anyhow::Result<()> {
     let parent: PathBuf = option("--dir").unwrap_or_else(|| PathBuf::from(env!("CARGO_TARGET_TMPDIR")));
-    let dir = tempfile::Builder::new().prefix("distance-").tempdir_in(&parent).context("make a directory")?;
-    let only: Option<String> = option("--only");
-    let wants = |name: &str| only.as_deref().is_none_or(|only| only == name);
+    let dir = tempfile::Builder::new().prefix("outage-").tempdir_in(&parent).context("make a directory")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -50,19 +40,7 @@ fn main() -> anyhow::Result<()> {
             load.trim(),
             parent.display()
         );
-        if wants("rate") {
-            rate(&dir.path().join("rate")).await?;
-        }
-        if wants("stored") {
-            drains(&dir.path().join("stored")).await?;
-        }
-        if wants("lag") {
-            lags(&dir.path().join("lag")).await?;
-        }
-        if wants("queue") {
-            queue(&dir.path().join("queue"), option("--queued").unwrap_or(1_000_000)).await?;
-        }
-        Ok(())
+        queue(dir.path(), option("--queued").unwrap_or(1_000_000)).await
     })
 }
 
@@ -85,55 +63,6 @@ async fn steady(sink: &Sink) -> f64 {
     let (began, before) = (Instant::now(), sink.taken.load(Ordering::Relaxed));
     tokio::time::sleep(SPAN).await;
     (sink.taken.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64()
-}
-
-async fn rate(dir: &Path) -> anyhow::Result<()> {
-    for rtt in [0, 20, 50, 200] {
-        let (pair, source, sink) = start(&dir.join(rtt.to_string()), LineState::Up(Duration::from_millis(rtt))).await?;
-        source.commit(1 << 40);
-        until("the first version", || sink.taken.load(Ordering::Relaxed) > 0).await?;
-        let rate = steady(&sink).await;
-        let goal = if rtt == 200 { "≥ 10,000/s" } else { "" };
-        let megabytes = rate * BYTES as f64 / 1e6;
-        print(&format!("no drives, 4 KiB, {rtt} ms"), goal, &format!("{rate:.0}/s ({megabytes:.0} MB/s)"));
-        let again = sink.again.load(Ordering::Relaxed);
-        ensure!(again == 0, "{again} versions came twice over a whole line");
-        drop(pair);
-    }
-    Ok(())
-}
-
-async fn drains(dir: &Path) -> anyhow::Result<()> {
-    let sites = DrivePair::start(dir, NEAR).await?;
-    until("the line", || sites.pair.is_up()).await?;
-    sites.drain(1_000, Duration::ZERO).await?;
-    let (mut near, mut far) = (Vec::new(), Vec::new());
-    for _ in 0..3 {
-        near.push(sites.drain(6_000, Duration::ZERO).await?);
-        far.push(sites.drain(6_000, FAR).await?);
-    }
-    let best = |rates: &[f64]| rates.iter().copied().fold(0.0, f64::max);
-    let list = |rates: &[f64]| rates.iter().map(|r| format!("{r:.0}")).collect::<Vec<_>>().join(", ");
-    print("drives, 6,000 waiting versions, 0 ms", "", &format!("{} /s", list(&near)));
-    print("drives, 6,000 waiting versions, 200 ms", "", &format!("{} /s", list(&far)));
-    let share = 100.0 * best(&far) / best(&near);
-    print("best at 200 ms of best at 0 ms", "≥ 90 %", &format!("{share:.0} %"));
-    sites.pair.stop().await
-}
-
-async fn lags(dir: &Path) -> anyhow::Result<()> {
-    let sites = DrivePair::start(dir, NEAR).await?;
-    until("the line", || sites.pair.is_up()).await?;
-    let full = sites.full(SPAN).await?;
-    print("drives, writing and replicating at once, 0 ms", "", &format!("{full:.0}/s"));
-    for (rtt, goal) in [(20, "p99 < 1 s"), (200, "p99 < 3 s")] {
-        sites.pair.wire.set(LineState::Up(Duration::from_millis(rtt)));
-        let lags = sites.lags(full / 2.0, 2 * SPAN).await?;
-        let at = |share: f64| lags[((lags.len() - 1) as f64 * share) as usize].as_secs_f64();
-        let measured = format!("p50 {:.2} s, p99 {:.2} s, max {:.2} s", at(0.5), at(0.99), at(1.0));
-        print(&format!("lag at {:.0}/s, deletes included, {rtt} ms", full / 2.0), goal, &measured);
-    }
-    sites.pair.stop().await
 }
 
 async fn queue(dir: &Path, queued: u64) -> anyhow::Result<()> {

@@ -127,8 +127,6 @@ pub struct Sink {
     seen: Mutex<Vec<u64>>,
     /// Distinct versions that have come.
     pub taken: AtomicU64,
-    /// Versions that came more than once.
-    pub again: AtomicU64,
     last: Mutex<Option<Instant>>,
 }
 
@@ -172,7 +170,6 @@ impl Store for Sink {
             self.taken.fetch_add(1, Ordering::Relaxed);
             Ok(Applied::Applied)
         } else {
-            self.again.fetch_add(1, Ordering::Relaxed);
             Ok(Applied::AlreadyPresent)
         }
     }

@@ -38,9 +38,7 @@ impl Pair {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let wire = Wire::start(listener.local_addr()?, state).await?;
         folder.write_sites(wire.addr.port(), &format!("[{{bucket: {BUCKET}}}]"));
-        // Every eighth write is a delete, which the default brake would hold back as a mass delete.
-        let brake = "  brake: {percent: 100}";
-        let rule = format!("  siteRef: {{name: fra}}\n  bucket: {BUCKET}\n{brake}\n  destinations: [{{peer: ams}}]");
+        let rule = format!("  siteRef: {{name: fra}}\n  bucket: {BUCKET}\n  destinations: [{{peer: ams}}]");
         folder.write("fra", "rule.yaml", &document("ReplicationRule", "to-ams", &rule));
         let rules = [folder.read("fra"), folder.read("ams")];
         let receiving = replicator(&folder, "ams", ams, rules[1].subscribe()).await?;
