@@ -20,7 +20,7 @@ pub mod removal;
 
 use super::refill::Losses;
 use super::send::attempts::Attempts;
-use super::send::far_end::Far;
+use super::send::far_end::{Far, FarEnd};
 use super::send::push::Route;
 pub use super::send::push::{consumer_name, link_of_consumer};
 use crate::journal::Journal;
@@ -31,7 +31,7 @@ use crate::rule::plan::LinkView;
 use crate::store::Cursor;
 use crate::telemetry::metrics::Metrics;
 use measure::Measures;
-use next::UnderWay;
+use next::{LinkInput, UnderWay};
 use perform::Brought;
 use progress::ProgressReports;
 use question::LinkQuestion;
@@ -156,9 +156,11 @@ impl RunningLink<'_> {
             }
             self.start_reads();
             let input = self.next().await;
+            let is_new_far_end = matches!(input, LinkInput::FarEnd { .. });
             if let Err(ended) = self.apply(input) {
                 break ended;
             }
+            self.follow_window(is_new_far_end);
         };
         self.metrics.stop_link(&self.labels);
         ended
@@ -186,10 +188,26 @@ impl RunningLink<'_> {
         self.route.held.send_if_modified(|last| std::mem::replace(last, holdback) != holdback);
     }
 
+    /// Passes on a change in the window of an external S3 target. A new far end starts with the default window.
+    fn follow_window(&mut self, is_new_far_end: bool) {
+        // New settings would reset the pacer of the link's own bandwidth limit.
+        if !self.settings.by_arrival || self.settings.bandwidth.is_some() {
+            return;
+        }
+        if is_new_far_end || matches!(&*self.far_end.borrow(), Some(FarEnd::S3(end)) if end.resize_window(&self.route))
+        {
+            let altered = self.refresh_settings();
+            self.step(altered);
+        }
+    }
+
     /// Applies the present settings: those of the rule, suspended while the two buckets do not fit.
     fn refresh_settings(&mut self) -> Event {
         let mut settings = recreated::settings(self.view, self.link.remade());
         settings.suspend |= self.conditions.borrow().iter().any(|c| c.holds);
+        if let Some(FarEnd::S3(end)) = &*self.far_end.borrow() {
+            end.apply_window(&mut settings);
+        }
         self.settings = Arc::new(settings.clone());
         Event::RuleAltered(settings)
     }

@@ -1,8 +1,8 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
 use super::{Brake, Destination, Filter, Replicate, Rule, RuleSet};
 
-/// The most versions and bytes that an import has in flight. Each version takes one HTTP connection to the source.
-pub(super) const WINDOW: (usize, u64) = (192, 96 << 20);
+/// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
+pub(super) const WINDOW: (usize, u64) = (192, 128 << 20);
 
 /// Which way a rule replicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

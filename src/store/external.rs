@@ -299,6 +299,12 @@ impl ExternalStore {
         read::open(&self.access(bucket).await?, version).await
     }
 
+    /// Returns the record that [`ExternalStore::open`] would, without reading the data. Returns `None` if a HEAD request
+    /// does not find that write, in which case `open` reports the reason.
+    pub(crate) async fn describe(&self, bucket: &str, version: &Version) -> Result<Option<Version>, Error> {
+        read::describe(&self.access(bucket).await?, version).await
+    }
+
     /// Saves the final birth of an opened version, and returns the version's current state.
     pub async fn record(&self, bucket: &str, version: &Version) -> Result<Version, Error> {
         read::record(&self.access(bucket).await?, version).await

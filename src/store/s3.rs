@@ -4,6 +4,7 @@
 //! `replicator/send/foreign.rs` decides which requests are needed. `tier` uses the same SDK client for tiering.
 pub mod connect;
 pub mod dialect;
+pub(crate) mod distance;
 mod error;
 mod http;
 pub mod identity;
@@ -48,6 +49,8 @@ pub struct Target {
     has_md5_etags: AtomicBool,
     /// Whether the target has refused an upload whose body was not signed.
     needs_signed_bodies: AtomicBool,
+    /// Whether so many uploads have been allowed at once that their bodies would not fit in memory.
+    has_widened: AtomicBool,
     owner_acl: owner_acl::OwnerAcl,
     requests: Semaphore,
     requests_sent: AtomicU64,
@@ -63,6 +66,7 @@ impl Target {
             has_lock,
             has_md5_etags: false.into(),
             needs_signed_bodies: false.into(),
+            has_widened: false.into(),
             owner_acl: owner_acl::OwnerAcl::default(),
             requests: Semaphore::new(REQUESTS_MAX),
             requests_sent: 0.into(),
@@ -81,6 +85,25 @@ impl Target {
     /// How many requests were sent to the bucket.
     pub fn requests_sent(&self) -> u64 {
         self.requests_sent.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_distant(&self) -> bool {
+        self.rest.distance().is_distant()
+    }
+
+    /// Returns how many large uploads should run at once. Above the minimum, the target switches to streamed bodies.
+    pub(crate) fn plan_uploads(&self) -> usize {
+        if self.needs_signed_bodies.load(Ordering::Relaxed) {
+            return distance::CONNECTIONS_MIN;
+        }
+        let connections = self.rest.distance().connections();
+        self.has_widened.fetch_or(connections > distance::CONNECTIONS_MIN, Ordering::Relaxed);
+        connections
+    }
+
+    /// Whether all but small bodies are streamed, and therefore unsigned.
+    pub(crate) fn streams_bodies(&self) -> bool {
+        self.has_widened.load(Ordering::Relaxed) && !self.needs_signed_bodies.load(Ordering::Relaxed)
     }
 
     /// Runs a request when one of the slots is free.

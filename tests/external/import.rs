@@ -1,4 +1,5 @@
 //! Rules with a `source`: what arrives from MinIO, moto and Ceph, and how it replicates onward.
+mod distance;
 mod faults;
 mod fixture;
 

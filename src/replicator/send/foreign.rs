@@ -12,8 +12,11 @@ pub(super) mod key_locks;
 mod known;
 mod map_writer;
 mod newest;
+mod parts;
 mod send;
+mod slices;
 mod unused_keys;
+mod window;
 
 pub use send::give_up;
 
@@ -52,6 +55,7 @@ pub struct End {
     newest: NewestSent,
     keys: KeyLocks,
     unused: unused_keys::UnusedKeys,
+    window: window::Window,
 }
 
 /// Why a version could not be sent.
@@ -70,8 +74,19 @@ enum Failed {
 
 impl End {
     pub fn new(target: Target, link: LinkId, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
-        let (suspect, found, is_tidy, map, newest, keys, unused) = Default::default();
-        End { target, link, journal, clock, suspect, found, is_tidy, map, newest, keys, unused }
+        let (suspect, found, is_tidy, map, newest, keys, unused, window) = Default::default();
+        End { target, link, journal, clock, suspect, found, is_tidy, map, newest, keys, unused, window }
+    }
+
+    /// Adapts the link's window to the network path, and says whether it has changed. Many uploads fit in memory only if
+    /// the store can read ranges.
+    pub(crate) fn resize_window(&self, route: &Route) -> bool {
+        route.store.pieces().is_some() && self.window.resize(self.target.plan_uploads())
+    }
+
+    /// Replaces the default window in a link's settings with the current one.
+    pub(crate) fn apply_window(&self, settings: &mut Settings) {
+        self.window.apply(settings);
     }
 }
 

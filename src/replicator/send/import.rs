@@ -1,10 +1,11 @@
 //! Writes the versions of an external bucket to a local bucket.
 //!
 //! `source` gives the link the external bucket's change feed. For each change, `plan` decides what the local bucket needs,
-//! and `copy` does it. `compare` finds the differences between the two buckets.
+//! and `copy` does it, with `ranges` if the source is distant. `compare` finds the differences between the two buckets.
 mod compare;
 mod copy;
 mod plan;
+mod ranges;
 mod source;
 
 pub use compare::{Difference, Kind, Proof};
@@ -64,6 +65,7 @@ pub struct Importer {
     bucket_id: watch::Sender<String>,
     clock: Arc<dyn Clock>,
     memory: Arc<Memory>,
+    connections: ranges::Connections,
     /// Keeps the link and repairs from working on one key at the same time.
     keys: KeyLocks,
     /// Each local write holds this lock shared. The value says that the import has ended permanently.
@@ -100,6 +102,7 @@ impl Importer {
             bucket_id: watch::Sender::default(),
             clock,
             memory,
+            connections: ranges::Connections::default(),
             keys: KeyLocks::default(),
             has_ended: Arc::default(),
         }

@@ -97,6 +97,11 @@ pub async fn get(bucket: &Bucket<'_>, row: &Row, range: Option<&Range<u64>>) -> 
     let (birth, copy) = readable(row)?;
     let Some(response) = bucket.remote.get(&row.version.key, &copy.store_id, range).await? else { return Ok(None) };
     let headers = Headers::of(&response.headers);
+    Ok(is_expected(&headers, birth, copy, range).then(|| (headers, response.stream())))
+}
+
+/// Whether a response is for the write that a row describes, and has the requested size.
+fn is_expected(headers: &Headers, birth: &Birth, copy: &StoredCopy, range: Option<&Range<u64>>) -> bool {
     let size = range.map_or(birth.size_bytes, |range| range.end - range.start);
     let modified = headers.date("last-modified");
     let is_same_write = match &copy.listed {
@@ -108,19 +113,44 @@ pub async fn get(bucket: &Bucket<'_>, row: &Row, range: Option<&Range<u64>>) -> 
         _ => modified.is_some() && headers.get("x-amz-version-id").is_none_or(|id| id == copy.store_id),
     };
     let has_size = headers.number("content-length").is_none_or(|length| length == size);
-    Ok((is_same_write && has_size).then(|| (headers, response.stream())))
+    is_same_write && has_size
 }
 
 /// Opens a row's object. Returns `None` if the store no longer has that write.
 pub async fn open_row(bucket: &Bucket<'_>, row: &Row) -> Result<Option<Opened>, Error> {
+    let sizes = part_sizes(bucket, row).await?;
+    let Some((headers, body)) = get(bucket, row, None).await? else { return Ok(None) };
+    Ok(Some(Opened { version: complete(bucket, row, &headers, sizes).await?, body }))
+}
+
+/// Returns the record of the write that `version` names, or `None` if a HEAD request does not find that write.
+pub async fn describe(bucket: &Bucket<'_>, version: &Version) -> Result<Option<Version>, Error> {
+    let snapshot = load(bucket, &version.key, version.id).await?;
+    let row = &snapshot.saved[&version.id].row;
+    if version.id.is_null() && order_of(&row.version) != order_of(version) {
+        return Err(Error::NoSuchVersion);
+    }
     let (birth, copy) = readable(row)?;
+    let headers = bucket.remote.head_for_ranges(&version.key, &copy.store_id).await;
+    let Some(headers) = headers.filter(|headers| is_expected(headers, birth, copy, None)) else { return Ok(None) };
+    let sizes = part_sizes(bucket, row).await?;
+    complete(bucket, row, &headers, sizes).await.map(Some)
+}
+
+/// Requests the sizes of an object's parts, unless its row has them.
+async fn part_sizes(bucket: &Bucket<'_>, row: &Row) -> Result<Vec<u64>, Error> {
+    let (birth, copy) = readable(row)?;
+    match part_count(&birth.etag).filter(|count| is_provisional(&row.version) && *count > 1) {
+        Some(count) => bucket.remote.part_sizes(&row.version.key, &copy.store_id, count).await,
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Adds an object's headers and part sizes to the record in its row.
+async fn complete(bucket: &Bucket<'_>, row: &Row, headers: &Headers, sizes: Vec<u64>) -> Result<Version, Error> {
+    let (_, copy) = readable(row)?;
     let mut version = row.version.clone();
     let is_provisional = is_provisional(&version);
-    let sizes = match part_count(&birth.etag).filter(|count| is_provisional && *count > 1) {
-        Some(count) => bucket.remote.part_sizes(&version.key, &copy.store_id, count).await?,
-        None => Vec::new(),
-    };
-    let Some((headers, body)) = get(bucket, row, None).await? else { return Ok(None) };
     if headers.has_tags() && copy.attributes.tags.is_empty() {
         // MinIO lists no tags if the user may not read them. This request then fails, and names the permission.
         Box::pin(bucket.remote.tags(&version.key, &copy.store_id)).await?;
@@ -134,7 +164,7 @@ pub async fn open_row(bucket: &Bucket<'_>, row: &Row) -> Result<Option<Opened>, 
         }
         birth.parts = layout(birth, sizes);
     }
-    Ok(Some(Opened { version, body }))
+    Ok(version)
 }
 
 /// Reads an object to its end. Returns the final birth, and the data if the object is small.

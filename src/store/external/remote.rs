@@ -310,6 +310,13 @@ impl Remote {
         }
     }
 
+    /// Returns the headers that [`Remote::get`] would, or `None` if the request fails or the store does not offer ranges.
+    pub(super) async fn head_for_ranges(&self, key: &str, store_id: &str) -> Option<Headers> {
+        let request = || self.version(Method::HEAD, key, store_id).header("x-amz-checksum-mode", "ENABLED");
+        let (headers, _) = self.fetch(request).await.ok()?;
+        (headers.get("accept-ranges") == Some("bytes")).then_some(headers)
+    }
+
     /// Starts to read an object, or returns `None` if it does not exist. An object that cannot be read without manual action
     /// is [`Error::Invalid`].
     pub async fn get(&self, key: &str, store_id: &str, range: Option<&Range<u64>>) -> Result<Option<Response>, Error> {

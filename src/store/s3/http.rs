@@ -1,5 +1,6 @@
 //! The HTTP client that the AWS SDK uses: `https::transport` with an inactivity timeout (`patience`). It trusts the
 //! configured CAs, or else the system's.
+use super::distance::Distance;
 use super::patience::{ANSWER_MAX, Answer, BODY_MAX, Outgoing, Progress};
 use crate::https::transport::Transport;
 use aws_sdk_s3::config::{HttpClient, RuntimeComponents};
@@ -9,11 +10,16 @@ use aws_smithy_runtime_api::client::http::{
     HttpConnector as SdkConnector, HttpConnectorFuture, HttpConnectorSettings, SharedHttpConnector,
 };
 use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// A pool of connections. Clones share the pool.
 #[derive(Clone, Debug)]
-pub(super) struct Hyper(Transport<Outgoing>);
+pub(super) struct Hyper {
+    transport: Transport<Outgoing>,
+    pub distance: Arc<Distance>,
+}
 
 /// Sends the requests of one kind.
 #[derive(Debug)]
@@ -29,7 +35,12 @@ impl Hyper {
     /// # Errors
     /// Returns a message that says why the CAs are unusable.
     pub(super) fn new(ca: Option<&[u8]>) -> Result<Hyper, String> {
-        Transport::new(ca).map(Hyper)
+        Ok(Hyper { transport: Transport::new(ca)?, distance: Arc::default() })
+    }
+
+    /// Returns a client for requests to other hosts, which must not count towards the endpoint's distance.
+    pub(super) fn for_other_hosts(&self) -> Hyper {
+        Hyper { transport: self.transport.clone(), distance: Arc::default() }
     }
 
     /// Sends a request, and returns once the response headers have arrived. `patience` overrides the inactivity timeout.
@@ -41,10 +52,16 @@ impl Hyper {
         let is_empty = request.body().content_length() == Some(0);
         let patience = patience.unwrap_or(if is_empty { ANSWER_MAX } else { BODY_MAX });
         let progress = Progress::begin();
-        let request = request.map(|body| Outgoing::new(body, progress.clone()));
-        let answer = progress.watch(patience, self.0.send(request)).await;
+        let request = request.map(|body| Outgoing::new(body, progress.clone(), self.distance.clone()));
+        let started = Instant::now();
+        let answer = progress.watch(patience, self.transport.send(request)).await;
         let late = || ConnectorError::timeout(format!("no progress for {}s", patience.as_secs()).into());
-        Ok(answer.ok_or_else(late)?.map_err(ConnectorError::io)?.map(|body| Answer::new(body, patience)))
+        let response = answer.ok_or_else(late)?.map_err(ConnectorError::io)?;
+        // An error may come from a proxy nearby.
+        if response.status().is_success() {
+            self.distance.record_response(started.elapsed());
+        }
+        Ok(response.map(|body| Answer::new(body, patience, self.distance.clone())))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Inactivity timeouts for S3 requests. Time counts from the last progress, so a slow network, a large body or a bandwidth
 //! limit never aborts a request that is still transferring data.
+use super::distance::Distance;
 use aws_sdk_s3::primitives::SdkBody;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -17,7 +18,9 @@ pub const BODY_MAX: Duration = Duration::from_secs(120);
 /// The timeout for CompleteMultipartUpload, which can take several minutes according to the Amazon S3 API Reference.
 pub const ASSEMBLY_MAX: Duration = Duration::from_secs(15 * 60);
 /// The connection takes pieces of this size, and each is progress.
-const PIECE_BYTES: usize = 64 << 10;
+pub const PIECE_BYTES: usize = 64 << 10;
+/// A connection's buffers take about this much of a request at once, which says nothing about the network's rate.
+const BUFFERED_BYTES: u64 = 256 << 10;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -66,11 +69,13 @@ pub struct Outgoing {
     /// What is left of the last piece of the body.
     rest: Bytes,
     progress: Arc<Progress>,
+    distance: Arc<Distance>,
+    sent_bytes: u64,
 }
 
 impl Outgoing {
-    pub fn new(body: SdkBody, progress: Arc<Progress>) -> Outgoing {
-        Outgoing { body: Box::pin(body), rest: Bytes::new(), progress }
+    pub(super) fn new(body: SdkBody, progress: Arc<Progress>, distance: Arc<Distance>) -> Outgoing {
+        Outgoing { body: Box::pin(body), rest: Bytes::new(), progress, distance, sent_bytes: 0 }
     }
 }
 
@@ -90,6 +95,10 @@ impl Body for Outgoing {
         }
         self.progress.note(false);
         let size = self.rest.len().min(PIECE_BYTES);
+        self.sent_bytes += size as u64;
+        if self.sent_bytes > BUFFERED_BYTES {
+            self.distance.record_bytes(size);
+        }
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(size)))))
     }
 
@@ -108,11 +117,12 @@ pub struct Answer {
     body: Incoming,
     patience: Duration,
     timer: Pin<Box<Sleep>>,
+    distance: Arc<Distance>,
 }
 
 impl Answer {
-    pub fn new(body: Incoming, patience: Duration) -> Answer {
-        Answer { body, patience, timer: Box::pin(sleep(patience)) }
+    pub(super) fn new(body: Incoming, patience: Duration, distance: Arc<Distance>) -> Answer {
+        Answer { body, patience, timer: Box::pin(sleep(patience)), distance }
     }
 }
 
@@ -124,6 +134,9 @@ impl Body for Answer {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
             let next = Instant::now() + self.patience;
             self.timer.as_mut().reset(next);
+            if let Some(Ok(frame)) = &frame {
+                self.distance.record_bytes(frame.data_ref().map_or(0, Bytes::len));
+            }
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
         ready!(self.timer.as_mut().poll(cx));
@@ -159,7 +172,7 @@ mod tests {
         let large = || SdkBody::from(vec![0; 100 * PIECE_BYTES]);
         let sent = async |body: SdkBody, pause| {
             let progress = Progress::begin();
-            progress.watch(ANSWER_MAX, take(Outgoing::new(body, progress.clone()), pause)).await
+            progress.watch(ANSWER_MAX, take(Outgoing::new(body, progress.clone(), Arc::default()), pause)).await
         };
         assert_eq!(sent(large(), ANSWER_MAX / 2).await, Some(100 * PIECE_BYTES), "25 minutes, and always moving");
         assert_eq!(sent(large(), ANSWER_MAX * 2).await, None);

@@ -1,6 +1,7 @@
 //! Signed HTTP requests to an S3 endpoint, for what the AWS SDK cannot express: vendor APIs, forwarded requests, and
 //! listings in their original order. It also costs much less CPU per request. Nothing is retried.
 use super::connect::{Endpoint, client_of, shared_config};
+use super::distance::Distance;
 use super::error::{Error, credentials_missing, judge, root};
 use super::http::Hyper;
 use super::patience::Answer;
@@ -72,13 +73,19 @@ impl Rest {
         let url = endpoint.url.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
         let url = url.ok_or("the endpoint must be an http or https URL")?;
         let http = Hyper::new(endpoint.ca.as_deref())?;
-        let config = shared_config(endpoint, http.clone()).await;
+        let config = shared_config(endpoint, http.for_other_hosts()).await;
+        // The credential providers keep the client that they were built with.
+        let config = config.into_builder().http_client(http.clone()).build();
         Ok(Rest(Arc::new(Shared { endpoint: endpoint.clone(), url, http, config, credentials: None.into() })))
     }
 
     /// Returns the endpoint that this client was built for.
     pub fn endpoint(&self) -> &Endpoint {
         &self.0.endpoint
+    }
+
+    pub(crate) fn distance(&self) -> &Distance {
+        &self.0.http.distance
     }
 
     /// Returns an AWS SDK client that shares this client's connections.

@@ -3,6 +3,7 @@
 use super::dialect::Ask;
 use super::error::of;
 use super::identity::Identity;
+use super::patience::PIECE_BYTES;
 use super::{Error, Target, WithExtra};
 use aws_sdk_s3::error::SdkError;
 use aws_sdk_s3::primitives::{ByteStream, DateTime, SdkBody};
@@ -25,7 +26,7 @@ use storage_engine::version::{Birth, Guards, Version};
 
 /// The S3 null version ID, which an object has in an unversioned bucket. The next write to the key replaces that version.
 pub const NULL: &str = "null";
-/// Bodies up to this size are sent from memory; larger ones are streamed.
+/// Bodies up to this size are sent from memory, unless many are in flight; larger ones are always streamed.
 const BUFFER_MAX: u64 = 8 << 20;
 /// The signature of a larger object covers only its MD5, because a SHA-256 would slow down both sides.
 const HASHED_BYTES_MAX: u64 = 256 << 10;
@@ -82,21 +83,24 @@ impl BodyReader {
     }
 
     /// Passes the next `bytes` bytes of the body to `send`, buffered in memory if they are few and streamed otherwise.
+    /// `saves_memory` streams them in any case, and reads ahead very little.
     pub(super) async fn feed<T>(
         &mut self,
         bytes: u64,
+        saves_memory: bool,
         send: impl AsyncFnOnce(ByteStream) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        if bytes <= BUFFER_MAX {
+        if bytes <= BUFFER_MAX && !saves_memory {
             let body = self.collect(bytes).await?;
             return send(ByteStream::from(body)).await;
         }
-        let (mut feed, pieces) = mpsc::channel::<Result<Frame<Bytes>, std::io::Error>>(PIECES);
+        let (queued, piece_bytes) = if saves_memory { (1, PIECE_BYTES as u64) } else { (PIECES, u64::MAX) };
+        let (mut feed, pieces) = mpsc::channel::<Result<Frame<Bytes>, std::io::Error>>(queued);
         let body = ByteStream::new(SdkBody::from_body_1_x(StreamBody::new(pieces)));
         let reading = async {
             let mut left = bytes;
             while left > 0 {
-                let piece = match self.next(left).await {
+                let piece = match self.next(left.min(piece_bytes)).await {
                     Ok(piece) => piece,
                     Err(e) => {
                         // The error ends the request, so that the target does not accept a truncated body.
@@ -119,6 +123,21 @@ impl BodyReader {
 }
 
 impl Target {
+    pub(super) fn saves_memory(&self, size_bytes: u64) -> bool {
+        size_bytes > HASHED_BYTES_MAX && self.streams_bodies()
+    }
+
+    /// Takes the result of an upload with an unsigned body. A bucket policy can require signed bodies, so the link's next
+    /// attempt after a refusal has one.
+    pub(super) fn note_unsigned<T>(&self, size_bytes: u64, result: &Result<T, Error>) {
+        if let Err(error @ (Error::Denied(_) | Error::Refused(_))) = result
+            && size_bytes <= BUFFER_MAX
+            && !error.is_refused_with(412)
+        {
+            self.needs_signed_bodies.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Puts an object in one request; returns the id that the target gave it.
     ///
     /// # Errors
@@ -150,7 +169,8 @@ impl Target {
             let request = headers.fold(request, |request, (name, value)| request.header(name, value));
             request.body(bytes, birth.size_bytes).unsigned_body(skips_hash)
         };
-        let put = body.feed(birth.size_bytes, async |bytes| {
+        let saves_memory = self.saves_memory(birth.size_bytes);
+        let put = body.feed(birth.size_bytes, saves_memory, async |bytes| {
             let mut bytes = bytes.into_inner();
             let response = loop {
                 // A streamed body has no copy, so only the link's next attempt can repeat it.
@@ -163,9 +183,8 @@ impl Target {
                 }
                 self.requests_sent.fetch_add(1, Ordering::Relaxed);
             };
-            if skips_hash && matches!(response, Err(Error::Denied(_) | Error::Refused(_))) {
-                // A bucket policy can require signed bodies. The link's next attempt has one.
-                self.needs_signed_bodies.store(true, Ordering::Relaxed);
+            if skips_hash || saves_memory {
+                self.note_unsigned(birth.size_bytes, &response);
             }
             Ok(response?.header("x-amz-version-id").map(str::to_owned))
         });

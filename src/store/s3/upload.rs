@@ -84,8 +84,14 @@ impl Target {
         let request = self.client.upload_part().bucket(&self.bucket).key(&version.key).upload_id(upload_id);
         let request = request.part_number(i32::from(part.number)).content_length(length);
         let request = request.set_content_md5(content_md5(&part.etag));
-        let sent = body
-            .feed(part.size_bytes, async |bytes| request.body(bytes).customize().with(extra).send().await.map_err(of));
+        let saves_memory = self.saves_memory(part.size_bytes);
+        let sent = body.feed(part.size_bytes, saves_memory, async |bytes| {
+            let sent = request.body(bytes).customize().with(extra).send().await.map_err(of);
+            if saves_memory {
+                self.note_unsigned(part.size_bytes, &sent);
+            }
+            sent
+        });
         let sent = self.limited(sent).await?;
         Ok(sent.e_tag().unwrap_or_default().trim_matches('"').to_string())
     }

@@ -2,13 +2,15 @@
 //! part sizes. Multipart uploads are recorded in the journal, so an interrupted one resumes with the missing parts.
 //! Abandoned uploads are aborted only if this replicator started them.
 use super::known::Known;
+use super::parts::PartSender;
+use super::slices::{SLICE_BYTES, read_in_slices};
 use super::{End, Failed, state, update};
 use crate::journal::{Mapped, Upload};
 use crate::link::Settings;
 use crate::replicator::send::push::Route;
 use crate::store;
 use crate::store::s3;
-use crate::store::s3::send::{BodyReader, NULL, PutOptions};
+use crate::store::s3::send::{NULL, PutOptions};
 use crate::store::s3::upload::Parts;
 use storage_engine::object::Body;
 use storage_engine::version::{Birth, Version, VersionKind};
@@ -41,7 +43,7 @@ pub(crate) async fn version(
             None => end.target.put_marker(version).await?,
         },
         VersionKind::Object => {
-            let body = match body(route, version, birth).await {
+            let body = match body(end, route, version, birth).await {
                 Ok(body) => body,
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => return Ok(()),
                 Err(e) => return Err(e.into()),
@@ -49,8 +51,11 @@ pub(crate) async fn version(
             let terms = PutOptions { object_lock: settings.object_lock, now_millis: end.clock.now_millis() };
             let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };
             match body {
-                Some(body) if is_in_parts => parts(end, known, &sent, birth, &terms, body).await?,
-                body => end.target.put(&sent, birth, &terms, body).await?,
+                Some(body) if is_in_parts => parts(end, route, known, &sent, birth, &terms, body).await?,
+                body => {
+                    let _upload = end.window.start_upload();
+                    end.target.put(&sent, birth, &terms, body).await?
+                }
             }
         }
     };
@@ -88,9 +93,15 @@ async fn check_overwrites_nothing(end: &End, key: &str, birth: &Birth) -> Result
 }
 
 /// The bytes, charged to the bandwidth limits as they are read; `None` for an empty object.
-async fn body(route: &Route, version: &Version, birth: &Birth) -> Result<Option<Body>, store::Error> {
+async fn body(end: &End, route: &Route, version: &Version, birth: &Birth) -> Result<Option<Body>, store::Error> {
     if birth.size_bytes == 0 {
         return Ok(None);
+    }
+    if birth.size_bytes > SLICE_BYTES && end.target.streams_bodies() {
+        // A deleted version is skipped, and must not fail in the middle of its request.
+        let current = route.store.stat(&route.bucket, &version.key, version.id).await?;
+        current.filter(Version::is_live).ok_or(store::Error::NoSuchVersion)?;
+        return Ok(Some(read_in_slices(route, version, 0..birth.size_bytes)));
     }
     let body = route.store.read_version(&route.bucket, &version.key, version.id).await?;
     Ok(Some(route.limits.pace(body)))
@@ -99,6 +110,7 @@ async fn body(route: &Route, version: &Version, birth: &Birth) -> Result<Option<
 /// Continues the upload recorded in the journal, or begins one. Returns the id of the resulting object.
 async fn parts(
     end: &End,
+    route: &Route,
     known: &Known<'_>,
     version: &Version,
     birth: &Birth,
@@ -110,7 +122,7 @@ async fn parts(
         Some(id) => end.target.parts_of(&version.key, id).await?.map(|parts| (id.clone(), parts)),
         None => None,
     };
-    let (upload_id, there) = match begun {
+    let (upload_id, held) = match begun {
         Some(begun) => begun,
         None => {
             let id = end.target.begin_upload(version, birth, terms).await?;
@@ -124,23 +136,13 @@ async fn parts(
             (id, Parts::new())
         }
     };
-    let mut body = BodyReader::new(body);
-    let mut sent = Parts::new();
-    for part in &birth.parts {
-        // Only we write into this upload, and a part is there whole or not at all. Its ETag is no MD5 where the target encrypts.
-        let is_there = there.get(&part.number).filter(|(_, size)| *size == part.size_bytes);
-        let etag = match is_there {
-            Some((etag, _)) => {
-                body.skip(part.size_bytes).await?;
-                etag.clone()
-            }
-            None => {
-                known.allow()?;
-                end.target.send_part(version, &upload_id, part, &mut body).await?
-            }
-        };
-        sent.insert(part.number, (etag, part.size_bytes));
-    }
+    let sender = PartSender { end, known, version, upload_id: &upload_id, held };
+    let sent = if end.target.is_distant() && route.store.pieces().is_some() {
+        drop(body);
+        sender.in_parallel(&birth.parts, route).await?
+    } else {
+        sender.in_order(&birth.parts, body).await?
+    };
     known.allow()?;
     let remote_id = end.target.end_upload(version, &upload_id, &sent).await?;
     end.journal.set_upload(&end.link, known.epoch(), (&version.key, version.id), None).await?;

@@ -1,11 +1,13 @@
 //! Imports one version. Its data is read once: a small object into memory, and a large one into chunks in the local store.
 //! The record is written last, because it holds the checksums.
 use super::plan::{Policy, Step, live};
+use super::ranges::{Budget, Object, RANGE_BYTES};
 use super::{Error, Importer};
 use crate::link::{Outcome, weight_of};
 use crate::replicator::send::claim::LinkClaim;
 use crate::replicator::send::limits::LinkLimits;
 use crate::store::external::{Digester, ExternalStore, Opened};
+use crate::store::s3::distance::{CONNECTIONS_MIN, Distance};
 use crate::store::{self, Applied, Body, PieceLayout, Pieces};
 use bytes::{Bytes, BytesMut};
 use crc_fast::CrcAlgorithm;
@@ -22,6 +24,8 @@ const PIECE_BYTES: u64 = 4 << 20;
 const WHOLE_BYTES_MAX: u64 = 2 * PIECE_BYTES;
 /// The object data that all imports of a process hold in memory together.
 const MEMORY_BYTES: u64 = 64 << 20;
+/// The additional memory for parallel ranges. About half of it holds ranges that wait for slower ones.
+const RANGES_BYTES: usize = 128 << 20;
 /// What a transfer counts as at least, which limits a process to 256 downloads.
 const TRANSFER_BYTES_MIN: u64 = MEMORY_BYTES / 256;
 /// Transfers in chunks can take hours, so they must leave memory for small objects.
@@ -33,21 +37,43 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1
 /// The memory budget that the imports of a process share.
 pub struct Memory {
     bytes: Semaphore,
+    range_bytes: Arc<Semaphore>,
     large_transfers: Semaphore,
 }
 
 impl Default for Memory {
     fn default() -> Self {
-        Memory { bytes: Semaphore::new(MEMORY_BYTES as usize), large_transfers: Semaphore::new(LARGE_TRANSFERS_MAX) }
+        Memory {
+            bytes: Semaphore::new(MEMORY_BYTES as usize),
+            range_bytes: Arc::new(Semaphore::new(RANGES_BYTES)),
+            large_transfers: Semaphore::new(LARGE_TRANSFERS_MAX),
+        }
     }
 }
 
 impl Memory {
-    async fn reserve(&self, size_bytes: u64, layout: Option<PieceLayout>) -> [Option<SemaphorePermit<'_>>; 2] {
+    async fn reserve(
+        &self,
+        size_bytes: u64,
+        layout: Option<PieceLayout>,
+        is_parallel: bool,
+    ) -> [Option<SemaphorePermit<'_>>; 2] {
+        if is_parallel && layout.is_none() {
+            return [None, self.range_bytes.acquire_many(size_bytes as u32).await.ok()];
+        }
         let large = if layout.is_some() { self.large_transfers.acquire().await.ok() } else { None };
         let bytes = layout.map_or(size_bytes, |layout| 2 * layout.piece_bytes());
         [large, self.bytes.acquire_many(bytes.clamp(TRANSFER_BYTES_MIN, MEMORY_BYTES * 2 / 3) as u32).await.ok()]
     }
+}
+
+/// Whether an object is worth the additional requests of parallel ranges.
+fn is_parallel(size_bytes: u64, distance: &Distance) -> bool {
+    // Small objects fit in memory in large numbers, and so keep enough connections busy unless the path needs very many.
+    let whole_downloads = (MEMORY_BYTES / size_bytes.max(1)) as usize;
+    distance.is_distant()
+        && size_bytes > 2 * RANGE_BYTES
+        && (whole_downloads <= 2 * CONNECTIONS_MIN || whole_downloads < distance.connections())
 }
 
 /// Where the data of a version is.
@@ -103,15 +129,17 @@ impl Transfer {
                 let size = birth.size_bytes;
                 let layout = PieceLayout::about(size, PIECE_BYTES).filter(|_| size > WHOLE_BYTES_MAX);
                 let layout = layout.map(|layout| layout.for_key(&version.key));
+                let is_parallel = is_parallel(size, external.rest().distance());
                 let admission = async {
                     if layout.is_none() {
                         self.limits.pass(weight_of(wanted)).await;
                     }
-                    (self.limits.take_off().await, self.importer.memory.reserve(size, layout).await)
+                    (self.limits.take_off().await, self.importer.memory.reserve(size, layout, is_parallel).await)
                 };
                 let _permits = self.unless_stopped(admission).await?;
-                let (version, data) =
-                    self.unless_stopped(self.download(&external, wanted, version, layout).boxed()).await??;
+                let (version, data) = self
+                    .unless_stopped(self.download(&external, wanted, version, layout, is_parallel).boxed())
+                    .await??;
                 self.commit(version, data, held.as_ref()).await
             }
             (Step::Copy(version) | Step::Change(version, _), _) => {
@@ -150,25 +178,43 @@ impl Transfer {
     /// Reads the data of `wanted`, and completes the creation record of its local form `version`.
     async fn download(
         &self,
-        external: &ExternalStore,
+        external: &Arc<ExternalStore>,
         wanted: &Version,
         mut version: Version,
         layout: Option<PieceLayout>,
+        is_parallel: bool,
     ) -> Result<(Version, Data), Error> {
-        let Opened { version: opened, body } =
-            external.open(&self.importer.source_bucket, wanted).await.map_err(Error::Source)?;
+        let bucket = &self.importer.source_bucket;
+        let described =
+            if is_parallel { external.describe(bucket, wanted).await.map_err(Error::Source)? } else { None };
+        let (opened, body) = if let Some(described) = described {
+            (described, None)
+        } else {
+            let Opened { version, body } = external.open(bucket, wanted).await.map_err(Error::Source)?;
+            (version, Some(body))
+        };
+        let object = Arc::new(Object {
+            importer: self.importer.clone(),
+            external: external.clone(),
+            key: self.key.clone(),
+            id: self.id,
+            null_write: wanted.displaced_id(),
+        });
         let births = opened.birth.zip(version.birth.as_ref());
         let birth = births.map(|(opened, planned)| Birth { order: planned.order.clone(), ..opened });
         let birth = birth.ok_or(Error::Source(store::Error::NoSuchVersion))?;
         let size = birth.size_bytes;
         let layout = layout.map(|layout| layout.encrypted(birth.is_sealed_by_store()));
-        let body = if layout.is_some() { self.limits.pace(body) } else { body };
-        let mut reader =
-            Reader { body, null_write: wanted.displaced_id(), rest: Bytes::new(), digester: Digester::new(birth) };
+        let body = match body {
+            Some(body) if layout.is_some() => self.limits.pace(body),
+            Some(body) => body,
+            None => object.clone().open_in_parallel(0..size, layout.map(|_| self.range_budget())),
+        };
+        let mut reader = Reader { object, is_parallel, body, rest: Bytes::new(), digester: Digester::new(birth) };
         let data = match layout {
             None => Data::Whole(reader.take(size).await?),
             Some(layout) => {
-                self.store_pieces(external, &mut reader, version.displaced_id().unwrap_or(self.id), layout).await?;
+                self.store_pieces(&mut reader, version.displaced_id().unwrap_or(self.id), layout).await?;
                 Data::Pieces(layout)
             }
         };
@@ -177,19 +223,13 @@ impl Transfer {
     }
 
     /// Stores each chunk while the next one is read.
-    async fn store_pieces(
-        &self,
-        external: &ExternalStore,
-        reader: &mut Reader,
-        id: VersionId,
-        layout: PieceLayout,
-    ) -> Result<(), Error> {
+    async fn store_pieces(&self, reader: &mut Reader, id: VersionId, layout: PieceLayout) -> Result<(), Error> {
         let pieces = self.pieces()?;
-        let mut piece = self.read_piece(external, reader, layout, 0).await?;
+        let mut piece = self.read_piece(reader, layout, 0).await?;
         for number in 0..layout.count() {
             let crc = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &piece);
             let put = pieces.put_piece(&self.importer.bucket, id, layout, number, crc, body_of(piece));
-            let (stored, next) = tokio::join!(put, self.read_piece(external, reader, layout, number + 1));
+            let (stored, next) = tokio::join!(put, self.read_piece(reader, layout, number + 1));
             stored.map_err(Error::Local)?;
             piece = next?;
         }
@@ -197,27 +237,23 @@ impl Transfer {
     }
 
     /// Reads a chunk, which is empty after the last one. A broken download resumes at the start of the chunk.
-    async fn read_piece(
-        &self,
-        external: &ExternalStore,
-        reader: &mut Reader,
-        layout: PieceLayout,
-        number: u32,
-    ) -> Result<Bytes, Error> {
+    async fn read_piece(&self, reader: &mut Reader, layout: PieceLayout, number: u32) -> Result<Bytes, Error> {
         let Some(range) = layout.range(number) else { return Ok(Bytes::new()) };
         let piece = reader.take(range.end - range.start).await;
         if piece.is_ok() {
             return piece;
         }
-        let rest =
-            external.read_range(&self.importer.source_bucket, &self.key, self.id, range.start..layout.size_bytes());
-        reader.body = self.limits.pace(rest.await.map_err(Error::Source)?);
-        // The second request for a null version may have found another write.
-        let current = external.stat(&self.importer.source_bucket, &self.key, self.id).await.map_err(Error::Source)?;
-        if current.and_then(|current| current.displaced_id()) != reader.null_write {
-            return Err(Error::Source(store::Error::NoSuchVersion));
-        }
+        let rest = range.start..layout.size_bytes();
+        reader.body = if reader.is_parallel {
+            reader.object.clone().open_in_parallel(rest, Some(self.range_budget()))
+        } else {
+            self.limits.pace(reader.object.open(rest).await.map_err(Error::Source)?)
+        };
         reader.take(range.end - range.start).await
+    }
+
+    fn range_budget(&self) -> Budget {
+        Budget { memory: self.importer.memory.range_bytes.clone(), limits: self.limits.clone() }
     }
 
     fn pieces(&self) -> Result<&dyn Pieces, Error> {
@@ -266,9 +302,9 @@ fn body_of(bytes: Bytes) -> Body {
 
 /// Cuts a download into buffers, and computes its checksums.
 struct Reader {
+    object: Arc<Object>,
+    is_parallel: bool,
     body: Body,
-    /// Identifies the write that is being read, if it is a null version.
-    null_write: Option<VersionId>,
     /// Bytes that were received and not yet returned.
     rest: Bytes,
     digester: Digester,
@@ -304,5 +340,7 @@ impl Reader {
 }
 
 fn broken(error: io::Error) -> Error {
-    Error::Source(store::Error::Unavailable(format!("the download from the source was interrupted: {error}")))
+    Error::Source(error.downcast::<store::Error>().unwrap_or_else(|error| {
+        store::Error::Unavailable(format!("the download from the source was interrupted: {error}"))
+    }))
 }
