@@ -5,10 +5,10 @@ use crate::foreign::site::Rule;
 use std::time::Duration;
 use test_support::latency::{LineState, Wire};
 
-/// Returns the endpoint behind a round trip of 40 ms, which works while the wire is kept.
+/// Returns the endpoint behind a round trip of 100 ms, which works while the wire is kept.
 async fn distant(endpoint: &Endpoint) -> (Endpoint, Wire) {
     let address = endpoint.url.trim_start_matches("http://").parse().unwrap();
-    let wire = Wire::start(address, LineState::Up(Duration::from_millis(40))).await.unwrap();
+    let wire = Wire::start(address, LineState::Up(Duration::from_millis(100))).await.unwrap();
     (Endpoint { url: format!("http://{}", wire.addr), ..endpoint.clone() }, wire)
 }
 
@@ -57,7 +57,36 @@ async fn a_distant_target_gets_later_parts_while_the_first_fails() {
     fixture.site.rule(Rule { name: "out", bucket: LOCAL, peer: "old", target: &fixture.bucket, more: "" });
     until("the last part is sent", async || proxy.seen().iter().any(|request| is_part(request, 3))).await;
     proxy.heal();
-    let head = fixture.source.head_object().bucket(&fixture.bucket).key("large");
+    assert_replicated(&fixture, "large").await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn a_busy_distant_target_gets_streamed_parts_until_it_demands_signed_ones() {
+    let minio = Minio::start_with(&[]).await;
+    let proxy = Proxy::start(&minio.endpoint).await;
+    let (endpoint, _wire) = distant(&proxy.endpoint).await;
+    let fixture = Fixture::start(&minio.endpoint, true).await;
+    put_parts(&fixture.local, LOCAL, "large", &[5 << 20; 2]).await;
+    let is_streamed =
+        |request: &Seen| request.has("partNumber") && request.headers["x-amz-content-sha256"] == "UNSIGNED-PAYLOAD";
+    // Parts fail and are sent again until their traffic has widened the window.
+    let mut has_refused = false;
+    proxy.set(move |request| {
+        if is_streamed(request) {
+            has_refused = true;
+            return Some(Fault::Error(403, "AccessDenied"));
+        }
+        (request.has("partNumber") && !has_refused).then_some(Fault::Error(500, "InternalError"))
+    });
+    fixture.peer(&endpoint, "{}");
+    fixture.site.rule(Rule { name: "out", bucket: LOCAL, peer: "old", target: &fixture.bucket, more: "" });
+    assert_replicated(&fixture, "large").await;
+    assert!(proxy.seen().iter().any(is_streamed));
+}
+
+async fn assert_replicated(fixture: &Fixture, key: &str) {
+    let head = fixture.source.head_object().bucket(&fixture.bucket).key(key);
     until("the object arrives", async || head.clone().send().await.is_ok()).await;
     let mut both = [read(&fixture.source, &fixture.bucket).await, read(&fixture.local, LOCAL).await];
     for key in both.iter_mut().flat_map(|keys| keys.values_mut()) {
