@@ -197,7 +197,9 @@ impl Link {
         if is_altered {
             self.existing.cover(settings.scope(), self.progress.cursor(), settings.existing_objects, now);
         }
-        self.pacer = Pacer::default();
+        if settings.bandwidth != self.settings.bandwidth {
+            self.pacer = Pacer::default();
+        }
         if settings.brake != self.settings.brake {
             // Waiting deletes were counted under the old terms.
             self.rewind(out);

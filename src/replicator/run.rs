@@ -190,8 +190,7 @@ impl RunningLink<'_> {
 
     /// Passes on a change in the window of an external S3 target. A new far end starts with the default window.
     fn follow_window(&mut self, is_new_far_end: bool) {
-        // New settings would reset the pacer of the link's own bandwidth limit.
-        if !self.settings.by_arrival || self.settings.bandwidth.is_some() {
+        if !self.settings.by_arrival {
             return;
         }
         if is_new_far_end || matches!(&*self.far_end.borrow(), Some(FarEnd::S3(end)) if end.resize_window(&self.route))

@@ -27,6 +27,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Connections {
     /// Orders the waiting requests.
     turn: Mutex<()>,
+    /// Lets small objects request their ranges one object after another. They would otherwise all finish together, and
+    /// leave the network idle while they are stored.
+    object_turn: Mutex<()>,
     busy: watch::Sender<usize>,
 }
 
@@ -102,6 +105,7 @@ impl Object {
         queue: mpsc::UnboundedSender<Download>,
     ) {
         let rest = self.external.rest();
+        let _turn = if budget.is_none() { Some(self.importer.connections.object_turn.lock().await) } else { None };
         for start in all.clone().step_by(RANGE_BYTES as usize) {
             let range = start..all.end.min(start + RANGE_BYTES);
             let mut memory = None;
