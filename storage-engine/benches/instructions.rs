@@ -52,8 +52,9 @@ fn main() -> ExitCode {
     }
     let (build, recorded) = (build(), fs::read_to_string(RECORDED).expect("read the recorded counts"));
     if !has("--record") && recorded.lines().next() != Some(&build) {
-        println!("SKIPPED: instructions: none are recorded for {build}");
-        return ExitCode::SUCCESS;
+        println!("The recorded counts are for {}, but this is {build}.", recorded.lines().next().unwrap_or_default());
+        println!("Use that compiler, or record counts for this one before your change: just instructions --record");
+        return ExitCode::FAILURE;
     }
     let loss = |path: &str, count: u64| {
         let before = recorded.lines().find_map(|line| line.strip_prefix(path)?.strip_prefix(": ")?.parse::<f64>().ok());
