@@ -12,7 +12,7 @@ from .paths import REPOSITORY, STATE
 from .process import run
 
 # The upgrade scenario starts from this commit, which is the previous release.
-PREVIOUS_RELEASE = "e0e482e"
+PREVIOUS_RELEASE = "d49f36a"
 BUILDS = STATE / "builds"
 BUILD_SECONDS = 3600
 STOCK_IMAGES = {

@@ -62,7 +62,7 @@ class Mesh:
         REUSABLE.unlink(missing_ok=True)
 
     def install(self, previous_release: bool = False, first_options: Options | None = None) -> None:
-        """Replaces any existing sites with new ones. The previous release has no Helm chart."""
+        """Replaces any existing sites with new ones. The previous release is installed without Helm."""
         is_standard = not previous_release and not first_options
         shutil.rmtree(SITES, ignore_errors=True)
         self.sites = [Site(site.name) for site in self.sites]
