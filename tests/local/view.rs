@@ -2,6 +2,8 @@
 use crate::local::oracle::Oracle;
 use crate::local::s3::{Miss, S3, Said, Tags, miss};
 use crate::local::site::{BUCKET, LOOK};
+use crate::process::http;
+use aws_sdk_s3::config::timeout::TimeoutConfig;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +11,10 @@ use tokio::time::Instant;
 
 /// Requests under way at once, per site.
 const AT_ONCE: usize = 8;
-/// A site with all its drives answers within this time; a 503 while unacked writes are settled is not final. It is
-/// generous because other tests can keep a machine's disk and both of its cores busy for many seconds.
-const TIMEOUT: Duration = Duration::from_secs(90);
+/// A site with all its drives answers within this time; a 503 while unacked writes are settled is not final.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// A request that takes longer is printed, so that a failure shows whether the site was slow or refused to answer.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// One version as S3 shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +39,9 @@ impl View {
     /// Reads every version of a site whose key begins so. A delete that nobody was told of may take effect between
     /// the list and the read; then everything is read again.
     pub async fn read(s3: &S3, oracle: &Oracle, prefix: &str) -> View {
+        // With the load's short timeout, a slow response would be cancelled and begun again until the deadline.
+        let patience = TimeoutConfig::builder().connect_timeout(TIMEOUT).operation_timeout(TIMEOUT);
+        let s3 = &S3 { client: http::without_retries(&s3.client, patience) };
         let deadline = Instant::now() + TIMEOUT;
         loop {
             match View::read_once(s3, oracle, prefix).await {
@@ -104,7 +110,12 @@ pub fn nothing(what: &str, wrong: &[String]) {
 async fn surely<T, F: Future<Output = Said<T>>>(what: &str, mut ask: impl FnMut() -> F) -> Result<T, String> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match ask().await {
+        let began = Instant::now();
+        let result = ask().await;
+        if result.is_err() || began.elapsed() > SLOW {
+            println!("{what} took {:?}; error: {:?}", began.elapsed(), result.as_ref().err());
+        }
+        match result {
             Ok(answer) => return Ok(answer),
             Err(Miss::Unknown(why)) if Instant::now() > deadline => panic!("{what}: {why}"),
             Err(Miss::Unknown(_)) => tokio::time::sleep(LOOK).await,
