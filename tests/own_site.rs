@@ -31,7 +31,7 @@ pub struct Started {
 impl Started {
     /// Types `isthmus site ARGS` in `dir` and reads what it prints.
     pub async fn by(dir: &Path, args: &[&str]) -> Started {
-        let process = Process::new(dir, &[&["site"], args].concat());
+        let process = Process::new(dir, &[&["site"], args].concat()).with_short_polls();
         process.clear_log();
         process.spawn();
         wait::until_within("the site prints how to use it", 3 * wait::DEADLINE, async || {
@@ -194,7 +194,7 @@ async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
     write(&before, &format!(":{port}.")).await;
 }
 
-/// What a verb printed, after it ended with this exit code.
+/// What a command printed, after it ended with this exit code.
 #[track_caller]
 fn said(dir: &Path, line: &str, code: i32) -> String {
     let output = isthmus(dir, &line.split(' ').collect::<Vec<_>>());
@@ -259,7 +259,7 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     assert!(said(dir, "replicate music --to ams --socket one/fra", 64).contains("no bucket music"));
     let shared = said(dir, "replicate photos --with ams --socket one/fra", 0);
     assert!(shared.contains("bucket photos") && shared.contains("photos-to-ams.yaml"), "{shared}");
-    assert_eq!(arrives(&ams.client(), "before").await, b"before", "it was there when the verb ended");
+    assert_eq!(arrives(&ams.client(), "before").await, b"before", "it was there when the command ended");
     put(&ams, "back").await;
     assert_eq!(arrives(&fra.client(), "back").await, b"back");
     assert!(said(dir, "replicate photos --with ams --socket one/fra", 0).contains("REPLICATED"), "twice is once");

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_engine::account::sharing::{Poll, Request, Response, Update};
+use storage_engine::clock::poll_interval;
 use storage_engine::worker::{self, Worker};
 
 /// The polling interval, and therefore how long a key that was removed at a peer still works here.
@@ -71,7 +72,7 @@ impl Joining {
                 std::future::pending().await
             };
             tokio::select! {
-                _ = futures::future::join(announce, tokio::time::sleep(EVERY)) => {}
+                _ = futures::future::join(announce, tokio::time::sleep(poll_interval(EVERY))) => {}
                 () = collect => {}
             }
             // A refresh that outlasted the trust in its peer may have brought the users back.

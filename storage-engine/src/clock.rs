@@ -1,8 +1,8 @@
 //! The [`Clock`] trait, which is the engine's only source of time, and the hybrid logical clock (HLC) built on it.
 use crate::version::Hlc;
 use futures::future::BoxFuture;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// A source of wall-clock time. It is injected so that tests and simulations can control time.
@@ -25,6 +25,16 @@ impl Clock for SystemClock {
             .duration_since(std::time::UNIX_EPOCH)
             .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
     }
+}
+
+/// Returns the pause between two polls for changes. It is `usual`, except that tests of real processes can set an upper limit
+/// in a debug build. Never use it for a timeout or a lease, because those must hold on a busy machine.
+#[doc(hidden)]
+pub fn poll_interval(usual: Duration) -> Duration {
+    static MAX_MILLIS: LazyLock<Option<u64>> = LazyLock::new(|| {
+        std::env::var("ISTHMUS_TEST_POLL_MILLIS").ok().filter(|_| cfg!(debug_assertions))?.parse().ok()
+    });
+    MAX_MILLIS.map_or(usual, |millis| usual.min(Duration::from_millis(millis)))
 }
 
 /// A clock for tests and simulations, which only advances when it is set.

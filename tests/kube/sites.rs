@@ -221,7 +221,7 @@ impl Site {
         assert!(copied.expect("run cp").success());
     }
 
-    /// What a verb prints that asks this site; it must succeed.
+    /// Runs a command against this site, which must succeed, and returns its standard output.
     pub fn isthmus(&self, args: &[&str]) -> String {
         let output = process::command().args(args).arg("--socket").arg(&self.dir).output();
         let output = output.expect("run isthmus");

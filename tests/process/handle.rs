@@ -79,6 +79,12 @@ impl Process {
         self
     }
 
+    /// Makes it poll for changes to its configuration and its peers' users every second, instead of every five or ten.
+    pub fn with_short_polls(self) -> Process {
+        self.set("ISTHMUS_TEST_POLL_MILLIS", "1000");
+        self
+    }
+
     pub fn spawned(self) -> Process {
         self.spawn();
         self

@@ -5,8 +5,8 @@ use regex::Regex;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Adds the environment variables. Their names are string literals in the code outside of its tests. `PATH` is left
-/// out, because only tests read it.
+/// Adds the environment variables. Their names are string literals in the code outside of its tests. Those that only
+/// tests use are left out.
 pub fn add_variables(facts: &mut Facts) {
     let name = Regex::new(r#""((?:ISTHMUS|OTEL)_[A-Z_]+)"|env::var(?:_os)?\("([A-Z_]+)"\)"#).expect("it is one");
     for (path, text) in read_sources() {
@@ -15,7 +15,9 @@ pub fn add_variables(facts: &mut Facts) {
         }
         let code = text.split("#[cfg(test)]").next().unwrap_or_default();
         let found = name.captures_iter(code).filter_map(|found| found.get(1).or(found.get(2)));
-        facts.extend(found.filter(|name| name.as_str() != "PATH").map(|name| format!("variable {}", name.as_str())));
+        let offered =
+            found.map(|name| name.as_str()).filter(|name| *name != "PATH" && !name.starts_with("ISTHMUS_TEST_"));
+        facts.extend(offered.map(|name| format!("variable {name}")));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reloads the configured accounts periodically, and logs each change once.
 use super::{Accounts, Declaration};
+use crate::clock::poll_interval;
 use crate::config::Settings;
 use crate::worker::{self, Worker};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ impl Accounts {
                 result
             };
             stored.try_pass(warning, pass).await;
-            if stop.run_until_cancelled(tokio::time::sleep(READ_INTERVAL)).await.is_none() {
+            if stop.run_until_cancelled(tokio::time::sleep(poll_interval(READ_INTERVAL))).await.is_none() {
                 return;
             }
             if let Some((read, worker)) = &configured {

@@ -131,7 +131,7 @@ impl Standby {
             let accounts = async {
                 let worker = Worker::start("node/accounts-reload");
                 loop {
-                    sleep(RELOAD_INTERVAL).await;
+                    sleep(crate::clock::poll_interval(RELOAD_INTERVAL)).await;
                     worker.pass(self.reload_accounts()).await;
                 }
             };

@@ -1,11 +1,10 @@
 //! Tests the top-level configuration keys: paths, listeners, joining and the rate of background verification.
-use super::{link, patch, peer, read, write};
+use super::{link, patch, peer, read, separate_roles, write};
 use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::shape::Shape;
-use crate::local::site::{Fleet, TRUST_DOMAIN};
-use crate::process::{free_ports, spawn};
-use isthmus::certificate::spiffe_id;
+use crate::local::site::Fleet;
+use crate::process::free_ports;
 use isthmus::cli::socket;
 use isthmus::report::SiteReport;
 use serde_json::json;
@@ -19,19 +18,15 @@ async fn store_and_replicator_use_their_configured_paths_and_addresses() {
     let fleet = Fleet::write(&["fra"], 1).await;
     let site = &fleet.sites[0];
     let [s3, api, store_admin, peers, admin] = free_ports().map(|port| format!("127.0.0.1:{port}"));
-    patch(site, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
+    let store = json!({"store": {"drives": ["disk"], "s3_listen": s3}, "admin_listen": store_admin,
+        "ports_file": "store-ports.json"});
+    let replicator = json!({"rules_dir": "resources", "refs_dir": "mounted", "journal": "state.db",
+        "admin_socket": "control.sock", "peer_listen": peers, "admin_listen": admin, "ports_file": "replicator-ports.json"});
+    let processes = separate_roles(site, &api, store, replicator);
     for (from, to) in [("rules", "resources"), ("refs", "mounted")] {
         fs::rename(site.dir.join(from), site.dir.join(to)).expect("rename a directory");
     }
-    let store = json!({"origin": "fra", "store": {"drives": ["disk"], "s3_listen": s3},
-        "api": {"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, "fra")]},
-        "admin_listen": store_admin, "ports_file": "store-ports.json"});
-    let replicator = json!({"rules_dir": "resources", "refs_dir": "mounted", "journal": "state.db",
-        "admin_socket": "control.sock", "peer_listen": peers, "admin_listen": admin, "ports_file": "replicator-ports.json"});
-    let _processes = [("store", store), ("replicator", replicator)].map(|(role, keys)| {
-        write(site, &format!("{role}.yaml"), &keys.to_string());
-        spawn(&site.dir, &[role, "--config", &format!("{role}.yaml")])
-    });
+    processes.iter().for_each(|process| process.spawn());
     until("the replicator reaches its store", site, async || {
         let report = socket::get::<SiteReport>(&site.dir.join("control.sock"), "/status").await;
         report.is_ok_and(|report| report.store.is_some())

@@ -60,7 +60,7 @@ impl Sites {
     pub async fn until_prints(&self, line: &str, code: i32, expected: &str) {
         until(&format!("{line} prints {expected:?}"), &[], async || {
             let output = self.command(line).output().await.unwrap();
-            let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            let text = crate::process::text(&output);
             println!("{line}: {}: {}", output.status, text.lines().next().unwrap_or_default());
             output.status.code() == Some(code) && text.contains(expected)
         })
