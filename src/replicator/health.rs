@@ -117,7 +117,8 @@ impl Health {
             loop {
                 worker.try_pass("Cannot read the health of the store.", self.check_store(store.health())).await;
                 let state = self.store();
-                sleep(if state.is_err() || is_comparing(&state) { UNKNOWN_STORE_EVERY } else { STORE_EVERY }).await;
+                let pause = if state.is_err() || is_comparing(&state) { UNKNOWN_STORE_EVERY } else { STORE_EVERY };
+                sleep(storage_engine::clock::poll_interval(pause)).await;
             }
         };
         let journal = async {

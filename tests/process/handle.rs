@@ -79,7 +79,7 @@ impl Process {
         self
     }
 
-    /// Makes it poll for changes to its configuration and its peers' users every second, instead of every five or ten.
+    /// Makes it poll its configuration, its store's health and its peers' users every second, instead of every five or ten.
     pub fn with_short_polls(self) -> Process {
         self.set("ISTHMUS_TEST_POLL_MILLIS", "1000");
         self
