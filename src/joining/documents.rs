@@ -156,24 +156,33 @@ mod tests {
         version_deletes: false,
     };
 
+    /// Implements the methods without a default, and the given ones.
+    macro_rules! implement_documents {
+        ($writer:ty: $($methods:tt)*) => {
+            #[async_trait]
+            impl Documents for $writer {
+                async fn check(&self) -> Result<(), String> {
+                    Ok(())
+                }
+                async fn add_peer(&self, _: &Introduction) -> Result<Vec<String>, String> {
+                    unreachable!()
+                }
+                async fn check_removal(&self, _: &str) -> Result<(), String> {
+                    unreachable!()
+                }
+                async fn remove_peer(&self, _: &str) -> Result<Vec<String>, String> {
+                    unreachable!()
+                }
+                $($methods)*
+            }
+        };
+    }
+
     /// Implements only the `add_` methods, and records their calls.
     #[derive(Default)]
     struct Adding(Mutex<Vec<String>>);
 
-    #[async_trait]
-    impl Documents for Adding {
-        async fn check(&self) -> Result<(), String> {
-            Ok(())
-        }
-        async fn add_peer(&self, _: &Introduction) -> Result<Vec<String>, String> {
-            unreachable!()
-        }
-        async fn check_removal(&self, _: &str) -> Result<(), String> {
-            unreachable!()
-        }
-        async fn remove_peer(&self, _: &str) -> Result<Vec<String>, String> {
-            unreachable!()
-        }
+    implement_documents! { Adding:
         async fn add_grant(&self, peer: &str, bucket: &str) -> Result<String, String> {
             self.0.lock().unwrap().push(format!("grant {peer} {bucket}"));
             Ok(String::new())
@@ -186,21 +195,7 @@ mod tests {
 
     struct Minimal;
 
-    #[async_trait]
-    impl Documents for Minimal {
-        async fn check(&self) -> Result<(), String> {
-            Ok(())
-        }
-        async fn add_peer(&self, _: &Introduction) -> Result<Vec<String>, String> {
-            unreachable!()
-        }
-        async fn check_removal(&self, _: &str) -> Result<(), String> {
-            unreachable!()
-        }
-        async fn remove_peer(&self, _: &str) -> Result<Vec<String>, String> {
-            unreachable!()
-        }
-    }
+    implement_documents! { Minimal: }
 
     #[tokio::test]
     async fn a_writer_with_only_the_add_methods_gets_the_changes_that_they_can_express() {

@@ -1,3 +1,4 @@
+mod namesakes;
 mod sites;
 mod storage;
 

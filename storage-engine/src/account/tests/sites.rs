@@ -231,3 +231,28 @@ async fn a_peer_on_an_earlier_release_gets_revocations_and_what_fits() {
     poll().await;
     assert!(trouble(&fra).contains("has no space"));
 }
+
+#[tokio::test]
+async fn a_user_whom_the_configuration_blocks_at_home_is_blocked_at_the_peer() {
+    let (fra, ams) = two().await;
+    create(&fra, many("app", 2)).await;
+    refresh(&fra, &ams).await;
+    let mut declared = fra.parts().declared.clone();
+    declared.users.push(User { disabled: true, ..User::with_key("app-0", PathBuf::new()) });
+    fra.declare(declared).unwrap();
+    refresh(&fra, &ams).await;
+    assert_eq!(["app-0", "app-1"].map(|key| works(&ams, key)), [false, true]);
+}
+
+#[tokio::test]
+async fn the_removal_of_every_user_reaches_the_peer() {
+    let (fra, ams) = two().await;
+    create(&fra, many("app", 3)).await;
+    refresh(&fra, &ams).await;
+    for name in ["app-0", "app-1", "app-2"] {
+        assert!(works(&ams, name));
+        fra.carry_out(remove_user(name)).await.unwrap();
+        refresh(&fra, &ams).await;
+        assert!(!works(&ams, name));
+    }
+}
