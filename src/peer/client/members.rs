@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 const TICK: Duration = Duration::from_millis(50);
 const IDLE_TICK: Duration = Duration::from_millis(500);
 /// The most handshakes at once. Each uses one of the listener's connection slots.
-const HANDSHAKES_MAX: usize = 32;
+const HANDSHAKES_MAX: usize = 64;
 /// The pause after a failed attempt, which doubles while attempts keep failing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(16);

@@ -1,12 +1,14 @@
 //! Decides how many members a pool should have, without I/O.
 //!
-//! While data waits, the pool doubles as a trial, and keeps the new members if they raise the rate or fill the link. A round trip
+//! While data waits, the pool grows as a trial, and keeps the new members if they raise the rate or fill the link. A round trip
 //! above its minimum shows that the link is full. Other traffic can cause that too, so trials go on, but ever more rarely.
 use super::budget::MEMBERS_MIN;
 use std::time::Duration;
 
 /// A pool with waiting data has at least this many members before its first trial.
 const MEMBERS_FIRST: usize = 4;
+/// A smaller pool grows fourfold on a link without a queue, because each trial takes about ten round trips.
+const FAST_GROWTH_BELOW: usize = 32;
 /// By how much a trial must raise the rate on a link without a queue, and on one that already had a queue.
 const GAIN_MIN: f64 = 1.1;
 const GAIN_WHEN_FULL_MIN: f64 = 1.3;
@@ -154,7 +156,8 @@ impl Sizing {
         if may_gain && self.members < measured.members_max {
             self.trial =
                 Some(Trial { members: self.members, rate, had_queue: has_queue, intervals_left: TRIAL_INTERVALS });
-            self.members *= 2;
+            let is_far_from_full = !has_queue && !self.has_failed && self.members < FAST_GROWTH_BELOW;
+            self.members *= if is_far_from_full { 4 } else { 2 };
         } else if has_queue && bytes_per_member < CROWDED_BYTES {
             self.members -= self.members.div_ceil(8);
         }
