@@ -64,6 +64,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             is_throttled = std::fs::exists(THROTTLE_FILE)?;
             io::stderr().write_all(lines[0].report(now).as_bytes())?;
         }
+        #[expect(clippy::disallowed_methods, reason = "the delay is what is emulated")]
         std::thread::sleep((now + TICK).saturating_sub(started.elapsed()));
     }
 }
