@@ -15,8 +15,9 @@ use tokio::time::{Instant, sleep_until};
 /// How often a pool is looked at while it is busy, and while it is not.
 const TICK: Duration = Duration::from_millis(50);
 const IDLE_TICK: Duration = Duration::from_millis(500);
-/// The most handshakes at once. Each uses one of the listener's connection slots.
-const HANDSHAKES_MAX: usize = 64;
+/// A pool opens one in this many of its allowed members at once. Each handshake uses one of the listener's connection slots, and
+/// those of all peers together must leave some free.
+const MEMBERS_PER_HANDSHAKE: usize = 6;
 /// The pause after a failed attempt, which doubles while attempts keep failing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
@@ -67,7 +68,8 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
         }
         let missing = wanted.saturating_sub(snapshot.members);
         strays.retain(|(at, _)| missing > 0 && now - *at < HANDSHAKE_MAX);
-        while now >= dial_at && dialing.len() < missing.min(HANDSHAKES_MAX) && strays.len() < snapshot.members_max {
+        let handshakes = missing.min(snapshot.members_max.div_ceil(MEMBERS_PER_HANDSHAKE));
+        while now >= dial_at && dialing.len() < handshakes && strays.len() < snapshot.members_max {
             dialing.push(dialer.dial(role.clone()));
         }
         tick_at = now + if snapshot.is_busy || !dialing.is_empty() { TICK } else { IDLE_TICK };

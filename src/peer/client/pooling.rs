@@ -28,6 +28,8 @@ const NEARBY: Duration = Duration::from_millis(2);
 const SLOW: Duration = Duration::from_millis(500);
 /// The most object data in flight on the main connection to a distant peer. A lossy connection needs two round trips for it.
 const MAIN_BYTES_MAX: usize = 128 << 10;
+/// So little bulk data in flight is no reason to open a pool.
+const TRICKLE_BYTES_MAX: u64 = 16 << 10;
 /// How long the main connection carries everything after a pool could not be opened.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
@@ -120,8 +122,9 @@ impl Shared {
         let Some(pooling) = self.pooling.get().filter(|_| self.is_distant() && self.is_usable()) else {
             return Path { session: self.clone(), _main_bytes: None };
         };
-        // A trickle of bulk data is no reason to open a pool.
-        if priority == Priority::Urgent || self.pooled_session().is_none() {
+        let in_flight = (MAIN_BYTES_MAX - pooling.main_bytes.available_permits()) as u64;
+        let is_trickle = in_flight.saturating_add(bytes) <= TRICKLE_BYTES_MAX;
+        if priority == Priority::Urgent || (is_trickle && self.pooled_session().is_none()) {
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
             if let Ok(permit) = pooling.main_bytes.clone().try_acquire_many_owned(bytes) {
                 return Path { session: self.clone(), _main_bytes: Some(permit) };

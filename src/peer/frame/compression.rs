@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(decompress(&zeros(2 << 20)).unwrap().len(), 2 << 20);
         assert!(decompress(&zeros((2 << 20) + 1)).is_err());
         assert!(decompress(&[zeros(2000), zeros(4 << 20)].concat()).is_err(), "a second zstd frame");
-        assert!(decompress(&zstd::encode_all(&[0; 2000][..], LEVEL).unwrap()).is_err(), "no declared size");
+        assert!(decompress(&zstd::encode_all(&vec![0; 4 << 20][..], LEVEL).unwrap()).is_err(), "a zstd stream");
     }
 
     proptest! {

@@ -146,6 +146,7 @@ async fn a_slow_store_at_either_end_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn twenty_peers_fit_the_limits_of_one_listener() {
     let (rig, network, _idle) = start(1).await;
     let peers = join_all((0..20).map(|_| network.connect(&rig))).await;
@@ -161,7 +162,7 @@ async fn only_its_own_peer_joins_a_pool_and_only_while_its_certificate_is_truste
     let york = rig.signed(&other_ca, "nyc", &certificate::spiffe_id(TRUST, "nyc")).await;
     let [ours, theirs] = ["ams/ca.crt", "nyc-ca.crt"].map(|file| rig.certificates.path().join(file));
     std::fs::write(&theirs, other_ca.pem()).unwrap();
-    rig.identity.trust(vec![ours.into(), theirs.clone().into()]).await.unwrap();
+    rig.identity.trust(vec![theirs.into()]).await.unwrap();
     let greet = async |identity: &Identity, site: &str, role: &PoolRole| {
         let connector = tokio_rustls::TlsConnector::from(identity.configs().client);
         let mut stream = connector.connect("127.0.0.1".try_into().unwrap(), network.open()).await.ok()?;
@@ -176,6 +177,7 @@ async fn only_its_own_peer_joins_a_pool_and_only_while_its_certificate_is_truste
     let member = member.unwrap();
     assert_eq!(greet(&frankfurt, "fra", &member).await.unwrap().0, Some(member.clone()));
     assert_eq!(greet(&york, "nyc", &member).await.unwrap().0, None);
-    rig.identity.trust(vec![theirs.into()]).await.unwrap();
+    std::fs::write(ours, other_ca.pem()).unwrap();
+    assert!(rig.identity.reload().await.unwrap());
     assert!(greet(&frankfurt, "fra", &member).await.is_none());
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use storage_engine::clock::SystemClock;
 use storage_engine::identity::{Identity, IdentityFiles};
@@ -152,7 +152,7 @@ pub async fn drain(incoming: Incoming) -> Ack {
     let mut read = 0;
     while let Some(chunk) = body.next().await {
         match chunk {
-            Ok(chunk) if chunk.iter().zip(read..).all(|(byte, at)| *byte == pattern_at(at)) => read += chunk.len(),
+            Ok(chunk) if chunk == pattern_from(read, chunk.len()) => read += chunk.len(),
             Ok(_) => return refused(format!("other bytes behind {read}")),
             Err(err) => return Ack::Retry { after_ms: 1, why: Why::new(Reason::Digest, err.to_string()) },
         }
@@ -168,13 +168,16 @@ pub fn accept_all() -> impl Fn(Incoming) -> BoxFuture<'static, Ack> + Send + Syn
     |incoming| Box::pin(drain(incoming))
 }
 
-/// The byte at this position. It changes from position to position, so that swapped frames are noticed.
-fn pattern_at(at: usize) -> u8 {
-    (at / 251 + at) as u8
+/// Returns a part of the pattern. It changes from position to position, so that swapped frames are noticed.
+fn pattern_from(start: usize, size: usize) -> Bytes {
+    static PERIOD: LazyLock<Vec<u8>> =
+        LazyLock::new(|| (0..251 * 256).map(|at: usize| (at / 251 + at) as u8).collect());
+    let start = start % PERIOD.len();
+    Bytes::from(PERIOD.repeat((start + size).div_ceil(PERIOD.len()))).slice(start..start + size)
 }
 
 pub fn pattern(size: usize) -> Bytes {
-    (0..size).map(pattern_at).collect::<Vec<u8>>().into()
+    pattern_from(0, size)
 }
 
 /// A version of `size` bytes of the pattern, with its body in pieces of 100,000.
