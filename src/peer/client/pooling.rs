@@ -30,8 +30,8 @@ const SLOW: Duration = Duration::from_millis(500);
 const MAIN_BYTES_MAX: usize = 128 << 10;
 /// So little bulk data in flight is no reason to open a pool.
 const TRICKLE_BYTES_MAX: u64 = 16 << 10;
-/// How long the main connection carries everything after a pool could not be opened.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The pause after a pool could not be opened. It is longer than an attempt, so that two never overlap.
+const RETRY_AFTER: Duration = Duration::from_secs(HANDSHAKE_MAX.as_secs() + 2);
 
 /// Open files are a resource of the process, so all outgoing pools share one budget.
 static BUDGET: LazyLock<Arc<Budget>> = LazyLock::new(Budget::of_process);
@@ -141,6 +141,12 @@ impl Shared {
             match &*state {
                 State::Open(pooled) if !pooled.shared.stop.is_cancelled() => return Some(pooled.shared.clone()),
                 State::Closed { failed_at: Some(at) } if at.elapsed() < RETRY_AFTER => return None,
+                // A firewall may drop every further connection, so nothing waits for another attempt.
+                State::Closed { failed_at: Some(_) } => {
+                    *state = State::Closed { failed_at: Some(Instant::now()) };
+                    pooling.dialer.tasks.spawn(self.clone().run_opening());
+                    return None;
+                }
                 State::Opening(opening) => opening.clone(),
                 State::Open(_) | State::Closed { .. } => {
                     // It has its own task, because the transfer that asked first may be cancelled or paused.

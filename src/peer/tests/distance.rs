@@ -3,7 +3,7 @@ use super::network::{CONNECTION_BYTES_PER_SECOND, Health, Network, ROUND_TRIP};
 use super::rig::{Rig, TRUST, accept_all, drain, object};
 use crate::certificate;
 use crate::peer::client::meter::Bottleneck;
-use crate::peer::client::{Connection, Error, Priority};
+use crate::peer::client::{Connection, Error, PeerClient, Priority};
 use crate::peer::connection::{Ended, read_first_frame, write_first_frame};
 use crate::peer::frame::{Hello, Message, PoolRole};
 use crate::peer::server::Refusal;
@@ -121,6 +121,20 @@ async fn a_peer_is_down_only_when_all_connections_are_silent() {
     let pushed = timeout(SECOND * 5, connection.push_with(encrypted(10_000), Priority::Bulk)).await.unwrap();
     assert!(matches!(pushed, Err(Error::PeerGone(Ended::Silent))), "{pushed:?}");
     assert_eq!(connection.closed().await, Ended::Silent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_main_connection_carries_everything_if_no_other_can_be_opened() {
+    let (rig, network, _other) = start(1).await;
+    let identity = Arc::new(rig.identity("fra").await);
+    let opening = async { Ok(network.open()) };
+    let connection = PeerClient::connect_over(opening, &rig.target(), &identity, &rig.client_tasks).await.unwrap();
+    let dropped = std::future::pending::<std::io::Result<tokio::io::DuplexStream>>;
+    let connection = connection.with_more_streams(dropped).with_pool(rig.target(), identity, rig.client_tasks.clone());
+    speedup(&connection, MIB).await;
+    for _ in 0..4 {
+        assert!(speedup(&connection, MIB).await > 0.8);
+    }
 }
 
 #[tokio::test(start_paused = true)]
