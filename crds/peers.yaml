@@ -60,9 +60,9 @@ spec:
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
               replicator:
-                description: >-
-                  Settings for type Replicator. Such a peer is pinged every 2 s and counts as
-                  down after 4 s without a reply.
+                description: |-
+                  Settings for type Replicator. Such a peer is pinged every 2 s and counts as down after 4 s without a reply,
+                  or up to 30 s on a very long or congested link.
                 properties:
                   drills:
                     default: Disabled

@@ -378,7 +378,7 @@ spec:
               transferClass:
                 default: Interactive
                 description: |-
-                  Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a quarter of the send
+                  Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a smaller send
                   window. Default: Interactive.
                 enum:
                 - Interactive
