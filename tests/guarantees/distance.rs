@@ -18,8 +18,9 @@ async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
     let mut written = Vec::new();
     for (key, size) in [("inline", 300_000), ("streamed", 3 * MIB), ("chunked", 20 * MIB)] {
         let body = content(key, size);
-        written.push((key, fra.write_object(key, &body).await, body.clone()));
-        let encrypted = fra.put(key, &body).server_side_encryption(ServerSideEncryption::Aes256).send().await.unwrap();
+        written.push((key.to_owned(), fra.write_object(key, &body).await, body.clone()));
+        let key = format!("encrypted/{key}");
+        let encrypted = fra.put(&key, &body).server_side_encryption(ServerSideEncryption::Aes256).send().await.unwrap();
         written.push((key, encrypted.version_id.unwrap(), body));
     }
     fra.until("a pool is open", async || transport(fra).await["connections"].as_u64() > Some(2)).await;
