@@ -23,8 +23,9 @@ class Scenario:
     part_size: int | None = None
     count: int | None = None
     # The time limit, which includes the warm-up.
-    seconds: float = 25
-    warm_up: float = 5
+    seconds: float = 35
+    # Before this time, a hundred parallel objects are still on their way, and cubic is above its lasting rate.
+    warm_up: float = 15
     has_logs: bool = False
     measures_lag: bool = False
     watches_peers: bool = False

@@ -181,7 +181,8 @@ class Minio(System):
         request(self.source, "PUT", f"/{BUCKET}")
         wait("the bucket is replicated", partial(request, self.source, "GET", f"/{BUCKET}?replication="), 60, 0.2)
         with self.network.throttled():
-            self.objects.write(self.source, count)
+            # MinIO hashes keys to its workers, so some would run out of work early in a backlog of the usual length.
+            self.objects.write(self.source, 2 * count if count > 1 else 1)
             self.objects.write(self.source, self.arrived())
             self.arrived()
 
