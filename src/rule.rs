@@ -41,7 +41,7 @@ pub const WINDOW_VERSIONS: usize = 4096;
 /// Maximum bytes in flight on one link to an external target: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
 pub const WINDOW_BYTES: u64 = 32 << 20;
 /// The same for a link to a peer site. On a lossy link, a version takes several round trips.
-const SITE_WINDOW_BYTES: u64 = 96 << 20;
+const SITE_WINDOW_BYTES: u64 = 128 << 20;
 
 /// All valid resources of one namespace, by name.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 const SEGMENT_BYTES_MAX: usize = 256 << 10;
 /// How far a sender may be ahead of its oldest unacknowledged segment. This bounds the memory for reordering.
-const SPAN_BYTES_MAX: usize = 64 << 20;
+const SPAN_BYTES_MAX: usize = 96 << 20;
 const SPAN_SEGMENTS_MAX: usize = 1 << 15;
 /// A segment of this size holds more than pings and credit.
 const BUSY_SEGMENT_BYTES: usize = 2 << 10;

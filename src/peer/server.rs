@@ -69,13 +69,13 @@ impl Settings {
     /// fits the window of its stream.
     fn windows_of(&self, is_pooled: bool) -> Windows {
         let Windows { connection_bytes, stream_bytes, streams } = self.windows;
-        if !is_pooled || connection_bytes as usize > WINDOW_BYTES_TOTAL / 3 {
+        if !is_pooled || connection_bytes as usize > WINDOW_BYTES_TOTAL / 4 {
             return self.windows;
         }
         Windows {
-            connection_bytes: connection_bytes * 3,
-            stream_bytes: stream_bytes * 3,
-            streams: (streams * 3).min(1 << 20),
+            connection_bytes: connection_bytes * 4,
+            stream_bytes: stream_bytes * 4,
+            streams: (streams * 4).min(1 << 20),
         }
     }
 }

@@ -96,6 +96,7 @@ enum Phase {
         delivered_bytes: u64,
         ticks: u32,
         backlogged_ticks: u32,
+        queue_ticks: u32,
     },
 }
 
@@ -107,17 +108,23 @@ impl Controller {
     /// Returns how many members the pool should have.
     fn wanted(&mut self, now: Instant, pool: Snapshot, round_trip: RoundTrip) -> usize {
         let wanted = self.sizing.members();
-        let measuring =
-            Phase::Measuring { since: now, delivered_bytes: pool.delivered_bytes, ticks: 0, backlogged_ticks: 0 };
+        let measuring = Phase::Measuring {
+            since: now,
+            delivered_bytes: pool.delivered_bytes,
+            ticks: 0,
+            backlogged_ticks: 0,
+            queue_ticks: 0,
+        };
         match &mut self.phase {
             Phase::Growing { since } if pool.members >= wanted - wanted / 8 || now - *since > HANDSHAKE_MAX => {
                 self.phase = Phase::Settling { until: now + round_trip.current };
             }
             Phase::Settling { until } if now >= *until => self.phase = measuring,
             Phase::Growing { .. } | Phase::Settling { .. } => {}
-            Phase::Measuring { since, delivered_bytes, ticks, backlogged_ticks } => {
+            Phase::Measuring { since, delivered_bytes, ticks, backlogged_ticks, queue_ticks } => {
                 *ticks += 1;
                 *backlogged_ticks += u32::from(pool.is_backlogged);
+                *queue_ticks += u32::from(round_trip.has_queue());
                 let duration = now - *since;
                 if duration >= round_trip.interval() {
                     let measurement = Measurement {
@@ -125,6 +132,7 @@ impl Controller {
                         bytes_per_second: (pool.delivered_bytes - *delivered_bytes) as f64 / duration.as_secs_f64(),
                         is_backlogged: *backlogged_ticks * 2 >= *ticks,
                         is_busy: pool.is_busy,
+                        has_queue: *queue_ticks * 2 >= *ticks,
                         round_trip,
                         members_max: pool.members_max,
                     };

@@ -10,7 +10,7 @@ pub(in crate::peer) const MEMBERS_MAX: usize = 256;
 /// An idle pool keeps two members, so that it survives the loss of one.
 pub(in crate::peer) const MEMBERS_MIN: usize = 2;
 /// The bytes that all busy pools together may have on their way into this site's store.
-pub(in crate::peer) const WINDOW_BYTES_TOTAL: usize = 96 << 20;
+pub(in crate::peer) const WINDOW_BYTES_TOTAL: usize = 128 << 20;
 /// Every pool may have this many, which is more than the largest frame and the credit that the receiver has yet to return.
 pub(in crate::peer) const WINDOW_BYTES_MIN: usize = 10 << 20;
 

@@ -9,11 +9,16 @@ use std::time::Duration;
 const MEMBERS_FIRST: usize = 4;
 /// A smaller pool grows fourfold on a link without a queue, because each trial takes about ten round trips.
 const FAST_GROWTH_BELOW: usize = 32;
-/// By how much a trial must raise the rate on a link without a queue, and on one that already had a queue.
-const GAIN_MIN: f64 = 1.1;
-const GAIN_WHEN_FULL_MIN: f64 = 1.3;
-/// A rate below this share of the best one since the last trial starts another. TCP slows down for many seconds after its start.
-const DECLINE: f64 = 0.8;
+/// The most members that a trial adds on a full link. Many that start at once overflow its queue.
+const ADDED_WHEN_FULL_MAX: usize = 24;
+/// For this long after its queue has gone, a link needs only a few more members. TCP slows down for many seconds after its start.
+const NEARLY_FULL_FOR: Duration = Duration::from_secs(4);
+/// By how much a trial must raise the rate.
+const GAIN_MIN: f64 = 0.1;
+/// On a link that already had a queue, each new member must also add this share of an old one's rate.
+const YIELD_WHEN_FULL_MIN: f64 = 0.3;
+/// Two rates in a row below this share of the best one since the last trial start another.
+const DECLINE: f64 = 0.75;
 /// The measurements that a trial gets, because new members start slowly.
 const TRIAL_INTERVALS: u32 = 2;
 /// The pause after a failed trial doubles between these.
@@ -34,8 +39,8 @@ pub(in crate::peer) struct RoundTrip {
 
 impl RoundTrip {
     /// Whether packets wait in a queue somewhere on the path.
-    fn has_queue(self) -> bool {
-        self.current > self.base + self.base / 5 + Duration::from_millis(5)
+    pub fn has_queue(self) -> bool {
+        self.current > self.base + self.base / 4 + Duration::from_millis(5)
     }
 
     /// Returns how long a segment should take at most. Two round trips let TCP double its rate. The cap keeps the pool from
@@ -59,6 +64,8 @@ pub(in crate::peer) struct Measurement {
     pub is_backlogged: bool,
     /// Whether the pool has recently carried any data.
     pub is_busy: bool,
+    /// Whether the round trip showed a queue most of the time.
+    pub has_queue: bool,
     pub round_trip: RoundTrip,
     pub members_max: usize,
 }
@@ -70,6 +77,8 @@ pub(in crate::peer) struct Sizing {
     /// Whether the last trial was undone. The absence of a queue then says nothing, as behind a policer.
     has_failed: bool,
     best_rate: f64,
+    last_rate: f64,
+    without_queue: Duration,
     pause: Duration,
     pause_left: Duration,
     without_backlog: Duration,
@@ -91,6 +100,8 @@ impl Sizing {
             trial: None,
             has_failed: false,
             best_rate: 0.0,
+            last_rate: 0.0,
+            without_queue: NEARLY_FULL_FOR,
             pause: PAUSE_MIN,
             pause_left: PAUSE_MIN,
             without_backlog: Duration::ZERO,
@@ -103,6 +114,7 @@ impl Sizing {
 
     pub fn update(&mut self, measured: Measurement) {
         self.pause_left = self.pause_left.saturating_sub(measured.duration);
+        self.without_queue = if measured.has_queue { Duration::ZERO } else { self.without_queue + measured.duration };
         if measured.is_backlogged {
             self.without_backlog = Duration::ZERO;
             if self.judge_trial(measured) {
@@ -111,6 +123,7 @@ impl Sizing {
         } else {
             self.relax(measured);
         }
+        self.last_rate = measured.bytes_per_second;
         self.members = self.members.min(measured.members_max).max(MEMBERS_MIN);
     }
 
@@ -127,13 +140,16 @@ impl Sizing {
     fn judge_trial(&mut self, measured: Measurement) -> bool {
         let Some(trial) = self.trial.take() else { return true };
         let rate = measured.bytes_per_second;
-        let has_filled = measured.round_trip.has_queue() && !trial.had_queue;
-        let has_gained = rate > trial.rate * if trial.had_queue { GAIN_WHEN_FULL_MIN } else { GAIN_MIN };
+        let has_filled = measured.has_queue && !trial.had_queue;
+        let growth = self.members as f64 / trial.members as f64 - 1.0;
+        let gain_min = if trial.had_queue { GAIN_MIN.max(growth * YIELD_WHEN_FULL_MIN) } else { GAIN_MIN };
+        let has_gained = rate > trial.rate * (1.0 + gain_min);
         self.best_rate = rate;
         self.has_failed = false;
         if has_filled {
-            self.pause_left = PAUSE_MAX / 4;
-        } else if has_gained {
+            return false;
+        }
+        if has_gained {
             self.pause = PAUSE_MIN;
             self.pause_left = Duration::ZERO;
         } else if trial.intervals_left > 1 {
@@ -144,20 +160,27 @@ impl Sizing {
             self.pause_left = if trial.had_queue { self.pause.max(PAUSE_MAX / 4) } else { self.pause };
             self.pause = (self.pause * 2).min(PAUSE_MAX);
         }
-        has_gained && !has_filled
+        has_gained
     }
 
     fn adjust(&mut self, measured: Measurement) {
         let rate = measured.bytes_per_second;
-        let has_queue = measured.round_trip.has_queue();
+        let has_queue = measured.has_queue;
         self.best_rate = self.best_rate.max(rate);
-        let may_gain = self.pause_left.is_zero() || rate < self.best_rate * DECLINE || !(has_queue || self.has_failed);
+        let has_declined = rate.max(self.last_rate) < self.best_rate * DECLINE;
+        let may_gain = self.pause_left.is_zero() || has_declined || !(has_queue || self.has_failed);
         let bytes_per_member = rate * measured.round_trip.current.as_secs_f64() / self.members as f64;
-        if may_gain && self.members < measured.members_max {
+        if !has_queue && self.without_queue < NEARLY_FULL_FOR {
+            self.members += self.members.div_ceil(4).min(ADDED_WHEN_FULL_MAX);
+        } else if may_gain && self.members < measured.members_max {
             self.trial =
                 Some(Trial { members: self.members, rate, had_queue: has_queue, intervals_left: TRIAL_INTERVALS });
-            let is_far_from_full = !has_queue && !self.has_failed && self.members < FAST_GROWTH_BELOW;
-            self.members *= if is_far_from_full { 4 } else { 2 };
+            self.pause_left = PAUSE_MAX / 2;
+            self.members += match self.members {
+                members if has_queue => members.min(ADDED_WHEN_FULL_MAX),
+                members if members < FAST_GROWTH_BELOW && !self.has_failed => 3 * members,
+                members => members,
+            };
         } else if has_queue && bytes_per_member < CROWDED_BYTES {
             self.members -= self.members.div_ceil(8);
         }

@@ -115,7 +115,7 @@ fn twenty_busy_pools_share_the_budget_and_return_it() {
     assert_eq!((shares[0].members_max(), shares[0].window_bytes()), (51, 10 << 20));
     shares.truncate(2);
     shares[1].set_busy(false);
-    assert_eq!((shares[0].members_max(), shares[0].window_bytes()), (256, 96 << 20));
+    assert_eq!((shares[0].members_max(), shares[0].window_bytes()), (256, 128 << 20));
 }
 
 /// Returns the size of a backlogged pool in each of 300 seconds, on a link of `link` Mbit/s where one member carries `member`.
@@ -130,6 +130,7 @@ fn sizes(link: f64, member: f64, has_queue: fn(bool) -> bool) -> Vec<usize> {
             bytes_per_second: offered.min(link) * 125_000.0,
             is_backlogged: true,
             is_busy: true,
+            has_queue: has_queue(offered > link),
             round_trip: RoundTrip { base, current: if has_queue(offered > link) { base * 2 } else { base } },
             members_max: 256,
         });
@@ -143,7 +144,7 @@ fn a_pool_grows_until_the_link_is_full_and_only_probes_beyond() {
     // A buffer, a policer, and a queue that other traffic causes.
     for has_queue in [|is_full| is_full, |_| false, |_| true] {
         let lossy = sizes(500.0, 5.0, has_queue);
-        assert!(lossy[8..].iter().all(|members| *members >= 100), "{lossy:?}");
+        assert!(lossy[10..].iter().all(|members| *members >= 100), "{lossy:?}");
         assert!(lossy.iter().filter(|members| **members > 128).count() < 30, "{lossy:?}");
         let slow = sizes(10.0, 100.0, has_queue);
         assert!(slow.iter().filter(|members| **members > 4).count() < 30, "{slow:?}");
