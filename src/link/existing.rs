@@ -1,6 +1,7 @@
 //! Tracks a link's backfill: the scan that replicates versions which existed before the rule covered them.
 //!
-//! A backfill starts when the rule's scope widens. It reads the change feed from the beginning up to the link's
+//! A backfill starts when the rule's scope widens, or when a new rule finds many objects.
+//! It reads the change feed from the beginning up to the link's
 //! position at that moment, and its progress is part of the checkpoint. Backfilled changes queue behind live ones and
 //! use at most half of the send window. If the link's feed position has expired, the backfill compares every key with
 //! the peer instead, and its position is a key.

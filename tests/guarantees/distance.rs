@@ -1,5 +1,5 @@
 //! Replication over pooled connections between real processes, and what the operator sees of it.
-use super::s3::{MIB, content};
+use super::s3::{BUCKET, MIB, content};
 use super::sites::{Layout, Site, Sites};
 use crate::process;
 use aws_sdk_s3::types::ServerSideEncryption;
@@ -56,4 +56,28 @@ async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
         report["limit"] == "rule_bandwidth" && is_within && (20.0..90.0).contains(&left)
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule() {
+    let sites = Sites::write(&[Layout::OneProcess; 2], json!({})).await;
+    let [fra, ams] = sites.pair();
+    std::fs::remove_file(fra.dir.join(format!("rules/ReplicationRule-{BUCKET}.yaml"))).unwrap();
+    sites.all.iter().for_each(Site::start);
+    sites.until_ready().await;
+    for number in 0..60 {
+        fra.write_object(&format!("old/{number}"), &content("old", 20_000)).await;
+    }
+    sites.set_options(fra, &json!({"destinations": [{"peer": "ams", "bandwidthLimit": "20Ki"}]}));
+    ams.until("the backfill has begun", async || !ams.keys("old/").await.is_empty()).await;
+    fra.write_object("new", &content("new", 100)).await;
+    ams.until("the new object is there", async || !ams.keys("new").await.is_empty()).await;
+    assert!(ams.keys("old/").await.len() < 60);
+
+    fra.kill().await;
+    sites.set_options(fra, &json!({}));
+    fra.start();
+    ams.until("the backfill is complete", async || ams.keys("old/").await.len() == 60).await;
+    fra.until_succeeds("explain --peer ams").await;
 }

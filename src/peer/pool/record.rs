@@ -47,8 +47,13 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Reco
             if !(1..=SEGMENT_BYTES_MAX).contains(&length) {
                 return Err(violation("the size of a segment is out of range"));
             }
-            let mut bytes = vec![0; length];
-            from.read_exact(&mut bytes).await?;
+            let mut bytes = Vec::with_capacity(length);
+            let mut data = from.take(length as u64);
+            while bytes.len() < length {
+                if data.read_buf(&mut bytes).await? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
             Ok(Record::Segment(Segment { number, bytes: bytes.into() }))
         }
         ACK => Ok(Record::Ack {

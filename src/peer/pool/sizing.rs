@@ -51,7 +51,9 @@ impl RoundTrip {
 
     /// Returns how long one measurement of the rate takes.
     pub fn interval(self) -> Duration {
-        (self.current * 4).max(Duration::from_millis(400))
+        // On a full link there is no hurry, and each loss makes the rate uneven.
+        let round_trips = if self.has_queue() { 8 } else { 4 };
+        (self.current * round_trips).max(Duration::from_millis(400))
     }
 }
 
@@ -103,7 +105,7 @@ impl Sizing {
             last_rate: 0.0,
             without_queue: NEARLY_FULL_FOR,
             pause: PAUSE_MIN,
-            pause_left: PAUSE_MIN,
+            pause_left: PAUSE_MIN * 2,
             without_backlog: Duration::ZERO,
         }
     }

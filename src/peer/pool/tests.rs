@@ -144,7 +144,7 @@ fn a_pool_grows_until_the_link_is_full_and_only_probes_beyond() {
     // A buffer, a policer, and a queue that other traffic causes.
     for has_queue in [|is_full| is_full, |_| false, |_| true] {
         let lossy = sizes(500.0, 5.0, has_queue);
-        assert!(lossy[10..].iter().all(|members| *members >= 100), "{lossy:?}");
+        assert!(lossy[12..].iter().all(|members| *members >= 100), "{lossy:?}");
         assert!(lossy.iter().filter(|members| **members > 128).count() < 30, "{lossy:?}");
         let slow = sizes(10.0, 100.0, has_queue);
         assert!(slow.iter().filter(|members| **members > 4).count() < 30, "{slow:?}");

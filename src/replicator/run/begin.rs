@@ -5,9 +5,17 @@ use crate::journal::{self, LinkId};
 use crate::link::{Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
 use crate::replicator::refill::Refill;
 use crate::replicator::resources::SiteResources;
+use crate::rule::FarDoc;
 use crate::rule::plan::LinkView;
 use crate::store::source::Source;
-use crate::store::{self, Cursor};
+use crate::store::{self, Cursor, Interest};
+use std::time::Duration;
+
+/// A new link sends a bucket with less than this in the order of its change feed, which delays live changes only briefly.
+const BACKFILL_BYTES_MIN: u64 = 1 << 20;
+const BACKFILL_VERSIONS_MIN: u64 = 1_000;
+/// A bucket that cannot be counted within this time is large.
+const COUNT_MAX: Duration = Duration::from_secs(2);
 
 /// Why a link could not start. Starting is retried until it succeeds or the rule changes.
 #[derive(Debug, thiserror::Error)]
@@ -136,11 +144,24 @@ async fn after_loss(
     Ok(Some(Checkpoint { reach, ..Checkpoint::default() }))
 }
 
+/// Whether live changes should overtake the existing objects of a new link. Commit order and external targets need the feed's order.
+async fn needs_backfill(shared: &SiteResources, view: &LinkView, bucket: &str) -> Result<bool, store::Error> {
+    if view.rule.commit_order || matches!(view.peer, FarDoc::S3(_)) {
+        return Ok(false);
+    }
+    let interest = Interest::under(&view.rule.filter.prefix);
+    match tokio::time::timeout(COUNT_MAX, shared.store.backlog(bucket, None, &interest)).await {
+        Ok(counted) => counted.map(|all| all.bytes >= BACKFILL_BYTES_MIN || all.versions >= BACKFILL_VERSIONS_MIN),
+        Err(_) => Ok(true),
+    }
+}
+
 /// Where a link begins that the journal does not know. `None` means the beginning of the feed.
 ///
 /// If the store knows the link, the journal was lost, and only the floor that the store keeps is certain. Changes
 /// behind the floor are read again. What lies before it is compared with the peer, since the rule may have been a
-/// different one. A new link whose rule leaves existing objects where they are begins at the end of the feed.
+/// different one. A new link begins at the end of the feed if its rule leaves existing objects where they are, or if it sends
+/// them as a backfill.
 async fn begin_anew(
     shared: &SiteResources,
     view: &LinkView,
@@ -159,7 +180,14 @@ async fn begin_anew(
         }
         // It is no longer known from when on the rule copies. What the feed still holds for the peer is sent.
         Some(floor) => (floor, Reach { since: Some(Since { at, scope, remade: None }), ..Reach::default() }, 0),
-        None if wants_existing => return Ok(None),
+        None if wants_existing => {
+            if !needs_backfill(shared, view, bucket).await? {
+                return Ok(None);
+            }
+            let head = shared.store.head(bucket).await?;
+            let pass = ExistingPass { cursor: None, until: head.clone(), except: None, compares: false };
+            (head, Reach { covered: Some(scope), since: None, existing: Some(pass) }, 0)
+        }
         None => {
             let head = shared.store.head(bucket).await?;
             // If the journal is lost before the first change, the store still knows where the link began.
