@@ -117,7 +117,7 @@ impl Controller {
         };
         match &mut self.phase {
             Phase::Growing { since } if pool.members >= wanted - wanted / 8 || now - *since > HANDSHAKE_MAX => {
-                self.phase = Phase::Settling { until: now + round_trip.current };
+                self.phase = Phase::Settling { until: now + round_trip.of_network() };
             }
             Phase::Settling { until } if now >= *until => self.phase = measuring,
             Phase::Growing { .. } | Phase::Settling { .. } => {}

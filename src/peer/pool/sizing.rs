@@ -27,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(64);
 /// A pool shrinks each time that no data has waited for this long.
 const SHRINK_AFTER: Duration = Duration::from_secs(10);
 /// Members that deliver less than this per round trip on a full link mostly cause loss for each other and for urgent traffic.
-const CROWDED_BYTES: f64 = 32_000.0;
+const CROWDED_BYTES: f64 = 48_000.0;
 
 /// The round-trip time of the path.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +43,11 @@ impl RoundTrip {
         self.current > self.base + self.base / 4 + Duration::from_millis(5)
     }
 
+    /// Returns the current round trip, up to what a queue in the network explains. Pings also wait behind urgent data.
+    pub fn of_network(self) -> Duration {
+        self.current.min(self.base * 2 + Duration::from_millis(50))
+    }
+
     /// Returns how long a segment should take at most. Two round trips let TCP double its rate. The cap keeps the pool from
     /// filling a very deep buffer, in which urgent traffic would wait too.
     pub fn target_delay(self) -> Duration {
@@ -53,7 +58,7 @@ impl RoundTrip {
     pub fn interval(self) -> Duration {
         // On a full link there is no hurry, and each loss makes the rate uneven.
         let round_trips = if self.has_queue() { 8 } else { 4 };
-        (self.current * round_trips).max(Duration::from_millis(400))
+        (self.of_network() * round_trips).max(Duration::from_millis(400))
     }
 }
 
@@ -70,6 +75,13 @@ pub(in crate::peer) struct Measurement {
     pub has_queue: bool,
     pub round_trip: RoundTrip,
     pub members_max: usize,
+}
+
+impl Measurement {
+    /// Returns the most members that would not be crowded at this rate.
+    fn uncrowded_members(self) -> usize {
+        (self.bytes_per_second * self.round_trip.of_network().as_secs_f64() / CROWDED_BYTES) as usize
+    }
 }
 
 #[derive(Debug)]
@@ -149,6 +161,7 @@ impl Sizing {
         self.best_rate = rate;
         self.has_failed = false;
         if has_filled {
+            self.members = self.members.min(measured.uncrowded_members().max(trial.members));
             return false;
         }
         if has_gained {
@@ -167,11 +180,11 @@ impl Sizing {
 
     fn adjust(&mut self, measured: Measurement) {
         let rate = measured.bytes_per_second;
-        let has_queue = measured.has_queue;
+        // A queue that has just appeared is also a reason to wait.
+        let has_queue = measured.has_queue || measured.round_trip.has_queue();
         self.best_rate = self.best_rate.max(rate);
         let has_declined = rate.max(self.last_rate) < self.best_rate * DECLINE;
         let may_gain = self.pause_left.is_zero() || has_declined || !(has_queue || self.has_failed);
-        let bytes_per_member = rate * measured.round_trip.current.as_secs_f64() / self.members as f64;
         if !has_queue && self.without_queue < NEARLY_FULL_FOR {
             self.members += self.members.div_ceil(4).min(ADDED_WHEN_FULL_MAX);
         } else if may_gain && self.members < measured.members_max {
@@ -183,7 +196,7 @@ impl Sizing {
                 members if members < FAST_GROWTH_BELOW && !self.has_failed => 3 * members,
                 members => members,
             };
-        } else if has_queue && bytes_per_member < CROWDED_BYTES {
+        } else if measured.has_queue && self.members > measured.uncrowded_members() {
             self.members -= self.members.div_ceil(8);
         }
     }

@@ -141,6 +141,8 @@ fn sizes(link: f64, member: f64, has_queue: fn(bool) -> bool) -> Vec<usize> {
 
 #[test]
 fn a_pool_grows_until_the_link_is_full_and_only_probes_beyond() {
+    let overshot = sizes(10.0, 2.4, |is_full| is_full);
+    assert_eq!(overshot[..3], [16, 5, 5], "so many members would crowd out urgent traffic");
     // A buffer, a policer, and a queue that other traffic causes.
     for has_queue in [|is_full| is_full, |_| false, |_| true] {
         let lossy = sizes(500.0, 5.0, has_queue);
