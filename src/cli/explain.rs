@@ -23,7 +23,7 @@ pub struct Args {
     peer: Option<String>,
     /// Measure the link to the peer by filling it with test data, for 20 seconds unless a number is given.
     #[arg(long, value_name = "SECONDS", requires = "peer", conflicts_with = "object", num_args = 0..=1)]
-    #[arg(default_missing_value = "20", value_parser = clap::value_parser!(u64).range(2..=MEASURE_SECONDS_MAX))]
+    #[arg(default_missing_value = "20", value_parser = parse_seconds)]
     measure: Option<u64>,
 }
 
@@ -98,7 +98,8 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
             let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
             say!("{headline}\n\n{}", output::table(&head, report.links.iter().map(row).collect()));
             if let Some(transport) = transport {
-                say!("\n{}", facts_table([transport.network_facts(), transport.backlog_facts()].concat()));
+                let facts = [transport.network_facts(), transport.backlog_facts()].concat();
+                say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));
             }
         }
     }
@@ -108,18 +109,32 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
 async fn measure(args: &Args, name: &str, seconds: u64) -> Result<u8, socket::Error> {
     let path = socket::with_query("/transport", &[("peer", name), ("seconds", &seconds.to_string())]);
     let timeout = Duration::from_secs(seconds + 20);
-    let report: TransportReport = socket::ask_within(&args.request.socket, Method::POST, &path, timeout).await?;
+    let report: TransportReport = match socket::ask_within(&args.request.socket, Method::POST, &path, timeout).await {
+        // A socket that lacks the route gives no reason.
+        Err(socket::Error::Refused(why)) if why.trim().is_empty() => {
+            return Err(socket::Error::Refused("this site's release cannot measure links; upgrade it".into()));
+        }
+        answer => answer?,
+    };
     if args.request.output.is_data() {
         output::data(args.request.output, &report);
     } else {
         let rate = report.sent_bytes_per_second.map_or("an unknown rate".into(), mbit);
-        say!("MEASURED  {rate} to {name}\n\n{}", facts_table(report.network_facts()));
+        say!("MEASURED  {rate} to {name}\n\n{}", output::table(&FACTS_HEAD, fact_rows(report.network_facts())));
     }
     Ok(exit::OK)
 }
 
-fn facts_table(facts: Vec<(&str, String)>) -> String {
-    output::table(&["NETWORK", "VALUE"], facts.into_iter().map(|(name, value)| vec![name.into(), value]).collect())
+const FACTS_HEAD: [&str; 2] = ["NETWORK", "VALUE"];
+
+fn fact_rows(facts: Vec<(&str, String)>) -> Vec<Vec<String>> {
+    facts.into_iter().map(|(name, value)| vec![name.into(), value]).collect()
+}
+
+fn parse_seconds(text: &str) -> Result<u64, String> {
+    let seconds = text.strip_suffix('s').unwrap_or(text).parse().ok();
+    let seconds = seconds.filter(|seconds| (2..=MEASURE_SECONDS_MAX).contains(seconds));
+    seconds.ok_or(format!("expected 2 to {MEASURE_SECONDS_MAX} seconds"))
 }
 
 /// Returns the first line on a peer and the exit code. `CURRENT` means that the peer has acknowledged every change.

@@ -59,14 +59,12 @@ impl Socket {
     }
 }
 
-/// Asks for BBR, which tolerates packet loss, and for a short queue of unsent data, so that data waits where any connection of
-/// a pool can still take it. The pool works without either, so a refusal is ignored.
+/// Asks for a short queue of unsent data, so that data waits where any connection of a pool can still take it. The pool works
+/// without that, so a refusal is ignored.
 #[cfg(target_os = "linux")]
 pub(super) fn tune_for_distance(tcp: &TcpStream) {
     const UNSENT_BYTES_MAX: u32 = 32 << 10;
-    let socket = socket2::SockRef::from(tcp);
-    let _ = socket.set_tcp_congestion(b"bbr");
-    let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let _ = socket2::SockRef::from(tcp).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
 #[cfg(not(target_os = "linux"))]

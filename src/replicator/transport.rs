@@ -13,6 +13,8 @@ use tokio::time::{Instant, sleep};
 const VERSION_BYTES: u64 = 400;
 /// Links with less lag have no backlog, only versions on their way.
 const CURRENT_SECONDS: f64 = 2.0;
+/// With fewer packets, one retransmission would look like heavy loss.
+const PACKETS_PER_SECOND_MIN: f64 = 20.0;
 /// How much test data is sent at once.
 const PADDING_BYTES: usize = 64 << 10;
 
@@ -95,7 +97,10 @@ fn describe(peer: &str, connection: &Connection, stats: TransportStats, limit: T
         base_round_trip_ms: stats.base_round_trip.as_secs_f64() * 1000.0,
         sent_bytes_per_second: sent,
         received_bytes_per_second: rate(|totals| totals.received_bytes),
-        retransmitted_ratio: ratio(rate(|totals| totals.retransmitted_packets), rate(|totals| totals.packets)),
+        retransmitted_ratio: ratio(
+            rate(|totals| totals.retransmitted_packets),
+            rate(|totals| totals.packets).filter(|rate| *rate >= PACKETS_PER_SECOND_MIN),
+        ),
         compression_ratio: ratio(rate(|totals| totals.sent_bytes + totals.compression_saved_bytes), sent),
         backlog_seconds: None,
         limit,

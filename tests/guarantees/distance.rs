@@ -41,7 +41,9 @@ async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
     let sites = Sites::start(json!({})).await;
     let [fra, _] = sites.pair();
     let measured = process::text(&fra.cli(&["explain", "--peer", "ams", "--measure", "2"]).await);
-    assert!(measured.starts_with("MEASURED") && measured.contains("the network"), "{measured}");
+    assert!(measured.starts_with("MEASURED") && measured.contains("\nLimited by"), "{measured}");
+    let explained = process::text(&fra.cli(&["explain", "--peer", "ams"]).await);
+    assert!(explained.contains("\nBacklog sent in"), "{explained}");
     assert!(fra.run("explain --peer nobody --measure").await.unwrap_err().contains("not a peer site"));
 
     sites.set_options(fra, &json!({"bandwidthLimit": "200Ki"}));

@@ -1,6 +1,7 @@
 //! Measures a connection pool, and opens and retires members until it has the size that `pool/sizing.rs` asks for.
 use super::Shared;
 use super::dial::{Greeted, Stream};
+use super::meter::Totals;
 use super::pooling::Dialer;
 use crate::peer::connection::HANDSHAKE_MAX;
 use crate::peer::frame::PoolRole;
@@ -62,7 +63,7 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
         }
         pool.set_target_delay(round_trip.target_delay());
         pooled.flow.limit_window(snapshot.window_bytes);
-        let wanted = controller.wanted(now, snapshot, round_trip);
+        let wanted = controller.wanted(now, snapshot, round_trip, main.meter.totals());
         if snapshot.members > wanted {
             pool.shrink_to(wanted);
         }
@@ -84,16 +85,13 @@ struct Controller {
 
 enum Phase {
     /// New members are being opened.
-    Growing {
-        since: Instant,
-    },
+    Growing { since: Instant },
     /// Their first data is not acknowledged yet.
-    Settling {
-        until: Instant,
-    },
+    Settling { until: Instant },
     Measuring {
         since: Instant,
         delivered_bytes: u64,
+        earlier: Totals,
         ticks: u32,
         backlogged_ticks: u32,
         queue_ticks: u32,
@@ -106,11 +104,12 @@ impl Controller {
     }
 
     /// Returns how many members the pool should have.
-    fn wanted(&mut self, now: Instant, pool: Snapshot, round_trip: RoundTrip) -> usize {
+    fn wanted(&mut self, now: Instant, pool: Snapshot, round_trip: RoundTrip, totals: Totals) -> usize {
         let wanted = self.sizing.members();
         let measuring = Phase::Measuring {
             since: now,
             delivered_bytes: pool.delivered_bytes,
+            earlier: totals,
             ticks: 0,
             backlogged_ticks: 0,
             queue_ticks: 0,
@@ -121,18 +120,20 @@ impl Controller {
             }
             Phase::Settling { until } if now >= *until => self.phase = measuring,
             Phase::Growing { .. } | Phase::Settling { .. } => {}
-            Phase::Measuring { since, delivered_bytes, ticks, backlogged_ticks, queue_ticks } => {
+            Phase::Measuring { since, delivered_bytes, earlier, ticks, backlogged_ticks, queue_ticks } => {
                 *ticks += 1;
                 *backlogged_ticks += u32::from(pool.is_backlogged);
                 *queue_ticks += u32::from(round_trip.has_queue());
                 let duration = now - *since;
                 if duration >= round_trip.interval() {
+                    let retransmitted = totals.retransmitted_packets - earlier.retransmitted_packets;
                     let measurement = Measurement {
                         duration,
                         bytes_per_second: (pool.delivered_bytes - *delivered_bytes) as f64 / duration.as_secs_f64(),
                         is_backlogged: *backlogged_ticks * 2 >= *ticks,
                         is_busy: pool.is_busy,
                         has_queue: *queue_ticks * 2 >= *ticks,
+                        retransmitted_ratio: retransmitted as f64 / (totals.packets - earlier.packets).max(1) as f64,
                         round_trip,
                         members_max: pool.members_max,
                     };

@@ -13,6 +13,9 @@ const WINDOW: Duration = Duration::from_secs(5);
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 const IDLE_SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
+/// A ping that waits this long is behind data that the network has not taken yet.
+const BUFFERED_FOR: Duration = Duration::from_millis(250);
+
 /// What a transfer can wait for.
 #[derive(Clone, Copy)]
 pub(crate) enum Stage {
@@ -102,7 +105,7 @@ impl Meter {
         self.ack_micros.store((average * 7 + waited.as_micros() as u64) / 8, Ordering::Relaxed);
     }
 
-    fn totals(&self) -> Totals {
+    pub fn totals(&self) -> Totals {
         Totals {
             sent_bytes: self.traffic.sent_bytes.load(Ordering::Relaxed),
             received_bytes: self.traffic.received_bytes.load(Ordering::Relaxed),
@@ -139,7 +142,9 @@ impl Shared {
                 progress = (ack_micros, Instant::now());
             }
             let are_acks_slow = Duration::from_micros(ack_micros).max(progress.1.elapsed()) > transit * 2;
-            let is_backlogged = self.pool_snapshot().is_some_and(|pool| pool.is_backlogged);
+            // Without a pool, megabytes can wait unseen in the socket's buffer, and only the pings show it.
+            let is_buffered = waiting != [0; 4] && transit > self.pulse.round_trip().base + BUFFERED_FOR;
+            let is_backlogged = self.pool_snapshot().map_or(is_buffered, |pool| pool.is_backlogged);
             let bottleneck = bottleneck(waiting, is_backlogged, are_acks_slow);
             let is_idle = {
                 let mut samples = locked(&meter.samples);

@@ -29,6 +29,9 @@ const SHRINK_AFTER: Duration = Duration::from_secs(10);
 /// Members that deliver less than this per round trip on a full link mostly cause loss for each other and for urgent traffic.
 const CROWDED_BYTES: f64 = 48_000.0;
 
+/// With so many retransmissions and a queue, more members only waste the link. BBR does not slow down for loss by itself.
+const OVERLOAD_RATIO: f64 = 0.08;
+
 /// The round-trip time of the path.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::peer) struct RoundTrip {
@@ -73,6 +76,8 @@ pub(in crate::peer) struct Measurement {
     pub is_busy: bool,
     /// Whether the round trip showed a queue most of the time.
     pub has_queue: bool,
+    /// The share of packets that were sent again, or 0 if that is unknown.
+    pub retransmitted_ratio: f64,
     pub round_trip: RoundTrip,
     pub members_max: usize,
 }
@@ -131,7 +136,9 @@ impl Sizing {
         self.without_queue = if measured.has_queue { Duration::ZERO } else { self.without_queue + measured.duration };
         if measured.is_backlogged {
             self.without_backlog = Duration::ZERO;
-            if self.judge_trial(measured) {
+            if measured.has_queue && measured.retransmitted_ratio > OVERLOAD_RATIO {
+                self.back_off(measured);
+            } else if self.judge_trial(measured) {
                 self.adjust(measured);
             }
         } else {
@@ -139,6 +146,17 @@ impl Sizing {
         }
         self.last_rate = measured.bytes_per_second;
         self.members = self.members.min(measured.members_max).max(MEMBERS_MIN);
+    }
+
+    fn back_off(&mut self, measured: Measurement) {
+        let fewer = self.members - self.members.div_ceil(4);
+        self.members = match self.trial.take() {
+            // Members that have just started always lose many packets.
+            Some(trial) => self.members.min(measured.uncrowded_members().max(trial.members)),
+            None => fewer,
+        };
+        self.best_rate = measured.bytes_per_second;
+        self.pause_left = PAUSE_MAX / 2;
     }
 
     fn relax(&mut self, measured: Measurement) {

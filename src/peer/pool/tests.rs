@@ -131,6 +131,7 @@ fn sizes(link: f64, member: f64, has_queue: fn(bool) -> bool) -> Vec<usize> {
             is_backlogged: true,
             is_busy: true,
             has_queue: has_queue(offered > link),
+            retransmitted_ratio: if offered > link * 100.0 { 0.2 } else { 0.0 },
             round_trip: RoundTrip { base, current: if has_queue(offered > link) { base * 2 } else { base } },
             members_max: 256,
         });
@@ -143,6 +144,8 @@ fn sizes(link: f64, member: f64, has_queue: fn(bool) -> bool) -> Vec<usize> {
 fn a_pool_grows_until_the_link_is_full_and_only_probes_beyond() {
     let overshot = sizes(10.0, 2.4, |is_full| is_full);
     assert_eq!(overshot[..3], [16, 5, 5], "so many members would crowd out urgent traffic");
+    let overloaded = sizes(10.0, 1000.0, |is_full| is_full);
+    assert!(overloaded[1..].iter().all(|members| *members == 2), "{overloaded:?}");
     // A buffer, a policer, and a queue that other traffic causes.
     for has_queue in [|is_full| is_full, |_| false, |_| true] {
         let lossy = sizes(500.0, 5.0, has_queue);

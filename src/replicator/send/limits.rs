@@ -142,6 +142,8 @@ pub struct LinkLimits {
     /// Microseconds that versions of the link have waited, per limit in the order of [`LIMITS`].
     waited: Arc<[AtomicU64; 4]>,
     pub(super) open_reads: Arc<OpenReads>,
+    /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
+    advance_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl SiteLimits {
@@ -187,6 +189,7 @@ impl SiteLimits {
             flights: self.flights.clone(),
             waited: Arc::default(),
             open_reads: Arc::default(),
+            advance_turn: Arc::default(),
         }
     }
 }
@@ -252,6 +255,8 @@ impl LinkLimits {
 
     /// Waits until the link's bandwidth limits allow sending this many bytes.
     pub async fn pass(&self, bytes: u64) {
+        let takes_turn = bytes > SLICE_BYTES && self.piece_bytes() != usize::MAX;
+        let _turn = if takes_turn { Some(self.advance_turn.lock().await) } else { None };
         let times = charge([&self.rule.limit, &self.peer, &self.site], bytes, || self.class()).await;
         for (limit, time) in times.into_iter().enumerate() {
             self.add_waited(limit, time);
@@ -309,6 +314,17 @@ mod tests {
         assert!(peer + second[1] >= 0.38, "{peer} and {second:?} s were counted");
         assert!(rule + site + transfers < 0.1, "of what has no limit: {rule}, {site}, {transfers} s");
         assert_eq!(first.waited_seconds(), [0.0; 4], "counted once");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bodies_that_wait_together_are_released_one_by_one() {
+        let (limits, began) = (two_rules().0, Instant::now());
+        let released_after = async |_| {
+            limits.pass(1 << 20).await;
+            began.elapsed()
+        };
+        let times = futures::future::join_all((0..8).map(released_after)).await;
+        assert!(times.windows(2).all(|pair| pair[1] >= pair[0] + Duration::from_millis(200)), "{times:?}");
     }
 
     #[tokio::test(start_paused = true)]
