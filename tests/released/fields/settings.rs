@@ -28,7 +28,7 @@ const LINK: &[Case<link::Settings>] = &[
     ("ReplicationRule spec.ordering", "ordering: CommitOrder", |s| s.commit_order = true),
     ("ReplicationRule spec.transferClass", "transferClass: Bulk", |s| {
         s.window_versions /= 4;
-        s.window_bytes /= 4;
+        s.window_bytes /= 2;
     }),
     ("ReplicationRule spec.brake.percent", "brake: {percent: 7}", |s| brake(s).percent = 7),
     ("ReplicationRule spec.brake.window", "brake: {window: 7s}", |s| brake(s).window_millis = 7_000),
