@@ -242,6 +242,7 @@ impl Drop for Process {
         }
         // Its files and ports must be free before the test removes or reuses them.
         while self.is_running() {
+            #[allow(clippy::disallowed_methods)] // This polls for the exit, and a destructor cannot await.
             std::thread::sleep(Duration::from_millis(1));
         }
         if std::thread::panicking() {
