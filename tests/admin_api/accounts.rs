@@ -69,7 +69,9 @@ async fn ten_thousand_keys_and_their_revocations_reach_a_peer_with_a_separate_st
     {
         process::rewrite(&pair.path(site, file), "    offers:", &format!("    {switch}: Enabled\n    offers:"));
     }
-    until("the users arrive", async || works(&ams, "app-7").await).await;
+    // A debug build needs many seconds of CPU time for so many accounts.
+    let deadline = Duration::from_secs(180);
+    crate::wait::until_within("the users arrive", deadline, async || works(&ams, "app-7").await).await;
     pair.restart_fra("").await;
     pair.run("fra", "store user remove app-7", 0);
     until("the removal arrives", async || !works(&ams, "app-7").await).await;
