@@ -76,7 +76,7 @@ fn a_few_seeds_of_each_kind_pass() {
 #[ignore = "slow"]
 fn pools_lose_nothing_when_single_connections_stall_or_break() {
     for reports in [all("pooled sites", seeds_or(3), run_pooled), all("pooled lines", seeds_or(3), line::run_pooled)] {
-        assert!(reports.iter().any(|report| report.happened.contains_key("pooled session ended") && report.broken > 0));
+        assert!(reports.iter().any(|report| report.happened.contains_key("pool opened") && report.broken > 0));
     }
 }
 

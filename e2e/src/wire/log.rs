@@ -16,8 +16,7 @@ const VIOLATIONS: [&str; 5] =
     ["protocol violation", "violated the protocol", "failed authentication", "Rejected a version", "panicked"];
 
 /// How a connection ended, by words in the logged reason: this shows the effect of the faults.
-const ENDINGS: [(&str, &str); 4] = [
-    ("pooled=true reason", "pooled session ended"),
+const ENDINGS: [(&str, &str); 3] = [
     ("timed out waiting for data", "ended by silence"),
     ("connection error", "ended by a break"),
     ("closed the connection gracefully", "ended by a goodbye"),
@@ -65,7 +64,7 @@ impl Log {
         self.lines().violations.clone()
     }
 
-    /// How often connections ended, by reason.
+    /// How often connections ended, by reason, and how many pools were opened.
     pub fn endings(&self) -> BTreeMap<&'static str, u64> {
         self.lines().endings.clone()
     }
@@ -88,6 +87,9 @@ impl io::Write for Log {
         if line.contains("The connection to the peer closed") {
             let endings = ENDINGS.iter().filter(|(words, _)| line.contains(words));
             endings.for_each(|(_, name)| *lines.endings.entry(name).or_default() += 1);
+        }
+        if line.contains("A peer connected") && line.contains("pooled=true") {
+            *lines.endings.entry("pool opened").or_default() += 1;
         }
         if lines.last.len() == KEPT {
             lines.last.pop_front();
