@@ -438,7 +438,7 @@ async fn a_running_link_follows_its_bucket_through_deletion_and_goes_on_where_it
     world.recorded("good").await;
     world.remake("good").await;
     let is_begun = async || world.journal.links(None).await.unwrap().iter().any(|(id, _)| id.bucket != former);
-    wait::until_within("the link begins anew", Duration::from_secs(30), is_begun).await;
+    wait::until_within("the link starts again", Duration::from_secs(30), is_begun).await;
     let next = world.put("good").await;
     world.arrives("good", &next).await;
     let link = world.shows("good", "nothing waits", |l| l.state == "live" && l.backlog_versions == Some(0)).await;

@@ -28,7 +28,7 @@ const NEARBY: Duration = Duration::from_millis(2);
 const SLOW: Duration = Duration::from_millis(500);
 /// The most object data in flight on the main connection to a distant peer. A lossy connection needs two round trips for it.
 const MAIN_BYTES_MAX: usize = 128 << 10;
-/// So little bulk data in flight is no reason to open a pool.
+/// The most bulk data in flight on the main connection before a pool is opened.
 const TRICKLE_BYTES_MAX: u64 = 16 << 10;
 /// The pause after a pool could not be opened. It is longer than an attempt, so that two never overlap.
 const RETRY_AFTER: Duration = Duration::from_secs(HANDSHAKE_MAX.as_secs() + 2);

@@ -59,7 +59,7 @@ impl RoundTrip {
 
     /// Returns how long one measurement of the rate takes.
     pub fn interval(self) -> Duration {
-        // On a full link there is no hurry, and each loss makes the rate uneven.
+        // A full link needs a longer measurement, because each loss makes the rate uneven.
         let round_trips = if self.has_queue() { 8 } else { 4 };
         (self.of_network() * round_trips).max(Duration::from_millis(400))
     }

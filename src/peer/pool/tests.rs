@@ -66,7 +66,7 @@ proptest! {
         };
         (0..4).for_each(|id| model.scheduler.add_member(id));
         steps.into_iter().for_each(|(action, member, amount)| model.step(action, member, amount));
-        // The other members stall for good.
+        // The other members stall permanently.
         for action in [1, 3, 4, 5, 6].repeat(500) {
             model.step(action, 0, 20_000);
         }
