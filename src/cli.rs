@@ -52,6 +52,7 @@ pub mod invite;
 pub mod lag;
 pub mod lifecycle;
 pub mod locks;
+mod long_list;
 pub mod lost;
 pub mod man;
 pub mod metrics;

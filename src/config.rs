@@ -91,6 +91,15 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
     }
 }
 
+/// Reads `compact_metrics` from the validated file of a site or replicator. [`Replicator`] has only public fields, so a new one
+/// would break its users.
+pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
+    const KEY: &str = "compact_metrics";
+    let text = read(path).map_err(|problems| listed(&problems))?;
+    let nodes = document::parse(&text).map_err(|error| format!("{}: {}", path.display(), error.message))?;
+    Ok(nodes.first().and_then(|root| root.get(KEY)).is_some_and(|value| value.to_json() == true))
+}
+
 /// Returns a function that reloads the `store` section of a running process's configuration file, to pick up changed
 /// users. An unchanged file is not validated again.
 ///

@@ -135,6 +135,11 @@ impl Panel {
         self.asks_in(None, legend, expr)
     }
 
+    /// Adds a query with one series per link, of which only the highest are shown.
+    fn asks_worst(self, legend: &'static str, expr: String) -> Self {
+        self.asks(legend, worst(&expr))
+    }
+
     fn asks_in(mut self, unit: Option<Unit>, legend: &'static str, expr: impl Into<String>) -> Self {
         self.queries.push(Query { expr: expr.into(), legend, unit, exemplars: false });
         self
@@ -184,6 +189,11 @@ impl Panel {
         self.from_on = Some((value, word));
         self
     }
+}
+
+/// Limits a query with one series per link to the 20 highest values at each time.
+fn worst(expr: &str) -> String {
+    format!("topk(20, {expr})")
 }
 
 /// Query for quantile `q` of a histogram, by these labels. Series without observations are left out, because their

@@ -19,6 +19,7 @@ pub mod resources;
 pub mod scan;
 pub mod site;
 pub(crate) mod software;
+pub(crate) mod summary;
 pub mod traffic;
 pub(crate) mod transport;
 pub mod verdict;

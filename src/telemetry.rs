@@ -2,10 +2,13 @@
 //! metrics, and `replicator/admin.rs` serves them. Telemetry never affects the behaviour of the process.
 pub mod api_server;
 pub mod catalogue;
+mod compact;
 mod drill;
 pub mod exported_spans;
 mod filter;
 mod guarantees;
+pub(crate) mod link_records;
+mod link_series;
 mod log;
 pub mod metrics;
 mod nodes;

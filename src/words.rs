@@ -68,6 +68,15 @@ pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
+/// Joins the first few items, and counts the others: `a, b, c, d, e, and 9995 more`.
+pub(crate) fn some_of(items: &[impl AsRef<str>], separator: &str) -> String {
+    const SHOWN: usize = 5;
+    // A slightly longer list is more useful in full.
+    let shown = if items.len() > 2 * SHOWN { SHOWN } else { items.len() };
+    let first = items[..shown].iter().map(AsRef::as_ref).collect::<Vec<&str>>().join(separator);
+    if shown == items.len() { first } else { format!("{first}{separator}and {} more", items.len() - shown) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 mod help;
+mod many_links;
 mod terminal;
 
 fn stderr(output: &Output) -> String {

@@ -2,6 +2,7 @@
 //! that exist. `boards` tests the dashboards, and `live` tests both with real processes.
 mod boards;
 mod catalogue;
+mod compact;
 mod grafana;
 mod live;
 mod prometheus;
@@ -76,8 +77,10 @@ fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
 
 /// The names under which metrics are registered; a counter's is without its ending.
 fn registered() -> BTreeSet<String> {
-    let name = regex::Regex::new(r#"(?:register|encode_descriptor|counter)\(\s*(?:(?:&mut )?to,)?\s*"([a-z_]+)","#)
-        .expect("it is one");
+    let name = regex::Regex::new(
+        r#"(?:register|encode_descriptor|describe|counter|gauges?)\(\s*(?:(?:&mut )?to,)?\s*"([a-z_]+)","#,
+    )
+    .expect("it is one");
     let pages = fs::read_dir(root().join("src/telemetry")).expect("the metrics have a folder");
     let pages = pages.map(|file| file.expect("list it").path()).filter(|path| path.is_file());
     let pages = pages.map(|path| fs::read_to_string(path).expect("read a page of metrics"));

@@ -243,6 +243,8 @@ monitoring:
   # ConfigMaps for Grafana's dashboard sidecar.
   dashboards: true
   interval: 15s
+  # Combines the series of idle links and small buckets. Use it above a few hundred links. It also applies without `enabled`.
+  compactMetrics: false
   # The labels by which Prometheus selects PodMonitors and PrometheusRules.
   labels: {release: kube-prometheus-stack}
 

@@ -106,7 +106,11 @@ fn status() -> Vec<Route> {
         Route::new::<Vec<TransportReport>>(Method::GET, "/transport", "GetTransport", INFO)
             .about("Get the rate, round trip and limit of the network path to each connected peer."),
         Route::new::<Vec<LagHistory>>(Method::GET, "/lag-history", "GetLagHistory", INFO)
-            .about("Get the recent lag of each link."),
+            .about("Get the recent lag of each link.")
+            .optional::<String>(
+                "rules",
+                "Only these rules, separated by commas. An entry `*` then has the worst lag of all links.",
+            ),
         Route::new::<Vec<ResourceReport>>(Method::GET, "/resources", "ListResources", INFO)
             .about("List the site's resources, and who manages them."),
         Route::new::<Vec<PeerAccess>>(Method::GET, "/peer-access", "GetPeerAccess", INFO)

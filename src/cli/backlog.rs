@@ -1,6 +1,7 @@
 //! `isthmus backlog`: shows what each link has not replicated yet. With options, lists the failed versions or the
 //! deletes held by a mass-delete brake.
 use super::RequestArgs;
+use super::long_list;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use super::watch::Watch;
@@ -53,7 +54,7 @@ async fn links(args: &Args) -> Result<u8, socket::Error> {
                 [names.to_vec(), vec![output::backlog(l), existing], numbers.to_vec()].concat()
             };
             let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED", "BRAKED"];
-            say!("{headline}\n\n{}", output::table(&head, links.iter().map(row).collect()));
+            say!("{headline}\n\n{}", long_list::links(args.request.output, &head, &links, row));
         }
     }
     Ok(code)

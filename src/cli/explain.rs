@@ -1,6 +1,7 @@
 //! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not. With
 //! `--peer`, shows why that peer is behind, or measures the link to it.
 use super::RequestArgs;
+use super::long_list;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
@@ -96,7 +97,7 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
                 [names.to_vec(), vec![output::lag(l), output::backlog(l), why(l)]].concat()
             };
             let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
-            say!("{headline}\n\n{}", output::table(&head, report.links.iter().map(row).collect()));
+            say!("{headline}\n\n{}", long_list::links(args.request.output, &head, &report.links, row));
             if let Some(transport) = transport {
                 let facts = [transport.network_facts(), transport.backlog_facts()].concat();
                 say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));

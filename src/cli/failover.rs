@@ -6,6 +6,7 @@
 mod deciding;
 
 use super::RequestArgs;
+use super::long_list;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
@@ -15,6 +16,7 @@ use crate::report::guarantee::RoleMove;
 use crate::report::{LinkReport, SiteReport};
 use crate::words::printable;
 use serde::Serialize;
+use std::collections::HashMap;
 
 /// Arguments of `isthmus failover-plan`.
 #[derive(clap::Args, Debug)]
@@ -106,13 +108,13 @@ pub async fn plan(args: &PlanArgs) -> u8 {
         Ok(report) => report,
         Err(e) => return e.report(),
     };
-    let cost = match cost(&report, &args.peer) {
+    let cost = match cost(&report, &args.peer, args.request.output) {
         Ok(cost) => Cost { readiness: ask_readiness(args).await, ..cost },
         Err(why) => return socket::Error::Refused(why).report(),
     };
     match args.request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &cost),
-        Format::Table | Format::Wide => say_all!(text(&cost)),
+        format => say_all!(text(&cost, format)),
     }
     match cost.versions {
         Some(0) => exit::OK,
@@ -136,7 +138,7 @@ async fn ask_readiness(args: &PlanArgs) -> Readiness {
 }
 
 /// The lines that say what the peer lacks besides versions.
-fn readiness_lines(readiness: &Readiness, peer: &str) -> Vec<String> {
+fn readiness_lines(readiness: &Readiness, peer: &str, format: Format) -> Vec<String> {
     let Readiness { gaps, unreplicated_buckets, partial_rules, unknown } = readiness;
     let mut lines = Vec::new();
     for gap in gaps {
@@ -153,12 +155,19 @@ fn readiness_lines(readiness: &Readiness, peer: &str) -> Vec<String> {
         };
         lines.push(format!("GAP  {what} {state} at {peer}"));
     }
-    lines
-        .extend(unreplicated_buckets.iter().map(|bucket| format!("GAP  no rule replicates bucket {bucket} to {peer}")));
-    lines.extend(partial_rules.iter().map(|limit| format!("GAP  {limit}")));
-    lines.extend(
-        unknown.iter().map(|why| format!("UNCHECKED  cannot compare settings, users or keys with {peer}: {why}")),
-    );
+    let kinds = [
+        lines,
+        unreplicated_buckets
+            .iter()
+            .map(|bucket| format!("GAP  no rule replicates bucket {bucket} to {peer}"))
+            .collect(),
+        partial_rules.iter().map(|limit| format!("GAP  {limit}")).collect(),
+        unknown
+            .iter()
+            .map(|why| format!("UNCHECKED  cannot compare settings, users or keys with {peer}: {why}"))
+            .collect(),
+    ];
+    let mut lines: Vec<String> = kinds.into_iter().flat_map(|kind| long_list::lines(format, kind)).collect();
     if lines.is_empty() {
         lines.push(format!("READY  {peer} has every bucket, setting, user and key of this site"));
     }
@@ -169,7 +178,7 @@ fn readiness_lines(readiness: &Readiness, peer: &str) -> Vec<String> {
 ///
 /// # Errors
 /// Why the peer could not take over.
-fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
+fn cost(report: &SiteReport, peer: &str, format: Format) -> Result<Cost, String> {
     let Some(peer_report) = report.peers.iter().find(|p| p.peer == peer) else {
         let names: Vec<_> = report.peers.iter().map(|p| p.peer.as_str()).collect();
         return Err(format!("peer {peer} not found; known peers: {}", names.join(", ")));
@@ -177,8 +186,10 @@ fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
     // Nobody misses what a drill wrote to its canary bucket.
     let counts = |l: &&LinkReport| l.peer == peer && !l.is_import && !crate::drill::is_canary(&l.bucket);
     // The writes to an external store are counted only once an event or a scan has revealed them.
+    let own_scans = report.scans.iter().filter(|scan| scan.peer.is_none());
+    let scans: HashMap<&str, _> = own_scans.map(|scan| (scan.bucket.as_str(), scan)).collect();
     let counted = |link: Link| {
-        let scan = report.scans.iter().find(|scan| scan.peer.is_none() && scan.bucket == link.bucket);
+        let scan = scans.get(link.bucket.as_str());
         let is_unknown = scan.is_some_and(|scan| !scan.has_events() || scan.unread_since.is_some());
         if is_unknown { Link { versions: None, bytes: None, ..link } } else { link }
     };
@@ -190,7 +201,7 @@ fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
     let lags = links.iter().map(|l| l.lag_seconds).collect::<Option<Vec<_>>>();
     let (versions, bytes) = (sum(|l| Some(l.versions? + l.deleted_at_peer.unwrap_or(0))), sum(|l| l.bytes));
     let rpo_seconds = lags.map(|lags| lags.into_iter().fold(0.0, f64::max));
-    let steps = steps(&links, peer, peer_report.is_up, deciding::steps(report, peer));
+    let steps = steps(&links, peer, peer_report.is_up, deciding::steps(report, peer), format);
     let (is_peer_up, readiness) = (peer_report.is_up, Readiness::default());
     Ok(Cost {
         peer: peer.into(),
@@ -223,7 +234,7 @@ fn link(l: &LinkReport) -> Link {
 }
 
 /// What to do to switch to the peer, in order.
-fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>) -> Vec<String> {
+fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>, format: Format) -> Vec<String> {
     let mut all = Vec::new();
     if !is_up {
         all.push(format!(
@@ -256,9 +267,14 @@ fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>) -> V
             ));
         }
     }
+    let mut all = long_list::lines(format, all);
     all.push("stop the clients that write to these buckets at this site".into());
     all.push(format!("wait until isthmus backlog shows nothing for {peer}"));
-    all.extend(links.iter().map(|l| format!("verify replication: isthmus verify {}", l.rule)));
+    if long_list::is_cut(format, links.len()) {
+        all.push(format!("verify replication: isthmus verify RULE, for each of the {} rules", links.len()));
+    } else {
+        all.extend(links.iter().map(|l| format!("verify replication: isthmus verify {}", l.rule)));
+    }
     all.extend(for_options);
     all.push(format!("point clients at {peer}, and test a write, a read, a listing and a delete"));
     all.push(
@@ -270,7 +286,7 @@ fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>) -> V
 }
 
 /// The answer for people, verdict first.
-fn text(cost: &Cost) -> String {
+fn text(cost: &Cost, format: Format) -> String {
     let seconds = cost.rpo_seconds.map_or("unknown".into(), output::seconds);
     let bytes = cost.bytes.map_or("unknown".into(), output::bytes);
     let state = if cost.is_peer_up { "" } else { ", which is down" };
@@ -304,9 +320,11 @@ fn text(cost: &Cost) -> String {
         vec![l.rule.clone(), l.bucket.clone(), l.state.clone(), lag, known(l.versions), l.stuck.to_string()]
     };
     let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "STUCK"];
-    let table = output::table(&head, cost.links.iter().map(row).collect());
+    let rank = |l: &Link| (l.stuck, l.versions.unwrap_or(u64::MAX), l.deleted_at_peer);
+    let table = long_list::table(format, &head, &cost.links, |a, b| rank(b).cmp(&rank(a)), row);
     let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format_escaped!("{n}. {step}\n")).collect();
-    let mut gaps: String = readiness_lines(&cost.readiness, &cost.peer).iter().map(|it| printable(it) + "\n").collect();
+    let mut gaps: String =
+        readiness_lines(&cost.readiness, &cost.peer, format).iter().map(|it| printable(it) + "\n").collect();
     if cost.is_store_external {
         gaps += "UNCHECKED  changes in the external store that no event has reported; isthmus verify scans for them\n";
     }
@@ -318,6 +336,14 @@ fn text(cost: &Cost) -> String {
 mod tests {
     use super::*;
     use crate::report::PeerReport;
+
+    fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
+        super::cost(report, peer, Format::Table)
+    }
+
+    fn text(cost: &Cost) -> String {
+        super::text(cost, Format::Table)
+    }
 
     fn report(links: Vec<LinkReport>) -> SiteReport {
         let peer = PeerReport { peer: "ams".into(), is_up: true, ..PeerReport::default() };

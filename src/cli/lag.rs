@@ -1,6 +1,7 @@
 //! `isthmus lag`: shows the replication lag of each link, worst first, and compares it with the rule's recovery point
 //! objective.
 use super::RequestArgs;
+use super::long_list;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
@@ -21,7 +22,10 @@ pub async fn run(request: &RequestArgs) -> u8 {
         format @ (Format::Json | Format::Yaml) => output::data(format, &links),
         Format::Table | Format::Wide => {
             let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG"];
-            say!("{headline}\n\n{}", output::table(&head, links.iter().map(row).collect()));
+            say!(
+                "{headline}\n\n{}",
+                long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row)
+            );
         }
     }
     code

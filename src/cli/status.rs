@@ -5,6 +5,7 @@ mod access;
 pub(super) mod pools;
 mod scans;
 
+use super::long_list;
 use super::output::{self, Format};
 use super::socket;
 use crate::exit;
@@ -15,6 +16,7 @@ use crate::report::{
     ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
     SiteReport, StoreReport, forecast,
 };
+use crate::words::{printable, some_of};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -35,7 +37,7 @@ struct Status<'a> {
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
 pub async fn run(path: &Path, format: Format) -> u8 {
-    let report: SiteReport = match socket::get(path, FRESH_STATUS).await {
+    let mut report: SiteReport = match socket::get(path, FRESH_STATUS).await {
         Ok(report) => report,
         Err(e) => {
             eprintln!("UNKNOWN  {e:#}");
@@ -44,21 +46,25 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     };
     let peer_access: Option<Vec<PeerAccess>> = socket::get(path, "/peer-access").await.ok();
     let software: Option<SoftwareReport> = socket::get(path, "/software").await.ok();
+    let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
         output::data(format, &Status { report: &report, peer_access, software });
     } else {
-        let access = peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers)));
+        let access =
+            peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
         let releases = software.map_or("unknown".into(), |software| releases_line(&output::escaped(&software)));
-        say_all!(
-            render(&output::escaped(&report), format == Format::Wide) + &format!("\nRELEASE  {releases}\n{access}")
-        );
+        // Copying thousands of links is slow. Tables escape their own cells, and the verdict uses only the peers' names.
+        let mut links = std::mem::take(&mut report.links);
+        links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
+        let report = SiteReport { links, ..output::escaped(&report) };
+        say_all!(render(&report, format) + &format!("\nRELEASE  {releases}\n{access}"));
     }
-    if report.is_healthy() { exit::OK } else { exit::DEGRADED }
+    code
 }
 
 /// Formats the report as text, with the verdict first.
 pub fn text(report: &SiteReport) -> String {
-    render(report, false)
+    render(report, Format::Table)
 }
 
 /// The releases of this site and its peers in one line.
@@ -133,7 +139,7 @@ fn consumers_line(unneeded: &[ConsumerReport]) -> Option<String> {
     Some(format!(
         "{} unused, in buckets {}, retaining {versions} versions ({}) since {}: isthmus store consumers",
         unneeded.len(),
-        buckets.into_iter().collect::<Vec<_>>().join(", "),
+        some_of(&Vec::from_iter(buckets), ", "),
         output::bytes(size),
         output::utc(since)
     ))
@@ -165,7 +171,22 @@ fn wide_link_cells(l: &LinkReport) -> [String; 7] {
     ]
 }
 
-fn render(report: &SiteReport, is_wide: bool) -> String {
+/// The state of each option of each rule. Those that do not work come first.
+fn guarantee_lines(report: &SiteReport) -> Vec<String> {
+    let mut lines = Vec::new();
+    for rule in &report.guarantees {
+        for (heading, state) in [("CONDITIONAL WRITES", &rule.conditional_writes), ("SYNCHRONOUS", &rule.synchronous)] {
+            let Some(state) = state else { continue };
+            let line = format!("{heading}  rule {}: {}: {}", rule.rule, state.reason, state.message);
+            lines.push((state.works == Some(true), line));
+        }
+    }
+    lines.sort_by_key(|(works, _)| *works);
+    lines.into_iter().map(|(_, line)| line).collect()
+}
+
+fn render(report: &SiteReport, format: Format) -> String {
+    let is_wide = format == Format::Wide;
     let mut out = verdict(report);
     let peers = report.peers.iter().map(|p| {
         let more = if is_wide { wide_peer_cells(p).to_vec() } else { Vec::new() };
@@ -196,7 +217,7 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
     let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "BACKLOG", "RETRY", "PARKED"];
     let more: &[&str] = if is_wide { &WIDE_LINK_COLUMNS } else { &[] };
     let head = [&head, more, &["WHY"]].concat();
-    out += &output::table(&head, report.links.iter().map(row).collect());
+    out += &long_list::links(format, &head, &report.links, row);
     out.push('\n');
     if let Some(store) = &report.store {
         if let Some(cluster) = &store.cluster {
@@ -211,7 +232,7 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
     if let Some((url, safety)) = report.external_store.as_ref().zip(report.safety()) {
         out += &format!("\nSTORE  external, at {url}\n\nSAFETY  {safety}\n");
     }
-    out += &scans::text(&report.scans);
+    out += &scans::text(&report.scans, format);
     if let Some(line) = report.store.as_ref().and_then(space_line) {
         out += &format!("\nSPACE  {line}\n");
     }
@@ -222,13 +243,8 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
     if let Some(line) = consumers_line(&report.unneeded_consumers) {
         out += &format!("\nCONSUMERS  {line}\n");
     }
-    for rule in &report.guarantees {
-        for (heading, state) in [("CONDITIONAL WRITES", &rule.conditional_writes), ("SYNCHRONOUS", &rule.synchronous)] {
-            if let Some(state) = state {
-                let line = format!("rule {}: {}: {}", rule.rule, state.reason, state.message);
-                out += &format!("\n{heading}  {}\n", crate::words::printable(&line));
-            }
-        }
+    for line in long_list::lines(format, guarantee_lines(report)) {
+        out += &format!("\n{}\n", printable(&line));
     }
     for migration in &report.migrations {
         out += &format!("\nMIGRATION  {}: isthmus migrate status\n", migration.summary());
@@ -240,8 +256,9 @@ fn render(report: &SiteReport, is_wide: bool) -> String {
         let at = output::utc(*ended_at);
         out += &format!("\nLAST DRILL  {verdict}  {kind} {} -> {peer}, {at}: isthmus drill report {id}\n", report.site);
     }
-    for p in &report.problems {
-        out += &format!("\n{}  {}  {}: {}", p.document, p.place, p.reason, p.message);
+    let problems = report.problems.iter().map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
+    for line in long_list::lines(format, problems.collect()) {
+        out += &format!("\n{line}");
     }
     if !report.problems.is_empty() {
         out.push('\n');
@@ -316,7 +333,7 @@ mod tests {
             "{}",
             text(&report)
         );
-        let wide = render(&report, true);
+        let wide = render(&report, Format::Wide);
         assert!(
             WIDE_LINK_COLUMNS.iter().all(|column| wide.contains(column) && !text(&report).contains(column)),
             "{wide}"

@@ -1,5 +1,6 @@
 //! `isthmus suspend` and `isthmus resume`: pause and resume replication for a rule, for a peer, or on one link.
 use super::RequestArgs;
+use super::long_list;
 use super::output::{self, Format};
 use super::socket::{self, Method};
 use crate::exit;
@@ -65,13 +66,16 @@ fn print(format: Format, headline: &str, links: &[LinkReport]) {
     if format.is_data() {
         return output::data(format, &links);
     }
-    let rows = links.iter().map(|l| {
+    let row = |l: &LinkReport| {
         let (by, since) = match &l.suspended {
             Some(suspended) => (suspended.by.clone(), suspended.since.map_or("-".into(), output::utc)),
             None => ("-".into(), "-".into()),
         };
         vec![l.rule.clone(), l.bucket.clone(), l.peer.clone(), output::lag(l), output::backlog(l), by, since]
-    });
+    };
     let head = ["RULE", "BUCKET", "PEER", "LAG", "BACKLOG", "BY", "SINCE"];
-    say!("{headline}\n\n{}", output::table(&head, rows.collect()));
+    say!(
+        "{headline}\n\n{}",
+        long_list::table(format, &head, links, |a, b| a.suspended.is_none().cmp(&b.suspended.is_none()), row)
+    );
 }

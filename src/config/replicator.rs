@@ -75,6 +75,11 @@ pub struct File {
     /// File with a token of at least 16 characters, which the status page then requires as a password or bearer token.
     /// Without it, the page needs no login and hides object keys and error details. Default: none.
     pub(super) page_token_file: Option<PathBuf>,
+    /// Combines the metrics of idle links and small buckets, so that the number of series does not grow with them. Use it
+    /// above a few hundred links. Default: false.
+    #[serde(default)]
+    #[allow(dead_code, reason = "`config::has_compact_metrics` reads the key")]
+    pub(super) compact_metrics: bool,
     /// Minimum pause between two passes of a link's background verification, in seconds (1 to 86400). Default: 5.
     #[serde(default = "proof_pause_seconds")]
     pub(super) proof_pause_seconds: u32,

@@ -56,6 +56,10 @@ pub struct File {
     /// File with a token of at least 16 characters, which the status page then requires as a password or bearer token.
     /// Without it, the page needs no login and hides object keys and error details. Default: none.
     page_token_file: Option<PathBuf>,
+    /// Combines the metrics of idle links and small buckets, so that the number of series does not grow with them. Use it
+    /// above a few hundred links. Default: false.
+    #[serde(default)]
+    compact_metrics: bool,
     /// Minimum pause between two passes of a link's background verification, in seconds (1 to 86400). Default: 5.
     #[serde(default = "proof_pause_seconds")]
     proof_pause_seconds: u32,
@@ -81,6 +85,7 @@ impl super::File for File {
             admin_listen: self.admin_listen,
             page_token_file: self.page_token_file,
             proof_pause_seconds: self.proof_pause_seconds,
+            compact_metrics: self.compact_metrics,
             ports_file: self.ports_file,
         };
         let replicator = file.settings(base, problems);

@@ -23,7 +23,7 @@ const PERMISSIONS: &str = "/_isthmus/console/permissions";
 /// The browser's headers that policy conditions read. The store believes the first two only from a trusted proxy.
 const PASSED_ON: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
 /// The largest response that is read into memory.
-const DOCUMENT_BYTES_MAX: usize = 32 << 20;
+const DOCUMENT_BYTES_MAX: usize = storage_engine::s3::admin::relay::REPLY_BYTES_MAX;
 
 /// Headers or query parameters. Those with an empty value are left out.
 type Pairs<'a> = &'a [(&'a str, &'a str)];

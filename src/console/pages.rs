@@ -8,6 +8,7 @@ mod lag;
 mod lifecycle;
 mod listing;
 mod object;
+mod pager;
 mod replication;
 mod rules;
 mod settings;
@@ -154,12 +155,22 @@ impl Visit<'_> {
 
     /// Reads a part of a page from the admin API, or returns null if the user lacks the action.
     async fn section(&self, action: &str, route: &str, query: &[(&str, &str)]) -> Json {
-        if !self.may(action) {
-            return Json::Null;
-        }
-        let answer = tokio::time::timeout(SECTION_TIMEOUT, self.client.get::<Json>(route, query)).await;
-        section(answer.unwrap_or_else(|_| Err(Error::upstream("the site did not answer in time"))))
+        self.part::<Json>(action, route, query).await.map_or(Json::Null, section)
     }
+
+    /// Reads like [`Visit::section`], but into a type. The status of a large site takes far more memory as untyped JSON.
+    async fn part<T: DeserializeOwned>(&self, action: &str, route: &str, query: &[(&str, &str)]) -> Option<Result<T>> {
+        if !self.may(action) {
+            return None;
+        }
+        let answer = tokio::time::timeout(SECTION_TIMEOUT, self.client.get::<T>(route, query)).await;
+        Some(answer.unwrap_or_else(|_| Err(Error::upstream("the site did not answer in time"))))
+    }
+}
+
+/// Returns the pause between two refreshes of a page that reads the status of this many links.
+fn refresh_seconds(links: usize) -> usize {
+    (links / 500).clamp(3, 30)
 }
 
 /// Converts a part of a page that can fail alone. The template shows its error in its place, and never an empty list.

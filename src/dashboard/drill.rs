@@ -121,7 +121,7 @@ fn course() -> Vec<Panel> {
             "The lag of the canary link rises during the fault and falls afterwards. A rise on any other link has \
              another cause.",
         )
-        .asks(
+        .asks_worst(
             "{{site}}: {{rule}} to {{peer}}",
             format!(
                 "max by (site, rule, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{PEER}}})"

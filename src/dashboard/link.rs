@@ -1,12 +1,13 @@
 //! The link dashboard: lag, throughput, backlog and failures of the selected buckets and peers.
-use super::{Board, CHOSEN, Chart, Choice, Colour, Panel, Unit, quantile};
+use super::{Board, CHOSEN, Chart, Choice, Colour, Panel, Unit, quantile, worst};
 use crate::telemetry::report_gauges::LINK_STATES;
 
 pub(super) fn board() -> Board {
     Board {
         name: "link",
         title: "isthmus / Link and bucket",
-        about: "Lag, throughput, backlog and failures for the selected buckets and peers.",
+        about: "Lag, throughput, backlog and failures for the selected buckets and peers. Panels with one line per link \
+             show the 20 worst; select a bucket to see another.",
         choices: &[Choice::Bucket, Choice::Peer],
         panels: [lateness(), flow(), network(), trouble(), proof()].concat(),
     }
@@ -18,6 +19,7 @@ const LINK: &str = "site, rule, bucket, peer";
 
 fn lateness() -> Vec<Panel> {
     let ack = "link_commit_to_ack_seconds";
+    let lag = format!("max by ({LINK}) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{CHOSEN}}})");
     vec![
         Panel::new(
             Chart::Lines,
@@ -27,8 +29,11 @@ fn lateness() -> Vec<Panel> {
             "If a link exceeds its objective, find it with `isthmus lag` and get the reason with `isthmus explain \
              --peer PEER`.",
         )
-        .asks(EACH, format!("max by ({LINK}) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{CHOSEN}}})"))
-        .asks("objective of {{rule}}", format!("max by (rule) (isthmus_link_rpo_seconds{{{CHOSEN}}})"))
+        .asks(EACH, worst(&lag))
+        .asks(
+            "objective of {{rule}}",
+            format!("max by (rule) (isthmus_link_rpo_seconds{{{CHOSEN}}}) and on (rule) {}", worst(&lag)),
+        )
         .worse_from(60.0, 900.0),
         Panel::new(
             Chart::Lines,
@@ -64,7 +69,7 @@ fn lateness() -> Vec<Panel> {
             "For any state other than live or catching_up, `isthmus status` shows the reason.",
         )
         .asks(EACH, states())
-        .words(LINK_STATES.iter().zip(1u8..).map(|(state, number)| (f64::from(number), *state, colour(state)))),
+        .words(STATES.iter().zip(1u8..).map(|(state, number)| (f64::from(number), *state, colour(state)))),
     ]
 }
 
@@ -76,13 +81,24 @@ fn colour(state: &str) -> Colour {
     }
 }
 
-/// Query for the state of each link, as its position in [`LINK_STATES`], counted from 1.
+/// The [`LINK_STATES`] from best to worst. Standby comes first, so that the state at a link's owner prevails.
+const STATES: [&str; LINK_STATES.len()] =
+    ["standby", "live", "catching_up", "suspended", "stopped", "peer_down", "braked", "blocked"];
+
+/// Query for the worst state of each link or group of links, as its position in [`STATES`], counted from 1.
 fn states() -> String {
-    let each = |(state, number): (&&str, u8)| {
-        let numbered = format!(r#"isthmus_link_state{{{CHOSEN}, state="{state}"}} == 1"#);
-        format!("max by ({LINK}) ({numbered}) * {number}")
+    let each = |(index, state): (usize, &&str)| {
+        format!(r#"group by ({LINK}) (isthmus_link_state{{{CHOSEN}, state="{state}"}} > 0) * {}"#, index + 1)
     };
-    LINK_STATES.iter().zip(1u8..).map(each).collect::<Vec<_>>().join(" or ")
+    worst(&STATES.iter().enumerate().rev().map(each).collect::<Vec<_>>().join(" or "))
+}
+
+/// Query for the number of owners of the links that are furthest from having one. Compact metrics give the average per peer.
+fn owners() -> String {
+    let each = format!("sum by ({LINK}) (isthmus_link_owned{{{CHOSEN}}})");
+    let owned = r#"sum by (site, peer) (isthmus_peer_links_owned{peer=~"$peer"})"#;
+    let links = "max by (site, peer) (isthmus_peer_links) > 0";
+    format!("{each} and {} or {owned} / clamp_min({links}, 1)", worst(&format!("abs({each} - 1)")))
 }
 
 fn flow() -> Vec<Panel> {
@@ -129,7 +145,7 @@ fn flow() -> Vec<Panel> {
             "IsthmusBacklogGrows",
             "A backlog that never drains consists of parked versions or held deletes. Run `isthmus backlog`.",
         )
-        .asks(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_versions{{{CHOSEN}}})"))
+        .asks_worst(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_versions{{{CHOSEN}}})"))
         .worse_from(1000.0, 100_000.0),
         Panel::new(
             Chart::Lines,
@@ -139,7 +155,7 @@ fn flow() -> Vec<Panel> {
             "The local store retains this data until it is replicated. If the backlog persists, watch the store's \
              free space.",
         )
-        .asks(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_bytes{{{CHOSEN}}})"))
+        .asks_worst(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_bytes{{{CHOSEN}}})"))
         .worse_from(1e9, 1e11),
     ]
 }
@@ -218,7 +234,7 @@ fn trouble() -> Vec<Panel> {
             "This is the wait time per second, summed over versions. If lag grows with it, raise `bandwidth` or \
              `maxConcurrentTransfers`.",
         )
-        .asks(
+        .asks_worst(
             "{{site}}: {{rule}} to {{peer}}, {{limit}}",
             format!(
                 "sum by ({LINK}, limit) (rate(isthmus_link_throttled_seconds_total{{{CHOSEN}}}[$__rate_interval]))"
@@ -233,12 +249,15 @@ fn trouble() -> Vec<Panel> {
             "For parked versions, fix the cause and run `isthmus retry --all`. For braked deletes, review them and run \
              `isthmus release-deletes`. For clock ahead, check time synchronization at the writing site.",
         )
-        .asks(
+        .asks_worst(
             "parked, {{reason}}: {{rule}} to {{peer}}",
             format!("sum by (rule, peer, reason) (isthmus_link_parked_versions{{{CHOSEN}}})"),
         )
-        .asks("braked: {{rule}} to {{peer}}", format!("sum by (rule, peer) (isthmus_link_braked_versions{{{CHOSEN}}})"))
-        .asks(
+        .asks_worst(
+            "braked: {{rule}} to {{peer}}",
+            format!("sum by (rule, peer) (isthmus_link_braked_versions{{{CHOSEN}}})"),
+        )
+        .asks_worst(
             "clock ahead: {{rule}} to {{peer}}",
             format!("sum by (rule, peer) (isthmus_link_clock_ahead_versions{{{CHOSEN}}})"),
         )
@@ -251,7 +270,7 @@ fn trouble() -> Vec<Panel> {
             "At 0, no replicator is running or none can reach the journal. If it stays at 2, the replicators use \
              different journals; `isthmus status -o json` shows the owner.",
         )
-        .asks("{{rule}} to {{peer}}, all pods", format!("sum by (rule, bucket, peer) (isthmus_link_owned{{{CHOSEN}}})"))
+        .asks(EACH, owners())
         .good_between(1.0, 2.0),
     ]
 }

@@ -105,6 +105,7 @@ fn verdicts() -> Vec<Panel> {
 
 fn matrix() -> Vec<Panel> {
     let links = |how: &str, of: &str| format!("{how} by ({LINK}) ({of})");
+    let lag = links("max", &format!("time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}}"));
     vec![
         Panel::new(
             Chart::Table,
@@ -114,11 +115,7 @@ fn matrix() -> Vec<Panel> {
             "If lag and backlog both grow, the peer is unreachable or the network is too slow. If only the lag \
              grows, a single version is stuck.",
         )
-        .asks_in(
-            Some(Unit::Seconds),
-            "lag",
-            links("max", &format!("time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}}")),
-        )
+        .asks_in(Some(Unit::Seconds), "lag", format!("sort_desc({lag})"))
         .asks_in(Some(Unit::Versions), "backlog", links("sum", &format!("isthmus_link_backlog_versions{{{BUCKET}}}")))
         .asks_in(
             Some(Unit::Versions),

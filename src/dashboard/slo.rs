@@ -89,7 +89,7 @@ fn burning() -> Vec<Panel> {
             "A burn rate of 1 uses up the budget in exactly 30 days. Run `isthmus explain --peer PEER` for the \
              highest one.",
         )
-        .asks("{{bucket}} to {{peer}}", format!("({}) / {BUDGET}", late("rate", "1h", "bucket, peer")))
+        .asks_worst("{{bucket}} to {{peer}}", format!("({}) / {BUDGET}", late("rate", "1h", "bucket, peer")))
         .worse_from(1.0, 14.4),
         Panel::new(
             Chart::Lines,

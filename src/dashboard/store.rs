@@ -248,7 +248,7 @@ fn drives() -> Vec<Panel> {
             "IsthmusDriveFull",
             "At 100 %, writes to the bucket fail with 403 QuotaExceeded.",
         )
-        .asks("{{site}} {{bucket}}", "isthmus_bucket_quota_used_ratio")
+        .asks("{{site}} {{bucket}}", "topk(20, isthmus_bucket_quota_used_ratio)")
         .worse_from(0.8, 1.0)
         .absent("no bucket has a quota"),
         Panel::new(

@@ -20,6 +20,7 @@ pub mod verbs {
 
 use super::{Replicator, transport};
 use crate::admin_error::{AdminError, RouteGroup};
+use crate::report::LinkReport;
 use crate::report::answer::VersionRow;
 use crate::report::software::SoftwareReport;
 use crate::store::external::events;
@@ -88,7 +89,9 @@ async fn readyz(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse 
 }
 
 async fn metrics(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, CONTENT_TYPE)], replicator.metrics_text())
+    // Encoding thousands of links would hold up the tasks that replicate.
+    let text = tokio::task::spawn_blocking(move || replicator.metrics_text()).await;
+    text.map(|text| ([(header::CONTENT_TYPE, CONTENT_TYPE)], text)).map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// How long a status request waits for the state of links that other replicators own. The CLI waits 10 s in total.
@@ -113,7 +116,7 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
     }
     let mut report = if query.measure { replicator.measured_report().await } else { replicator.report() };
     if query.fresh {
-        report.links.iter_mut().for_each(|link| link.complete_from(&others));
+        LinkReport::complete_all(&mut report.links, &others);
     }
     Json(report)
 }
@@ -125,7 +128,7 @@ async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareRep
 }
 
 async fn transports(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
-    let reports = transport::reports(&replicator.connections, &replicator.links, &replicator.report().links);
+    let reports = transport::reports(&replicator.connections, &replicator.links, &replicator.status.reports());
     Json(reports.into_iter().map(|(report, _)| report).collect::<Vec<_>>())
 }
 

@@ -27,9 +27,7 @@ pub(super) async fn reports(shared: &SiteResources, status: &LinkStatus, refill:
     );
     let others = others.unwrap_or_default();
     let mut links: Vec<_> = status.reports().into_iter().map(|link| link.measured_since(since)).collect();
-    for link in &mut links {
-        link.complete_from(&others);
-    }
+    LinkReport::complete_all(&mut links, &others);
     if planted::has(Planted::StandbyLinksIgnored) {
         links.retain(|link| link.state != "standby");
     }

@@ -23,7 +23,7 @@ use crate::peer::{Ack, Incoming, Portion, Receiver};
 use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::watch_directory::Snapshot;
 use crate::store::{Applied, Body, Error, PieceLayout, Pieces, Store};
-use crate::telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, ConflictLabels, Metrics, RefusedLabels};
+use crate::telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, Metrics, RefusedLabels};
 use crate::telemetry::trace::span::{self, Work};
 use async_trait::async_trait;
 use std::collections::BTreeMap;
@@ -327,7 +327,7 @@ impl SiteReceiver {
                 (false, true) => put,
                 (false, false) => delete,
             };
-            self.metrics.conflicts.get_or_create(&ConflictLabels { bucket: bucket.into(), kind }).inc();
+            self.metrics.conflict(bucket, kind);
             let conflict = Conflict {
                 bucket: bucket.into(),
                 key: version.key.clone(),

@@ -44,6 +44,6 @@ pub(super) fn check_peer(set: &RuleSet, peer: &str) -> Result<(), AdminError> {
 pub(super) fn existing(names: Vec<&String>) -> String {
     match names.len() {
         0 => "none is configured".to_string(),
-        _ => format!("available: {}", names.into_iter().cloned().collect::<Vec<_>>().join(", ")),
+        _ => format!("available: {}", crate::words::some_of(&names, ", ")),
     }
 }

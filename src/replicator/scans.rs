@@ -4,6 +4,7 @@ use crate::drill::is_canary;
 use crate::report::{LinkReport, ScanReport};
 use crate::store::external::{BucketState, ExternalStore, Problem};
 use crate::store::{Error, Store};
+use std::collections::HashMap;
 
 /// How long a new catalog is reported. It is long enough for an alert to fire.
 const REBUILD_SHOWN_MILLIS: u64 = 3_600_000;
@@ -23,6 +24,7 @@ pub(super) fn reports(store: &dyn Store, links: &Links) -> Vec<ScanReport> {
 /// Corrects the reports of the links that read an external bucket, for the changes that they cannot know yet.
 pub(super) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport>) -> Vec<LinkReport> {
     let scans = reports(store, links);
+    let scans: HashMap<_, _> = scans.iter().map(|scan| ((scan.peer.as_ref(), &scan.bucket), scan)).collect();
     let applied = links.applied();
     let qualify = |link: LinkReport| {
         let name = match applied.rules.get(&link.rule).and_then(|rule| rule.source()) {
@@ -31,7 +33,7 @@ pub(super) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport
             None if store.external().is_some() && !is_canary(&link.bucket) => (None, &link.bucket),
             None => return link,
         };
-        let scan = scans.iter().find(|scan| (scan.peer.as_ref(), &scan.bucket) == name);
+        let scan = scans.get(&name).copied();
         scan.unwrap_or(&ScanReport::default()).qualify(link)
     };
     measured.into_iter().map(qualify).collect()

@@ -6,7 +6,7 @@ use super::guarantee::{GuaranteeReport, OptionState};
 use super::link::PEER_LOST_DATA;
 use super::redundancy::Safety;
 use super::{DriveReport, HealingReport, LinkReport, PeerReport, ScanReport, SiteReport};
-use crate::words::utc;
+use crate::words::{some_of, utc};
 use std::collections::BTreeSet;
 use storage_engine::clock::SKEW_MAX_MILLIS;
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
@@ -83,7 +83,7 @@ impl SiteReport {
             all.add("StoreUnreachable", 1, "unreachable stores", status, error.clone());
         }
         if let Some(refill) = &self.refill {
-            let waits_for = refill.waits_for.join("; ");
+            let waits_for = some_of(&refill.waits_for, "; ");
             let waits_for = if waits_for.is_empty() { waits_for } else { format!("; waiting for: {waits_for}") };
             let (since, versions) = (utc(refill.since), refill.versions);
             let message = format!(
@@ -99,11 +99,17 @@ impl SiteReport {
         self.add_keys(&mut all);
         self.add_scans(&mut all);
         let troubles = self.store.as_ref().map(|store| &store.event_troubles[..]).unwrap_or_default();
-        all.add("EventsRefused", troubles.len(), "notification targets rejecting events", status, troubles.join("; "));
+        all.add(
+            "EventsRefused",
+            troubles.len(),
+            "notification targets rejecting events",
+            status,
+            some_of(troubles, "; "),
+        );
         let troubles = self.store.as_ref().map(|store| &store.tier_troubles[..]).unwrap_or_default();
-        all.add("TierFails", troubles.len(), "failing storage tiers", status, troubles.join("; "));
+        all.add("TierFails", troubles.len(), "failing storage tiers", status, some_of(troubles, "; "));
         let troubles = self.store.as_ref().map(|store| &store.inventory_troubles[..]).unwrap_or_default();
-        all.add("InventoryFails", troubles.len(), "failing inventory reports", status, troubles.join("; "));
+        all.add("InventoryFails", troubles.len(), "failing inventory reports", status, some_of(troubles, "; "));
         let down: Vec<&str> = self.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
         if let [first, ..] = down[..] {
             let (count, of, names) = (down.len(), self.peers.len(), down.join(", "));
@@ -114,7 +120,7 @@ impl SiteReport {
         self.add_links(&mut all);
         self.add_guarantees(&mut all);
         let problems: Vec<_> = self.migrations.iter().filter_map(|migration| migration.problems().next()).collect();
-        let message = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+        let message = some_of(&problems.iter().map(ToString::to_string).collect::<Vec<_>>(), "; ");
         all.add("MigrationProblem", problems.len(), "migrations with a problem", "isthmus migrate status", message);
         let rejected = self.rejected_documents();
         let message = format!("{} rejected", crate::words::count(rejected, "resource"));
@@ -194,14 +200,20 @@ impl SiteReport {
 
     fn add_keys(&self, all: &mut Reasons) {
         let troubles = self.store.as_ref().map(|store| &store.key_troubles[..]).unwrap_or_default();
-        all.add("KeyMissing", troubles.len(), "missing or unusable master keys", "isthmus status", troubles.join("; "));
+        all.add(
+            "KeyMissing",
+            troubles.len(),
+            "missing or unusable master keys",
+            "isthmus status",
+            some_of(troubles, "; "),
+        );
     }
 
     /// The messages omit the store's errors, which may contain object keys.
     fn add_scans(&self, all: &mut Reasons) {
         let mut add = |word, what, applies: fn(&ScanReport) -> bool| {
             let names: Vec<_> = self.scans.iter().filter(|scan| applies(scan)).map(ScanReport::name).collect();
-            let message = format!("{what} ({}): see the SCANS section", names.join(", "));
+            let message = format!("{what} ({}): see the SCANS section", some_of(&names, ", "));
             all.add(word, names.len(), what, "isthmus status", message);
         };
         add("ScanFailing", "buckets that cannot be scanned", |scan| scan.error.is_some());
@@ -268,7 +280,7 @@ impl SiteReport {
         let blocked: Vec<_> = blocked
             .map(|l| format!("{} cannot replicate to local bucket {}: {}", l.peer, l.bucket, l.message))
             .collect();
-        all.add("IncomingBlocked", blocked.len(), "blocked incoming links", "isthmus status", blocked.join("; "));
+        all.add("IncomingBlocked", blocked.len(), "blocked incoming links", "isthmus status", some_of(&blocked, "; "));
 
         let crowded: BTreeSet<_> = self.links.iter().filter(|l| l.waits_for_room()).map(|l| l.peer.as_str()).collect();
         let names = crowded.iter().copied().collect::<Vec<_>>().join(", ");

@@ -9,6 +9,9 @@ pub struct LinkLabels {
     pub peer: String,
 }
 
+/// The name of an entry that combines many rules or buckets. No real one can have it.
+pub(crate) const OTHERS: &str = "*";
+
 /// The limits that can delay a version: the bandwidth of its rule, its peer and the site, and the site's limit on
 /// concurrent transfers.
 pub const LIMITS: [&str; 4] = ["rule", "peer", "site", "transfers"];

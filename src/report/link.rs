@@ -170,6 +170,11 @@ pub struct ProofReport {
 }
 
 impl LinkReport {
+    /// Returns the names that identify the link.
+    pub(crate) fn labels(&self) -> LinkLabels {
+        LinkLabels { rule: self.rule.clone(), bucket: self.bucket.clone(), peer: self.peer.clone() }
+    }
+
     /// Whether this process owns the link and has measured it.
     pub fn is_pushed_here(&self) -> bool {
         self.measured_at > 0 && !matches!(self.state.as_str(), "standby" | "blocked")
@@ -345,6 +350,15 @@ impl LinkReport {
             *self = LinkReport { rpo_seconds: self.rpo_seconds, suspended: self.suspended.take(), ..other.clone() };
         } else if self.backlog_versions.is_none() {
             self.last_error = Some("another replicator owns the link, and its backlog cannot be measured now".into());
+        }
+    }
+
+    /// Applies [`LinkReport::complete_from`] to all `links`, without searching `others` for each.
+    pub(crate) fn complete_all(links: &mut [LinkReport], others: &[LinkReport]) {
+        let others: BTreeMap<_, _> = others.iter().map(|it| ((&*it.rule, &*it.peer), it)).collect();
+        for link in links {
+            let other = others.get(&(&*link.rule, &*link.peer)).copied();
+            link.complete_from(other.map(std::slice::from_ref).unwrap_or_default());
         }
     }
 

@@ -25,7 +25,9 @@ pub async fn run_on(file: &Path, reserved: Vec<TcpListener>, listening: &(dyn Fn
     let served = async {
         let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
         let private_files = PrivateFiles::prepare(None, Some(&settings));
-        let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
+        let Some(opened) = stop.run_until_cancelled(Replication::open(settings, Some(file))).await else {
+            return Ok(());
+        };
         Box::pin(serve(opened?, private_files, reserved, listening, stop)).await
     };
     exit_code(served.await)

@@ -53,6 +53,7 @@ pub struct Replication {
     journal: Arc<dyn Journal>,
     /// The registry of the replicator's background workers.
     pub(super) workers: Workers,
+    compact_metrics: bool,
 }
 
 /// Where the documents come from.
@@ -78,11 +79,13 @@ pub struct Bound {
 }
 
 impl Replication {
-    /// Loads the resources and certificates, and opens the journal.
+    /// Loads the resources and certificates, and opens the journal. `file` is where the settings came from.
     ///
     /// # Errors
     /// Returns an error that names the invalid setting or file.
-    pub(super) async fn open(settings: config::Replicator) -> Result<Self, Failed> {
+    pub(super) async fn open(settings: config::Replicator, file: Option<&Path>) -> Result<Self, Failed> {
+        let compact_metrics =
+            file.map_or(Ok(false), config::has_compact_metrics).map_err(|why| Configuration(anyhow!(why)))?;
         let refs = Refs::new(&settings.refs_dir);
         let workers = Workers::new(Arc::new(SystemClock));
         let journal = journal::open(&settings.journal).await.map_err(|e| {
@@ -103,6 +106,7 @@ impl Replication {
                 identity,
                 journal,
                 workers,
+                compact_metrics,
             });
         }
         let restored = LoadedFolder::restore(restored);
@@ -110,7 +114,16 @@ impl Replication {
         let site = own_site(&loaded.snapshot, &settings).map_err(Configuration)?;
         let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
         let identity = identity.map_err(Configuration)?;
-        Ok(Replication { settings, site, refs, source: Source::Folder(Box::new(loaded)), identity, journal, workers })
+        Ok(Replication {
+            settings,
+            site,
+            refs,
+            source: Source::Folder(Box::new(loaded)),
+            identity,
+            journal,
+            workers,
+            compact_metrics,
+        })
     }
 
     /// Whether the journal records that this site has had a store before.
@@ -237,7 +250,8 @@ impl Bound {
     ) {
         let Bound { opened, other_certificates, store_end, accounts, provisioning, commands, peers, public, local } =
             self;
-        let Replication { settings, site, refs, source, identity, journal, workers } = opened;
+        let Replication { settings, site, refs, source, identity, journal, workers, compact_metrics } = opened;
+        metrics.keep_link_records(compact_metrics, clock.clone());
         let counters = Arc::new(Counters::default());
         metrics.collect(crate::telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
         if let Some(counts) = trace::counts() {

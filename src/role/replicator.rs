@@ -26,14 +26,14 @@ use tokio_util::task::TaskTracker;
 /// Runs the `replicator` role until it receives a shutdown signal, and returns the exit code.
 pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
     match config::replicator(file, kubeconfig) {
-        Ok(settings) => exit_code(serve(settings).await),
+        Ok(settings) => exit_code(serve(settings, file).await),
         Err(problems) => print_problems(&problems),
     }
 }
 
-async fn serve(settings: config::Replicator) -> Result<(), Failed> {
+async fn serve(settings: config::Replicator, file: Option<&Path>) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
-    serve_until(settings, stop, None).await
+    serve_until(settings, file, stop, None).await
 }
 
 /// A store node in this process, which the replicator uses instead of the store that the Site resource names.
@@ -52,6 +52,7 @@ pub(super) struct LocalNode<'a> {
 /// Runs the replicator until `stop` is cancelled and its links have drained.
 pub(super) async fn serve_until(
     settings: config::Replicator,
+    file: Option<&Path>,
     stop: CancellationToken,
     mut node: Option<LocalNode<'_>>,
 ) -> Result<(), Failed> {
@@ -59,7 +60,7 @@ pub(super) async fn serve_until(
     let ports_file = settings.ports_file.clone();
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     // This may wait for an API server that is away.
-    let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
+    let Some(opened) = stop.run_until_cancelled(Replication::open(settings, file)).await else { return Ok(()) };
     let replication = opened?;
     if replication.site.external.is_some() && node.is_none() {
         return Box::pin(super::external::serve(replication, private_files, Vec::new(), &|_| (), stop)).await;

@@ -54,7 +54,9 @@ async fn serve(
     let ports_file = settings.replicator.ports_file.clone();
     let private_files = PrivateFiles::prepare(Some(&settings.store), Some(&settings.replicator));
     // This may wait for an API server that is away.
-    let Some(opened) = stop.run_until_cancelled(Replication::open(settings.replicator)).await else { return Ok(()) };
+    let Some(opened) = stop.run_until_cancelled(Replication::open(settings.replicator, Some(file))).await else {
+        return Ok(());
+    };
     let replication = opened?;
     replication.site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
     let origin = Origin::new(&replication.site.site_id);

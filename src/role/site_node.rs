@@ -24,7 +24,9 @@ pub async fn run(
 ) -> u8 {
     let replicator = replicator_file.exists().then(|| config::replicator(Some(replicator_file), None));
     match (config::store(file), replicator.transpose()) {
-        (Ok(store), Ok(replicator)) => exit_code(serve(file, store, replicator, new_store, reserved, listening).await),
+        (Ok(store), Ok(replicator)) => {
+            exit_code(serve(file, store, replicator_file, replicator, new_store, reserved, listening).await)
+        }
         (Err(problems), _) | (_, Err(problems)) => print_problems(&problems),
     }
 }
@@ -32,6 +34,7 @@ pub async fn run(
 async fn serve(
     file: &Path,
     mut store: config::Store,
+    replicator_file: &Path,
     replicator: Option<config::Replicator>,
     new_store: bool,
     mut reserved: Vec<TcpListener>,
@@ -64,7 +67,7 @@ async fn serve(
         },
         async {
             let _then = stop_node.drop_guard();
-            Box::pin(replicator::serve_until(settings, stop.clone(), Some(local))).await
+            Box::pin(replicator::serve_until(settings, Some(replicator_file), stop.clone(), Some(local))).await
         },
     );
     replicated.and(stored)

@@ -2,6 +2,8 @@
 //!
 //! Times are exported as timestamps instead of ages, so that they stay correct when scraping stops. No label contains an
 //! object key. Gauges computed from the status report at each scrape are in `telemetry/report_gauges.rs`.
+use super::link_records::{Gauges, LagSample, LinkRecords, OUTCOMES, Tombstones, empty_histogram};
+use super::link_series::{Member, help};
 use super::redundancy::RedundancyGauges;
 use super::report_gauges;
 use crate::drill::Plan;
@@ -22,10 +24,12 @@ use prometheus_client::metrics::exemplar::HistogramWithExemplars;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
-use std::collections::BTreeMap;
+use prometheus_client::registry::{Metric, Registry};
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use storage_engine::clock::Clock;
 
 /// The labels of the counter of replicated versions: the kind of change, and the result at the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -104,7 +108,8 @@ pub struct RefusedLabels {
 }
 
 /// Bounds of commit-to-ack in seconds. They include 1, 3, 60 and 900, because objectives use these.
-const SECONDS: [f64; 14] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 3.0, 10.0, 60.0, 300.0, 900.0, 3600.0];
+pub(super) const SECONDS: [f64; 14] =
+    [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 3.0, 10.0, 60.0, 300.0, 900.0, 3600.0];
 
 /// Bounds of a journal's commit in seconds.
 const COMMIT_SECONDS: [f64; 9] = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0];
@@ -115,8 +120,8 @@ pub const CONFLICTS: [&str; 2] = ["concurrent_put", "concurrent_delete"];
 pub const CONDITIONAL_CONFLICT: &str = "conditional_write";
 
 /// Outcomes of a version: acked within [`IN_TIME_MS`], or not.
-const IN_TIME: &str = "in_time";
-const LATE: &str = "late";
+pub(super) const IN_TIME: &str = "in_time";
+pub(super) const LATE: &str = "late";
 
 /// Media type of the text that is scraped.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -140,9 +145,12 @@ pub fn text(registries: &[&Registry]) -> String {
 
 /// The replicator's metrics.
 pub struct Metrics {
+    site: String,
     registry: Registry,
     /// Whether the store runs in this process and exports its redundancy itself.
     has_store: bool,
+    /// See [`Metrics::keep_link_records`].
+    records: Option<LinkRecords>,
     pub oldest_pending: Family<LinkLabels, Gauge<f64, AtomicU64>>,
     pub backlog_versions: Family<LinkLabels, Gauge>,
     pub backlog_bytes: Family<LinkLabels, Gauge>,
@@ -173,8 +181,10 @@ impl Metrics {
     /// Metrics of the site with this siteID.
     pub fn of(site: &str) -> Self {
         let mut metrics = Metrics {
+            site: site.into(),
             registry: registry(site),
             has_store: false,
+            records: None,
             oldest_pending: Family::default(),
             backlog_versions: Family::default(),
             backlog_bytes: Family::default(),
@@ -187,7 +197,7 @@ impl Metrics {
             oldest_tombstone: Family::default(),
             differences: Family::default(),
             throttled: Family::default(),
-            commit_to_ack: Family::new_with_constructor(|| HistogramWithExemplars::new(SECONDS.into_iter())),
+            commit_to_ack: Family::new_with_constructor(empty_histogram),
             slo: Family::default(),
             versions: Family::default(),
             bytes: Family::default(),
@@ -205,75 +215,7 @@ impl Metrics {
 
     fn register(&mut self) {
         let r = &mut self.registry;
-        r.register(
-            "link_oldest_pending_timestamp_seconds",
-            "Everything committed before this time has reached the peer",
-            self.oldest_pending.clone(),
-        );
-        r.register("link_backlog_versions", "Versions not yet durable at the peer", self.backlog_versions.clone());
-        r.register("link_backlog_bytes", "Bytes not yet durable at the peer", self.backlog_bytes.clone());
-        r.register("link_parked_versions", "Versions that need a manual retry", self.parked.clone());
-        r.register(
-            "link_clock_ahead_versions",
-            "Versions with timestamps ahead of the peer's clock; they replicate once it catches up",
-            self.clock_ahead.clone(),
-        );
-        r.register(
-            "link_braked_versions",
-            "Deletes held by the mass-delete brake until an operator releases them",
-            self.braked.clone(),
-        );
-        r.register(
-            "link_verified_timestamp_seconds",
-            "Start time of the last full verification that found every version at the peer",
-            self.verified.clone(),
-        );
-        r.register(
-            "link_tombstones",
-            "Tombstones of deleted versions, as of the last full verification",
-            self.tombstones.clone(),
-        );
-        r.register(
-            "link_tombstones_unacked",
-            "Tombstones that were missing at the peer in the last full verification",
-            self.tombstones_unacked.clone(),
-        );
-        r.register(
-            "link_oldest_tombstone_timestamp_seconds",
-            "Creation time of the oldest tombstone; absent if there is none",
-            self.oldest_tombstone.clone(),
-        );
-        r.register(
-            "link_differences",
-            "Versions that background verification found missing or different at the peer",
-            self.differences.clone(),
-        );
-        r.register(
-            "link_throttled_seconds",
-            "Time that versions waited for a bandwidth or concurrency limit, summed over versions",
-            self.throttled.clone(),
-        );
-        r.register(
-            "link_commit_to_ack_seconds",
-            "Time from the local commit until the peer acknowledges the version as durable",
-            self.commit_to_ack.clone(),
-        );
-        r.register(
-            "link_slo_versions",
-            "Versions by whether the peer acknowledged them within 60 s of their commit",
-            self.slo.clone(),
-        );
-        r.register("link_versions", "Versions acknowledged by the peer", self.versions.clone());
-        r.register("link_bytes", "Bytes of versions acknowledged by the peer", self.bytes.clone());
-        r.register("link_attempts_failed", "Failed replication attempts", self.attempts_failed.clone());
-        r.register("conflicts", "Concurrent writes to the same key at different sites", self.conflicts.clone());
         r.register("journal_commit_seconds", "Time to commit a checkpoint to the journal", self.journal_commit.clone());
-        r.register("link_owned", "1 if this process owns the link", self.link_owned.clone());
-        r.register(
-            "link_epoch",
-            "Epoch (fencing token) of this process's ownership of the link",
-            self.link_epoch.clone(),
-        );
         r.register(
             "peer_frames_refused",
             "Frames from an authenticated peer that were rejected, by reason",
@@ -282,8 +224,44 @@ impl Metrics {
         self.drills.register(r);
     }
 
+    /// Registers the public families of links and conflicts.
+    fn register_families(&self, r: &mut Registry) {
+        fn family(to: &mut Registry, name: &str, metric: impl Metric) {
+            to.register(name, help(name), metric);
+        }
+        family(r, "link_oldest_pending_timestamp_seconds", self.oldest_pending.clone());
+        family(r, "link_backlog_versions", self.backlog_versions.clone());
+        family(r, "link_backlog_bytes", self.backlog_bytes.clone());
+        family(r, "link_parked_versions", self.parked.clone());
+        family(r, "link_clock_ahead_versions", self.clock_ahead.clone());
+        family(r, "link_braked_versions", self.braked.clone());
+        family(r, "link_verified_timestamp_seconds", self.verified.clone());
+        family(r, "link_tombstones", self.tombstones.clone());
+        family(r, "link_tombstones_unacked", self.tombstones_unacked.clone());
+        family(r, "link_oldest_tombstone_timestamp_seconds", self.oldest_tombstone.clone());
+        family(r, "link_differences", self.differences.clone());
+        family(r, "link_throttled_seconds", self.throttled.clone());
+        family(r, "link_commit_to_ack_seconds", self.commit_to_ack.clone());
+        family(r, "link_slo_versions", self.slo.clone());
+        family(r, "link_versions", self.versions.clone());
+        family(r, "link_bytes", self.bytes.clone());
+        family(r, "link_attempts_failed", self.attempts_failed.clone());
+        family(r, "conflicts", self.conflicts.clone());
+        family(r, "link_owned", self.link_owned.clone());
+        family(r, "link_epoch", self.link_epoch.clone());
+    }
+
+    /// Keeps one small record per link instead of an entry per series, as every running site does. The public families of links
+    /// and conflicts are then unused. `is_compact` is the configuration key `compact_metrics`. Call it before any link starts.
+    pub fn keep_link_records(&mut self, is_compact: bool, clock: Arc<dyn Clock>) {
+        self.records = Some(LinkRecords::new(is_compact, clock));
+    }
+
     /// Creates the counters of a link at 0, so that rates exist from the start.
     pub fn start_link(&self, link: &LinkLabels) {
+        if let Some(records) = &self.records {
+            return records.set(link, |_| ());
+        }
         for labels in all_results(link) {
             drop(self.versions.get_or_create(&labels));
         }
@@ -305,18 +283,27 @@ impl Metrics {
 
     /// Records that this process owns the link.
     pub fn own(&self, link: &LinkLabels, epoch: u64) {
+        if let Some(records) = &self.records {
+            return records.set(link, |gauges| gauges.epoch = Some(epoch));
+        }
         self.link_owned.get_or_create(link).set(1);
         self.link_epoch.get_or_create(link).set(epoch.cast_signed());
     }
 
     /// Records that this process does not own the link.
     pub fn disown(&self, link: &LinkLabels) {
+        if let Some(records) = &self.records {
+            return records.set(link, |gauges| gauges.epoch = None);
+        }
         self.link_owned.get_or_create(link).set(0);
         self.link_epoch.remove(link);
     }
 
     /// Removes the gauges of a stopped link, because their values are not known.
     pub fn stop_link(&self, link: &LinkLabels) {
+        if let Some(records) = &self.records {
+            return records.set(link, |gauges| *gauges = Gauges { epoch: gauges.epoch, ..Gauges::default() });
+        }
         self.oldest_pending.remove(link);
         self.backlog_versions.remove(link);
         self.backlog_bytes.remove(link);
@@ -333,6 +320,9 @@ impl Metrics {
 
     /// Records the tombstones found by a full pass of background verification. `oldest_at` is in Unix milliseconds.
     pub fn tombstones(&self, link: &LinkLabels, count: u64, oldest_at: Option<u64>, unacked: u64) {
+        if let Some(records) = &self.records {
+            return records.set(link, |gauges| gauges.tombstones = Some(Tombstones { count, unacked, oldest_at }));
+        }
         self.tombstones.get_or_create(link).set(count.cast_signed());
         self.tombstones_unacked.get_or_create(link).set(unacked.cast_signed());
         match oldest_at {
@@ -347,6 +337,9 @@ impl Metrics {
 
     /// Counts a version that is durable at the peer. `trace` is its trace ID, if it was sampled.
     pub fn done(&self, link: &LinkLabels, what: (Op, Outcome), seconds: f64, bytes: u64, trace: Option<String>) {
+        if let Some(records) = &self.records {
+            return records.done(link, what, seconds, bytes, trace);
+        }
         self.versions.get_or_create(&result_labels(link, what)).inc();
         self.bytes.get_or_create(link).inc_by(bytes);
         let exemplar = trace.map(|trace_id| TraceLabels { trace_id });
@@ -358,6 +351,9 @@ impl Metrics {
 
     /// Counts the seconds that versions waited at each of [`LIMITS`].
     pub fn throttled(&self, link: &LinkLabels, seconds: [f64; LIMITS.len()]) {
+        if let Some(records) = &self.records {
+            return records.throttled(link, seconds);
+        }
         for (limit, seconds) in LIMITS.into_iter().zip(seconds) {
             self.throttled.get_or_create(&limit_labels(link, limit)).inc_by(seconds);
         }
@@ -365,21 +361,26 @@ impl Metrics {
 
     /// Counts versions that missed the replication SLO.
     pub fn late(&self, link: &LinkLabels, versions: u64) {
+        if let Some(records) = &self.records {
+            return records.late(link, versions);
+        }
         self.slo.get_or_create(&outcome_labels(link, LATE)).inc_by(versions);
     }
 
     /// Counts a failed replication attempt.
     pub fn failed(&self, link: &LinkLabels, reason: Reason) {
+        if let Some(records) = &self.records {
+            return records.count(link, |_, transfers| transfers.failed[reason as usize] += 1);
+        }
         self.attempts_failed.get_or_create(&failed_labels(link, reason)).inc();
     }
 
     /// Records the number of parked versions; `by` maps reason codes to counts.
     pub fn parked(&self, link: &LinkLabels, by: &BTreeMap<String, u64>) {
-        // A reason that this version does not know counts as `other`.
-        let mut others: u64 = by.values().sum();
-        for reason in Reason::PARK {
-            let count = if reason == Reason::Other { others } else { by.get(reason.word()).copied().unwrap_or(0) };
-            others -= count;
+        if let Some(records) = &self.records {
+            return records.set(link, |gauges| gauges.parked = Some(parked_by_reason(by)));
+        }
+        for (reason, count) in Reason::PARK.into_iter().zip(parked_by_reason(by)) {
             self.parked.get_or_create(&parked_labels(link, reason)).set(count.cast_signed());
         }
     }
@@ -387,6 +388,9 @@ impl Metrics {
     /// Records the backlog of a link. If it is unknown, the last values stay, so the lag derived from the timestamp
     /// keeps growing.
     pub fn show_link(&self, labels: &LinkLabels, report: &LinkReport) {
+        if let Some(records) = &self.records {
+            return records.show(labels, report, None);
+        }
         let (Some(versions), Some(bytes)) = (report.backlog_versions, report.backlog_bytes) else { return };
         let oldest = report.oldest_pending.unwrap_or(report.measured_at) as f64 / 1000.0;
         self.oldest_pending.get_or_create(labels).set(oldest);
@@ -395,6 +399,49 @@ impl Metrics {
         self.parked(labels, &report.parked_by);
         self.braked.get_or_create(labels).set(report.braked_versions.cast_signed());
         self.clock_ahead.get_or_create(labels).set(report.clock_ahead_versions.cast_signed());
+    }
+
+    /// Records the backlog of a link that falls asleep. Until the next [`Metrics::show_link`], it counts as measured at
+    /// `confirmed_at`, in Unix milliseconds.
+    pub(crate) fn show_idle_link(&self, labels: &LinkLabels, report: &LinkReport, confirmed_at: &Arc<AtomicU64>) {
+        match &self.records {
+            Some(records) => records.show(labels, report, Some(confirmed_at)),
+            None => self.show_link(labels, report),
+        }
+    }
+
+    /// Records the start of a verification pass that found every version at the peer, in Unix milliseconds.
+    pub fn verified_at(&self, link: &LinkLabels, millis: u64) {
+        match &self.records {
+            Some(records) => records.set(link, |gauges| gauges.verified_at = Some(millis)),
+            None => _ = self.verified.get_or_create(link).set(millis as f64 / 1000.0),
+        }
+    }
+
+    /// Counts versions that background verification found missing or different at the peer.
+    pub fn differed(&self, link: &LinkLabels, versions: u64) {
+        match &self.records {
+            Some(records) => records.count(link, |counters, _| counters.differences += versions),
+            None => _ = self.differences.get_or_create(link).inc_by(versions),
+        }
+    }
+
+    /// Counts a conflict. `kind` is one of [`CONFLICTS`] or [`CONDITIONAL_CONFLICT`].
+    pub fn conflict(&self, bucket: &str, kind: &'static str) {
+        match &self.records {
+            Some(records) => records.conflict(bucket, kind),
+            None => _ = self.conflicts.get_or_create(&ConflictLabels { bucket: bucket.into(), kind }).inc(),
+        }
+    }
+
+    /// Returns the number of links that have a record.
+    pub(crate) fn recorded_links(&self) -> usize {
+        self.records.as_ref().map_or(0, LinkRecords::started)
+    }
+
+    /// Returns the lag of each link that has a record. This costs far less than a status report.
+    pub(crate) fn lags(&self) -> Vec<(Arc<LinkLabels>, LagSample)> {
+        self.records.as_ref().map(LinkRecords::lags).unwrap_or_default()
     }
 
     /// Records the step that a drill has started.
@@ -410,6 +457,9 @@ impl Metrics {
 
     /// Removes every series of a link whose bucket was permanently deleted, such as a drill's canary bucket.
     pub fn forget_bucket(&self, link: &LinkLabels) {
+        if let Some(records) = &self.records {
+            return records.forget(link);
+        }
         for labels in all_results(link) {
             self.versions.remove(&labels);
         }
@@ -441,19 +491,34 @@ impl Metrics {
     /// Encodes all metrics like [`Metrics::encode`], and those of the connections to peers.
     pub(crate) fn encode_with(&self, report: &SiteReport, transports: &[(TransportReport, Totals)]) -> String {
         // A link does not know that its external bucket may have older, undetected changes. The report does.
-        for link in report.links.iter().filter(|link| link.is_pushed_here()) {
-            let is_scanned =
-                report.scans.iter().any(|s| s.bucket == link.bucket || s.peer.as_ref() == Some(&link.peer));
-            if let Some(oldest) = link.oldest_pending.filter(|_| is_scanned) {
-                self.oldest_pending.get_or_create(&report_gauges::labels(link)).set(oldest as f64 / 1000.0);
+        let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
+        let peers: HashSet<&String> = report.scans.iter().filter_map(|scan| scan.peer.as_ref()).collect();
+        let unscanned_since = |link: &LinkReport| {
+            let is_scanned = buckets.contains(&link.bucket) || peers.contains(&link.peer);
+            link.oldest_pending.filter(|_| is_scanned && link.is_pushed_here())
+        };
+        let mut links = registry(&self.site);
+        let mut gauges = if let Some(records) = &self.records {
+            let member = |link: &LinkReport| Member { unscanned_since: unscanned_since(link), ..Member::of(link) };
+            let reported = report.links.iter().map(|link| (link.labels(), member(link))).collect();
+            links.register_collector(Box::new(records.scrape(reported)));
+            report_gauges::without_links(report, records.is_compact)
+        } else {
+            for link in report.links.iter().filter(|link| link.is_pushed_here()) {
+                // Only the report has the current measurement time of a sleeping link.
+                let idle_at = (link.backlog_versions == Some(0)).then_some(link.measured_at);
+                if let Some(oldest) = unscanned_since(link).or(idle_at) {
+                    self.oldest_pending.get_or_create(&link.labels()).set(oldest as f64 / 1000.0);
+                }
             }
-        }
-        let mut gauges = report_gauges::build(report);
+            self.register_families(&mut links);
+            report_gauges::build(report)
+        };
         super::transport::register(&mut gauges, transports);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
             gauges.register_collector(Box::new(RedundancyGauges(store.clone())));
         }
-        text(&[&self.registry, &gauges])
+        text(&[&self.registry, &links, &gauges])
     }
 
     /// Adds the metrics of a store that runs in this process.
@@ -466,6 +531,16 @@ impl Metrics {
     pub fn collect(&mut self, collector: impl Collector) {
         self.registry.register_collector(Box::new(collector));
     }
+}
+
+/// Returns the parked versions for each of [`Reason::PARK`]. A reason that this version does not know counts as `other`.
+pub(super) fn parked_by_reason(by: &BTreeMap<String, u64>) -> [u64; Reason::PARK.len()] {
+    let mut others: u64 = by.values().sum();
+    Reason::PARK.map(|reason| {
+        let count = if reason == Reason::Other { others } else { by.get(reason.word()).copied().unwrap_or(0) };
+        others -= count;
+        count
+    })
 }
 
 fn transfer_labels(link: &LinkLabels) -> TransferLabels {
@@ -486,8 +561,7 @@ fn result_labels(link: &LinkLabels, (op, outcome): (Op, Outcome)) -> ResultLabel
 }
 
 fn all_results(link: &LinkLabels) -> impl Iterator<Item = ResultLabels> {
-    let outcomes = [Outcome::Applied, Outcome::AlreadyPresent, Outcome::Superseded];
-    Op::ALL.into_iter().flat_map(move |op| outcomes.map(|outcome| result_labels(link, (op, outcome))))
+    Op::ALL.into_iter().flat_map(move |op| OUTCOMES.map(|outcome| result_labels(link, (op, outcome))))
 }
 
 fn failed_labels(link: &LinkLabels, reason: Reason) -> FailedLabels {

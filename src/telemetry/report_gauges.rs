@@ -2,14 +2,16 @@
 //!
 //! `isthmus status` shows the same report, so the two cannot disagree. A gauge whose value is unknown is absent, not 0.
 //! Called by `telemetry/metrics.rs`.
+use super::compact;
+use super::link_series::{Member, Reported, Row};
 use super::metrics::{PeerLabels, registry};
-use crate::report::labels::LinkLabels;
-use crate::report::{LinkReport, SiteReport};
+use crate::report::{BucketReport, LinkReport, SiteReport};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 type Seconds = Gauge<f64, AtomicU64>;
@@ -17,15 +19,6 @@ type Seconds = Gauge<f64, AtomicU64>;
 /// All link states. The gauge of a link's current state is 1, and the others are 0.
 pub const LINK_STATES: [&str; 8] =
     ["live", "catching_up", "peer_down", "suspended", "braked", "stopped", "blocked", "standby"];
-
-/// Labels of a link and one of its possible states.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct StateLabels {
-    rule: String,
-    bucket: String,
-    peer: String,
-    state: &'static str,
-}
 
 /// Every state of a link's change feed. The gauge of the current state is 1, and the others are 0.
 pub const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
@@ -54,10 +47,6 @@ struct BuildLabels {
     version: &'static str,
 }
 
-pub(super) fn labels(link: &LinkReport) -> LinkLabels {
-    LinkLabels { rule: link.rule.clone(), bucket: link.bucket.clone(), peer: link.peer.clone() }
-}
-
 /// Label of a reason why the site is not healthy.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabels {
@@ -66,17 +55,31 @@ struct ReasonLabels {
 
 /// Builds the gauges of a report.
 pub fn build(report: &SiteReport) -> Registry {
+    let mut all = without_links(report, false);
+    let row = |link: &LinkReport| Row::single(Arc::new(link.labels()), Member::of(link));
+    all.register_collector(Box::new(Reported(report.links.iter().map(row).collect())));
+    all
+}
+
+/// Builds the gauges of a report, except those of its links.
+pub(super) fn without_links(report: &SiteReport, is_compact: bool) -> Registry {
     let mut all = registry(&report.site);
     add_build_info(&mut all);
     add_reasons(&mut all, report);
-    add_links(&mut all, report);
     add_peers(&mut all, report);
     add_certificates(&mut all, report);
     add_journal(&mut all, report);
-    add_buckets(&mut all, report);
     add_documents(&mut all, report);
-    super::guarantees::add(&mut all, &report.site, &report.guarantees);
-    super::scans::add(&mut all, &report.scans);
+    let buckets = report.store.as_ref().map(|store| &store.buckets[..]).unwrap_or_default();
+    if is_compact {
+        add_buckets(&mut all, &compact::buckets(buckets));
+        super::guarantees::add(&mut all, &report.site, &compact::guarantees(&report.site, &report.guarantees));
+        super::scans::add(&mut all, &compact::scans(&report.scans));
+    } else {
+        add_buckets(&mut all, buckets);
+        super::guarantees::add(&mut all, &report.site, &report.guarantees);
+        super::scans::add(&mut all, &report.scans);
+    }
     all
 }
 
@@ -141,9 +144,9 @@ fn add_journal(all: &mut Registry, report: &SiteReport) {
     }
 }
 
-fn add_buckets(all: &mut Registry, report: &SiteReport) {
+fn add_buckets(all: &mut Registry, buckets: &[BucketReport]) {
     let [objects, bytes, used] = [(); 3].map(|()| Family::<BucketLabels, Seconds>::default());
-    for bucket in report.store.iter().flat_map(|store| &store.buckets) {
+    for bucket in buckets {
         let labels = BucketLabels { bucket: bucket.bucket.clone() };
         objects.get_or_create(&labels).set(bucket.objects as f64);
         bytes.get_or_create(&labels).set(bucket.bytes as f64);
@@ -154,44 +157,6 @@ fn add_buckets(all: &mut Registry, report: &SiteReport) {
     all.register("bucket_objects", "Number of versions in the bucket, excluding delete markers", objects);
     all.register("bucket_bytes", "Total size of all versions in the bucket", bytes);
     all.register("bucket_quota_used_ratio", "Used fraction of the bucket's quota", used);
-}
-
-fn add_links(all: &mut Registry, report: &SiteReport) {
-    let (state, rpo) = (Family::<StateLabels, Gauge>::default(), Family::<LinkLabels, Seconds>::default());
-    let feed = Family::<StateLabels, Gauge>::default();
-    let (retry, existing) = (Family::<LinkLabels, Gauge>::default(), Family::<LinkLabels, Gauge>::default());
-    for link in &report.links {
-        if link.is_pushed_here() {
-            retry.get_or_create(&labels(link)).set(link.retry_versions.cast_signed());
-            let is = if link.compares {
-                "expired"
-            } else if link.feed_stalls {
-                "incomplete"
-            } else {
-                "live"
-            };
-            for state in FEED_STATES {
-                let LinkLabels { rule, bucket, peer } = labels(link);
-                feed.get_or_create(&StateLabels { rule, bucket, peer, state }).set(i64::from(is == state));
-            }
-        }
-        if let Some(versions) = link.existing_versions {
-            existing.get_or_create(&labels(link)).set(versions.cast_signed());
-        }
-        let LinkLabels { rule, bucket, peer } = labels(link);
-        for name in LINK_STATES {
-            let labels = StateLabels { rule: rule.clone(), bucket: bucket.clone(), peer: peer.clone(), state: name };
-            state.get_or_create(&labels).set(i64::from(link.state == name));
-        }
-        if let Some(seconds) = link.rpo_seconds {
-            rpo.get_or_create(&labels(link)).set(seconds);
-        }
-    }
-    all.register("link_state", "1 for the link's current state", state);
-    all.register("link_feed_state", "1 for the current state of the link's change feed", feed);
-    all.register("link_rpo_seconds", "The rule's recovery point objective", rpo);
-    all.register("link_retry_versions", "Failed versions that will be retried automatically", retry);
-    all.register("link_existing_versions", "Existing versions that the backfill has not replicated yet", existing);
 }
 
 fn add_peers(all: &mut Registry, report: &SiteReport) {

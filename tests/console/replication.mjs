@@ -142,4 +142,28 @@ await run({
     await fra.sees("has a problem with ams");
     await ams.sees("cannot be refreshed");
   },
+
+  async "many links are grouped by cause, and have pages and a search"() {
+    const original = fs.readFileSync(fra.site.file(resource(fra, /kind: Peer/)), "utf8");
+    const [, apiVersion] = original.match(/apiVersion: (\S+)/);
+    const rule = (_, number) => {
+      const spec = { siteRef: { name: "fra" }, bucket: `team-${number}`, destinations: [{ peer: "ams" }] };
+      return JSON.stringify({ apiVersion, kind: "ReplicationRule", metadata: { name: spec.bucket }, spec });
+    };
+    fs.writeFileSync(fra.site.file("rules/teams.yaml"), Array.from({ length: 60 }, rule).join("\n---\n"));
+    await fra.go("/");
+    await fra.row(/BucketNotFound\s*ams\s*60/).waitFor();
+    await fra.inspect("overview-many");
+    await fra.follow("Next links");
+    await fra.sees(/^26 to 50 of 6\d links$/);
+    await fra.fill({ "Bucket, rule or peer": "team-59" });
+    await fra.follow("Find");
+    await fra.sees("1 to 1 of 1 link");
+    await fra.go("/attention");
+    await fra.sees("Problems by cause");
+    await fra.go("/rules");
+    await fra.follow("Next rules");
+    await fra.sees(/^51 to 6\d of 6\d rules$/);
+    await fra.inspect("rules-many");
+  },
 });

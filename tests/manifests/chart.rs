@@ -1,5 +1,6 @@
 //! Tests the Helm chart with `helm template`.
 mod console;
+mod metrics;
 mod parity;
 mod pools;
 mod values;

@@ -3,7 +3,7 @@ use isthmus::telemetry::catalogue::{self, Described, Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What three sites without Kubernetes have no reason to show: an API server, S3 over TLS, a quota, a rule's promise, receivers
-/// of events, several nodes, an external store; what is absent where all is well.
+/// of events, several nodes, an external store, compact metrics; what is absent where all is well.
 const ELSEWHERE: &[&str] = &[
     "site_degraded",
     "bucket_quota_used_ratio",
@@ -35,6 +35,8 @@ const ELSEWHERE: &[&str] = &[
     "store_bucket_transferred_bytes",
     "store_event_receiver_refuses",
     "peer_frames_refused",
+    "peer_links",
+    "peer_links_owned",
     "store_node_role",
     "store_node_problems",
     "store_cluster_problems",

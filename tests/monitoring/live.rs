@@ -291,3 +291,26 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     fleet.no_alarm();
     println!("all of it took {:?}", began.elapsed());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus"]
+async fn every_panel_answers_with_compact_metrics() {
+    let fleet = Fleet::write(&["fra", "ams"], 4).await;
+    for site in &fleet.sites {
+        crate::local::fields::patch(site, "site.yaml", serde_json::json!({"compact_metrics": true}));
+        site.start().await;
+    }
+    let scraped: Vec<_> = fleet.sites.iter().map(|s| (s.name.clone(), s.door().expect("it runs").admin)).collect();
+    let prometheus = Prometheus::start(&scraped, &hasty_rules()).await;
+    // A request that writes nothing gives the store's panels their data, and leaves the links idle.
+    fleet.sites[0].s3().ids("orders", "").await;
+    every_panel_answers(&prometheus, "idle", &[]).await;
+    until_is(&prometheus, "count(time() - isthmus_link_oldest_pending_timestamp_seconds < 5)", 2.0).await;
+    let writers = write(&fleet, "busy");
+    until_is(&prometheus, "count(isthmus_link_bytes_total{bucket=\"orders\"} > 0)", 2.0).await;
+    every_panel_answers(&prometheus, "busy", &["How long does a version take to become durable at the peer?"]).await;
+    let acked: usize = stop(writers).await.iter().sum();
+    until_is(&prometheus, "sum(isthmus_link_versions_total)", acked as f64).await;
+    assert_eq!(firing(&prometheus).await, BTreeSet::new());
+    assert_eq!(prometheus.failing_rules().await, Vec::<String>::new());
+}

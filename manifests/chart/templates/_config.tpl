@@ -133,6 +133,9 @@ replicator.yaml: |
   admin_socket: /run/isthmus/admin.sock
   peer_listen: "[::]:8443"
   admin_listen: "[::]:9090"
+  {{- if .Values.monitoring.compactMetrics }}
+  compact_metrics: true
+  {{- end }}
 site.yaml: |
   apiVersion: replication.isthmus.dev/v1alpha1
   kind: Site

@@ -152,12 +152,14 @@ spec:
         - alert: IsthmusLinkWithoutOwner
           expr: >-
             sum by (site, rule, bucket, peer) (isthmus_link_owned) == 0
+            or label_replace(sum by (site, peer) (isthmus_peer_links_owned) < max by (site, peer) (isthmus_peer_links), "rule", "*", "", "")
           for: 1m
           labels: {severity: critical}
           annotations: {summary: "No replicator owns the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusLinkWithoutOwner.md}
         - alert: IsthmusLinkOwnedTwice
           expr: >-
             sum by (site, rule, bucket, peer) (isthmus_link_owned) > 1
+            or label_replace(sum by (site, peer) (isthmus_peer_links_owned) > max by (site, peer) (isthmus_peer_links), "rule", "*", "", "")
           for: 1m
           labels: {severity: critical}
           annotations: {summary: "More than one replicator claims the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusLinkOwnedTwice.md}

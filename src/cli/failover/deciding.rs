@@ -6,6 +6,7 @@ use crate::report::SiteReport;
 use crate::report::guarantee::{GuaranteeReport, MovedRole, RoleMove};
 use crate::words::printable;
 use serde::Serialize;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -58,7 +59,8 @@ async fn move_roles(
     loop {
         sleep(PAUSE).await;
         let report: SiteReport = socket::ask(&request.socket, Method::GET, "/status").await?;
-        let of = |role: &MovedRole| outcome(role, report.guarantees.iter().find(|it| it.rule == role.rule));
+        let rules: HashMap<_, _> = report.guarantees.iter().map(|it| (&it.rule, it)).collect();
+        let of = |role: &MovedRole| outcome(role, rules.get(&role.rule).copied());
         let outcomes: Vec<Outcome> = roles.iter().map(of).collect();
         if outcomes.iter().all(|it| it.is_deciding || it.role.refusal.is_some()) || Instant::now() >= deadline {
             return Ok(outcomes);
@@ -106,7 +108,8 @@ fn lines(outcome: &Outcome) -> Vec<String> {
 
 /// Returns the steps of a failover to `peer` that the options of this site's rules add.
 pub(super) fn steps(report: &SiteReport, peer: &str) -> Vec<String> {
-    let has_link = |it: &&GuaranteeReport| report.links.iter().any(|link| link.rule == it.rule && link.peer == peer);
+    let linked: HashSet<_> = report.links.iter().filter(|link| link.peer == peer).map(|link| &link.rule).collect();
+    let has_link = |it: &&GuaranteeReport| linked.contains(&it.rule);
     let rules = || report.guarantees.iter().filter(has_link);
     let (site, mut steps) = (&report.site, Vec::new());
     if rules().any(|it| it.deciding_site.as_ref() == Some(site)) {

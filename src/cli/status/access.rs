@@ -1,17 +1,20 @@
 //! Formats the `ACCESS` lines of `isthmus status`, which show what each peer may read and write at this site.
-use crate::cli::output;
+use crate::cli::long_list;
+use crate::cli::output::{self, Format};
 use crate::joining::access::{PeerAccess, Writable};
 use crate::words::object;
 
 /// Formats the permissions of all peers as one block, which is empty if there are no peers.
-pub fn text(peers: &[PeerAccess]) -> String {
-    let lines: String = peers.iter().flat_map(lines).map(|line| line + "\n").collect();
+pub fn text(peers: &[PeerAccess], format: Format) -> String {
+    let lines: String = peers.iter().flat_map(|peer| lines(peer, format)).map(|line| line + "\n").collect();
     if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
-fn lines(access: &PeerAccess) -> Vec<String> {
+fn lines(access: &PeerAccess, format: Format) -> Vec<String> {
     let peer = &access.peer;
-    let list = |items: Vec<String>| if items.is_empty() { "nothing".into() } else { items.join(", ") };
+    let list = |items: Vec<String>| {
+        if items.is_empty() { "nothing".into() } else { long_list::lines(format, items).join(", ") }
+    };
     let reads = access.reads.iter().map(|read| keys(&read.bucket, &read.prefix));
     let reads = reads.chain(access.reads_users.then(|| "users and their secret keys".into()));
     let mut parts = vec![

@@ -1,9 +1,10 @@
 //! The SCANS section of `isthmus status`: the scans and events of each external bucket.
-use crate::cli::output;
+use crate::cli::long_list;
+use crate::cli::output::{self, Format};
 use crate::report::ScanReport;
 
 /// Formats the section, which is empty without external buckets.
-pub(super) fn text(scans: &[ScanReport]) -> String {
+pub(super) fn text(scans: &[ScanReport], format: Format) -> String {
     if scans.is_empty() {
         return String::new();
     }
@@ -19,5 +20,6 @@ pub(super) fn text(scans: &[ScanReport]) -> String {
         ]
     };
     let head = ["SCANS", "LAST", "TOOK", "EVERY", "VERSIONS", "EVENTS", "ERROR"];
-    format!("\n{}\n", output::table(&head, scans.iter().map(row).collect()))
+    let rank = |scan: &ScanReport| (!scan.is_failing(), scan.condition().is_none(), scan.scanned_at);
+    format!("\n{}\n", long_list::table(format, &head, scans, |a, b| rank(a).cmp(&rank(b)), row))
 }

@@ -38,15 +38,24 @@ export async function refresh() {
   labelCells(fresh);
   // Replacing a button while it is pressed would lose the click.
   if (fresh.isEqualNode(live) || live.matches(":active")) return;
+  // The search field keeps what is being typed.
+  const field = live.querySelector("input[type=search]:focus");
+  if (field) fresh.querySelector("input[type=search]")?.replaceWith(field);
   const focused = controls(live).find((control) => control === document.activeElement);
   live.replaceWith(fresh);
+  if (field instanceof HTMLElement) field.focus({ preventScroll: true });
   if (focused) controls(fresh).find((control) => identity(control) === identity(focused))?.focus({ preventScroll: true });
+}
+
+/** Returns the pause between two refreshes. A site with many links asks for a longer one. */
+function refreshMillis() {
+  return 1000 * Number(document.getElementById("live")?.dataset.refreshSeconds) || REFRESH_MILLIS;
 }
 
 async function keepFresh() {
   if (!document.querySelector("#live:not([data-final])")) return;
   if (!document.hidden && !document.querySelector("dialog[open], [aria-busy]")) await refresh();
-  setTimeout(keepFresh, REFRESH_MILLIS);
+  setTimeout(keepFresh, refreshMillis());
 }
 
 /** @param {Element | null} dialog */
@@ -137,4 +146,4 @@ if (location.hash.startsWith("#new-")) {
 }
 open(document.querySelector("dialog[data-opened]"));
 labelCells(document);
-setTimeout(keepFresh, REFRESH_MILLIS);
+setTimeout(keepFresh, refreshMillis());

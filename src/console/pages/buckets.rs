@@ -3,9 +3,11 @@ use super::listing::millis;
 use super::{Reply, Visit, section, settings};
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
+use crate::report::{LinkReport, SiteReport, StoreReport};
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
+use std::collections::HashMap;
 
 const PAGE_BUCKETS: &str = "200";
 
@@ -33,16 +35,21 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let path = url("/", &[("max-buckets", PAGE_BUCKETS), ("continuation-token", visit.params.text("after"))]);
     let (page, store, status) = tokio::join!(
         visit.client.read::<Page>(&path),
-        visit.section("admin:ServerInfo", "/store", &[]),
-        visit.section("admin:ServerInfo", "/status", &[]),
+        visit.part::<StoreReport>("admin:ServerInfo", "/store", &[]),
+        visit.part::<SiteReport>("admin:ServerInfo", "/status", &[]),
     );
+    let (store, status) = (store.and_then(Result::ok), status.and_then(Result::ok));
+    let usage: HashMap<_, _> = store.iter().flat_map(|store| &store.buckets).map(|it| (&it.bucket, it)).collect();
+    let mut links: HashMap<&String, Vec<&LinkReport>> = HashMap::new();
+    for link in status.iter().flat_map(|status| &status.links) {
+        links.entry(&link.bucket).or_default().push(link);
+    }
     let row = |bucket: &Bucket| {
-        let is_own = |item: &&serde_json::Value| item["bucket"] == bucket.name;
         json!({
             "name": bucket.name,
             "created": millis(&bucket.creation_date),
-            "usage": store["value"]["buckets"].as_array().and_then(|all| all.iter().find(is_own)),
-            "links": status["value"]["links"].as_array().map(|all| all.iter().filter(is_own).collect::<Vec<_>>()),
+            "usage": usage.get(&bucket.name),
+            "links": status.as_ref().map(|_| links.get(&bucket.name).cloned().unwrap_or_default()),
         })
     };
     let page = page.map(|page| {

@@ -4,6 +4,7 @@ use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use crate::drill::Load;
 use crate::drill::report::{Report, Verdict};
+use crate::report::SiteReport;
 use hyper::Method;
 use serde_json::{Value as Json, json};
 
@@ -12,8 +13,8 @@ const RECOVERY_MILLIS: u64 = 120_000;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let (drills, report) =
-        tokio::try_join!(visit.client.get::<Json>("/drills", &[]), visit.client.get::<Json>("/status", &[]))?;
-    Ok(Reply::Page("drills.html", json!({ "drills": drills, "peers": report["peers"] })))
+        tokio::try_join!(visit.client.get::<Json>("/drills", &[]), visit.client.get::<SiteReport>("/status", &[]))?;
+    Ok(Reply::Page("drills.html", json!({ "drills": drills, "peers": report.peers })))
 }
 
 pub async fn report(visit: &Visit<'_>) -> Result<Reply> {

@@ -87,21 +87,6 @@ pub fn chart(history: &LagHistory) -> Chart {
     Chart { line, area, top: seconds(top), span: seconds(steps as f64 * step_seconds as f64), peak_seconds }
 }
 
-/// Returns the worst lag of all links at each time, in the longest of their steps. One unknown lag makes it unknown.
-pub fn worst(histories: &[LagHistory]) -> LagHistory {
-    let step_seconds = histories.iter().map(|history| history.step_seconds).fold(1, u64::max);
-    let mut lag_seconds = Vec::new();
-    for history in histories {
-        for (age, lag) in (0..).zip(history.lag_seconds.iter().rev()) {
-            let index = (age * history.step_seconds / step_seconds) as usize;
-            lag_seconds.resize(lag_seconds.len().max(index + 1), Some(0.0));
-            lag_seconds[index] = lag.zip(lag_seconds[index]).map(|(own, worst)| own.max(worst));
-        }
-    }
-    lag_seconds.reverse();
-    LagHistory { step_seconds, lag_seconds, ..LagHistory::default() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,7 +98,7 @@ mod tests {
         assert_eq!(chart(&history(30, &[Some(0.0), None, Some(2.0)])).line, "M0.0 100h0M100.0 0h0");
         assert_eq!(chart(&history(30, &[])).line, "");
         let links = [history(10, &[Some(1.0); 3]), history(5, &[None, Some(3.0), Some(0.0)])];
-        assert_eq!(worst(&links), history(10, &[Some(1.0), None, Some(3.0)]));
+        assert_eq!(LagHistory::worst(10, links), history(10, &[Some(1.0), None, Some(3.0)]));
         let live = LinkReport { state: "live".into(), backlog_versions: Some(0), ..LinkReport::default() };
         let synced = LinkReport { lag_seconds: Some(0.0), ..live.clone() };
         assert_eq!(link_state(&synced), (Tone::Good, "In sync"));

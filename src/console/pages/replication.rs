@@ -1,50 +1,91 @@
 //! The overview of replication, the list of what needs attention, and the commands for links.
-use super::{Reply, Visit, lag, section, storage};
+use super::pager::Pager;
+use super::{Reply, Visit, lag, refresh_seconds, section, storage};
 use crate::console::error::Result;
 use crate::report::answer::{ReleaseReport, RetryReport};
+use crate::report::labels::OTHERS;
 use crate::report::resources::LagHistory;
-use crate::report::{LinkReport, SiteReport, verdict};
-use crate::words::count;
-use hyper::Method;
+use crate::report::{LinkReport, SiteReport, summary, verdict};
+use crate::words::{count, some_of};
+use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
+use std::collections::{BTreeSet, HashMap};
 
-/// The overview shows this many links, the worst first.
+/// The overview shows this many links on a page, the worst first.
 const LINKS_MAX: usize = 25;
 /// The number of failed versions, held deletes and conflicts that are listed.
 const ROWS_MAX: usize = 100;
+/// With more failing links, their causes are listed instead.
+const NOTES_MAX: usize = 10;
 
 pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
-    let answers = tokio::try_join!(
-        visit.client.get::<SiteReport>("/status", &[("fresh", "true")]),
-        visit.client.get::<Vec<LagHistory>>("/lag-history", &[]),
-    );
-    let (mut report, histories) = match answers {
+    let mut report = match visit.client.get::<SiteReport>("/status", &[("fresh", "true")]).await {
         // The cause is often a node or a drive, which the store can report by itself.
         Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
-        answers => answers?,
+        answer => answer?,
     };
-    report.links.sort_by_key(|link| std::cmp::Reverse(lag::link_state(link).0));
-    let row = |link: &LinkReport| {
+    let reasons: Vec<String> = report.reasons().into_iter().map(|reason| for_browser(&reason.message)).collect();
+    let links = std::mem::take(&mut report.links);
+    let is_long = links.len() > LINKS_MAX;
+    let mut sorted: Vec<&LinkReport> = links.iter().collect();
+    if is_long {
+        sorted.sort_by(|a, b| summary::worst_first(a, b));
+    } else {
+        // The rows of a short list do not move while their lag changes.
+        sorted.sort_by_key(|link| std::cmp::Reverse(lag::link_state(link).0));
+    }
+    let (shown, pager) = Pager::select(&visit.params, ("/", "page"), LINKS_MAX, sorted, |link, text| {
+        link.rule.contains(text) || link.bucket.contains(text) || link.peer.contains(text)
+    })?;
+    let histories = histories(visit, &shown).await?;
+    let by_link: HashMap<_, _> = histories.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
+    let row = |link: &&LinkReport| {
         let (tone, state) = lag::link_state(link);
-        let own =
-            histories.iter().find(|it| (&it.rule, &it.bucket, &it.peer) == (&link.rule, &link.bucket, &link.peer));
-        let chart = own.map(lag::chart);
+        let chart = by_link.get(&(&link.rule, &link.peer)).copied().map(lag::chart);
         json!({ "link": link, "tone": tone, "state": state, "why": verdict::why(link), "chart": chart })
     };
-    let links = &report.links;
-    let shown = if visit.params.has("all") { links.len() } else { LINKS_MAX };
+    let rows: Vec<Json> = shown.iter().map(row).collect();
+    let step_seconds = histories.iter().map(|history| history.step_seconds).fold(1, u64::max);
+    let causes = if is_long { causes(links.iter()) } else { Vec::new() };
     let values = json!({
-        "report": report,
-        "reasons": report.reasons().into_iter().map(|reason| for_browser(&reason.message)).collect::<Vec<_>>(),
+        "report": { "site": report.site, "peers": report.peers, "conflicts": report.conflicts, "last_drill": report.last_drill },
+        "has_buckets": report.store.as_ref().is_some_and(|store| !store.buckets.is_empty()),
+        "reasons": reasons,
         "outlook": report.store.as_ref().and_then(storage::outlook),
-        "edges": report.peers.iter().map(|peer| lag::edge(peer, links)).collect::<Vec<_>>(),
-        "rows": links.iter().take(shown).map(row).collect::<Vec<_>>(),
-        "chart": lag::chart(&lag::worst(&histories)),
+        "edges": report.peers.iter().map(|peer| lag::edge(peer, &links)).collect::<Vec<_>>(),
+        "links": links.len(),
+        "refresh_seconds": refresh_seconds(links.len()),
+        "causes": causes,
+        "rows": rows,
+        "pager": pager,
+        "chart": lag::chart(&LagHistory::worst(step_seconds, histories)),
         "worst_lag": links.iter().max_by(|one, other| one.by_lag(other)).and_then(|link| link.lag_seconds),
         "backlog_versions": links.iter().map(|link| link.backlog_versions).sum::<Option<u64>>(),
         "backlog_bytes": links.iter().map(|link| link.backlog_bytes).sum::<Option<u64>>(),
     });
     Ok(Reply::Page("overview.html", values))
+}
+
+/// Reads the lag histories of at least these links. Together they include the worst lag of the site.
+async fn histories(visit: &Visit<'_>, links: &[&LinkReport]) -> Result<Vec<LagHistory>> {
+    if links.len() <= LINKS_MAX {
+        let rules = links.iter().fold(OTHERS.to_owned(), |rules, link| rules + "," + &link.rule);
+        match visit.client.get::<Vec<LagHistory>>("/lag-history", &[("rules", &rules)]).await {
+            // A primary node of the previous release refuses the parameter.
+            Err(error) if error.status() == StatusCode::BAD_REQUEST => {}
+            answer => return answer,
+        }
+    }
+    visit.client.get("/lag-history", &[]).await
+}
+
+/// Describes the problems that these links share.
+fn causes<'a>(links: impl Iterator<Item = &'a LinkReport>) -> Vec<Json> {
+    let describe = |summary::Cause { reason, links, worst }: summary::Cause<'_>| {
+        let tone = lag::link_state(worst).0;
+        json!({ "reason": reason, "links": links, "worst": worst, "tone": tone, "why": verdict::why(worst) })
+    };
+    summary::causes(links).into_iter().map(describe).collect()
 }
 
 /// Replaces references to the output of `isthmus status`.
@@ -58,18 +99,40 @@ fn for_browser(message: &str) -> String {
 }
 
 pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
-    let limit = ROWS_MAX.to_string();
-    let query = [("limit", limit.as_str())];
-    let (failed, deletes, conflicts, status) = tokio::join!(
-        visit.client.get::<Json>("/rows", &query),
-        visit.client.get::<Json>("/deletes", &query),
-        visit.client.get::<Json>("/conflicts", &query),
-        visit.section("admin:ServerInfo", "/status", &[]),
+    let (links, status_error) = match visit.part::<SiteReport>("admin:ServerInfo", "/status", &[]).await.transpose() {
+        Ok(report) => (report.map(|report| report.links).unwrap_or_default(), None),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    // The limits apply to each link, so many links with entries fill the page with one entry each.
+    let limit = |entries: fn(&LinkReport) -> u64| {
+        let is_many = links.iter().filter(|link| entries(link) > 0).count() >= ROWS_MAX;
+        if is_many { 1 } else { ROWS_MAX }
+    };
+    let (failed, deletes, conflicts) = tokio::join!(
+        first_rows(visit, "/rows", limit(|link| link.retry_versions + link.parked_versions)),
+        first_rows(visit, "/deletes", limit(|link| link.braked_versions)),
+        first_rows(visit, "/conflicts", ROWS_MAX),
     );
+    let is_failing = |link: &&LinkReport| {
+        !link.conditions.is_empty() || matches!(link.state.as_str(), "blocked" | "stopped" | "peer_down")
+    };
+    let mut failing: Vec<&LinkReport> = links.iter().filter(is_failing).collect();
+    let causes = if failing.len() > NOTES_MAX { causes(failing.drain(..)) } else { Vec::new() };
+    let left_out = links.iter().filter(|link| matches!(link.state.as_str(), "standby" | "blocked" | "stopped" | ""));
+    let left_out: BTreeSet<&String> = left_out.map(|link| &link.rule).collect();
+    let braked: Vec<&LinkReport> = links.iter().filter(|link| link.braked_versions > 0).take(ROWS_MAX).collect();
     let values = json!({
-        "failed": failed?, "deletes": section(deletes), "conflicts": section(conflicts), "status": status, "limit": ROWS_MAX,
+        "failed": failed?, "deletes": section(deletes), "conflicts": section(conflicts), "limit": ROWS_MAX,
+        "status_error": status_error, "failing": failing, "causes": causes, "braked": braked,
+        "left_out": some_of(&Vec::from_iter(left_out), ", "), "refresh_seconds": refresh_seconds(links.len()),
     });
     Ok(Reply::Page("attention.html", values))
+}
+
+async fn first_rows(visit: &Visit<'_>, route: &str, limit: usize) -> Result<Vec<Json>> {
+    let mut rows: Vec<Json> = visit.client.get(route, &[("limit", &limit.to_string())]).await?;
+    rows.truncate(ROWS_MAX);
+    Ok(rows)
 }
 
 pub async fn suspend(visit: &Visit<'_>) -> Result<Reply> {

@@ -1,19 +1,65 @@
 //! The pages for replication rules and for connecting sites.
-use super::{Reply, Visit};
+use super::pager::Pager;
+use super::{Reply, Visit, refresh_seconds};
 use crate::console::error::Result;
-use crate::report::resources::{RuleOutcome, RuleRequest};
+use crate::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use crate::report::transport::TransportReport;
+use crate::report::{LinkReport, SiteReport};
 use hyper::Method;
 use serde_json::{Value as Json, json};
+use std::collections::HashMap;
+
+/// The number of rules, and of incoming grants, on one page.
+const PAGE_ROWS: usize = 50;
+/// The number of rejected resources that are listed.
+const PROBLEMS_MAX: usize = 20;
+/// With more buckets, the name of a new rule's bucket is typed instead of chosen.
+const CHOICES_MAX: usize = 500;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
-    let mut values = resources(visit).await?;
-    values["access"] = visit.client.get("/peer-access", &[]).await?;
+    let (report, mut rules) = resources(visit, "ReplicationRule").await?;
+    let mut access: Vec<Json> = visit.client.get("/peer-access", &[]).await?;
+    let mut links: HashMap<&str, Vec<&LinkReport>> = HashMap::new();
+    for link in &report.links {
+        links.entry(&link.rule).or_default().push(link);
+    }
+    let links_of = |rule: &ResourceReport| links.get(rule.name.as_str()).cloned().unwrap_or_default();
+    rules.sort_by_cached_key(|rule| links.contains_key(rule.name.as_str()));
+    let (rules, pager) = Pager::select(&visit.params, ("/rules", "page"), PAGE_ROWS, rules, |rule, text| {
+        rule.name.contains(text) || links_of(rule).iter().any(|link| link.bucket.contains(text))
+    })?;
+    let mut grants = Vec::new();
+    for (index, peer) in access.iter_mut().enumerate() {
+        peer["reads"].take();
+        if let Json::Array(writes) = peer["writes"].take() {
+            grants.extend(writes.into_iter().map(|grant| (index, grant)));
+        }
+    }
+    let (grants, grant_pager) =
+        Pager::select(&visit.params, ("/rules", "incoming"), PAGE_ROWS, grants, |(_, grant), text| {
+            grant["bucket"].as_str().unwrap_or_default().contains(text)
+        })?;
+    let stores = report.store.iter().filter(|store| store.buckets.len() <= CHOICES_MAX);
+    let values = json!({
+        "peers": report.peers,
+        "problems": report.problems.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
+        "more_problems": report.problems.len().saturating_sub(PROBLEMS_MAX),
+        "rules": rules, "links": rules.iter().map(links_of).collect::<Vec<_>>(), "pager": pager,
+        "access": access, "grants": grants, "grant_pager": grant_pager,
+        "buckets": stores.flat_map(|store| &store.buckets).map(|it| &it.bucket).collect::<Vec<_>>(),
+        "bucket": visit.bucket(),
+        "is_replicated": report.links.iter().any(|link| link.bucket == visit.bucket()),
+    });
     Ok(Reply::Page("rules.html", values))
 }
 
 pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
-    let mut values = resources(visit).await?;
+    let (report, peers) = resources(visit, "Peer").await?;
+    let mut values = json!({
+        "report": { "site": report.site, "peers": report.peers },
+        "resources": peers,
+        "refresh_seconds": refresh_seconds(report.links.len()),
+    });
     // An older replicator lacks the route.
     let transports = visit.client.get::<Vec<TransportReport>>("/transport", &[]).await.unwrap_or_default();
     let facts =
@@ -22,12 +68,14 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::Page("sites.html", values))
 }
 
-async fn resources(visit: &Visit<'_>) -> Result<Json> {
-    let (report, resources) = tokio::try_join!(
-        visit.client.get::<Json>("/status", &[("fresh", "true")]),
-        visit.client.get::<Json>("/resources", &[])
+/// Reads the status, and the resources of one kind.
+async fn resources(visit: &Visit<'_>, kind: &str) -> Result<(SiteReport, Vec<ResourceReport>)> {
+    let (report, mut resources) = tokio::try_join!(
+        visit.client.get::<SiteReport>("/status", &[("fresh", "true")]),
+        visit.client.get::<Vec<ResourceReport>>("/resources", &[])
     )?;
-    Ok(json!({ "report": report, "resources": resources, "bucket": visit.bucket() }))
+    resources.retain(|resource| resource.kind == kind);
+    Ok((report, resources))
 }
 
 /// Creates a rule, or only shows its YAML.

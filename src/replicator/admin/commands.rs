@@ -43,7 +43,17 @@ struct NamedLink {
     destination: Destination,
 }
 
+/// Whether a link has no failed version. Commands for all links skip it, because a question would wake it.
+fn is_drained(link: &LinkReport) -> bool {
+    link.is_pushed_here() && link.backlog_versions == Some(0) && link.retry_versions + link.parked_versions == 0
+}
+
 impl NamedLink {
+    /// The names of its rule and its peer.
+    fn key(&self) -> (String, String) {
+        (self.rule.name.clone(), self.destination.peer.clone())
+    }
+
     /// One of its retry rows, under the names people know.
     fn row_report(&self, row: Row) -> RowReport {
         RowReport {
@@ -106,8 +116,12 @@ impl Commands {
     pub async fn retry(&self, rule: Option<&str>, which: RetryRequest) -> Result<usize, AdminError> {
         let (mut count, mut answered) = (0, 0);
         let named = self.named(rule, None)?;
+        let drained = self.links_where(|link| rule.is_none() && is_drained(link));
         for link in &named {
-            if let Some(versions) = self.links.ask(&link.name, |reply| LinkQuestion::Retry(which.clone(), reply)).await
+            if drained.contains(&link.key()) {
+                answered += 1;
+            } else if let Some(versions) =
+                self.links.ask(&link.name, |reply| LinkQuestion::Retry(which.clone(), reply)).await
             {
                 (count, answered) = (count + versions, answered + 1);
             }
@@ -137,7 +151,11 @@ impl Commands {
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };
+        let without_rows = self.links_where(|link| is_drained(link) || link.state == "standby");
         for link in named {
+            if without_rows.contains(&link.key()) {
+                continue;
+            }
             let rows = self.links.ask(&link.name, |tell| LinkQuestion::Rows(limit.min(ROWS_MAX), tell)).await;
             all.extend(rows.unwrap_or_default().into_iter().map(|row| link.row_report(row)));
         }
@@ -167,8 +185,9 @@ impl Commands {
     pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };
+        let braked = self.links_where(|link| link.braked_since.is_some());
         for link in named {
-            let is_braked = self.reports(std::slice::from_ref(&link)).iter().any(|l| l.braked_since.is_some());
+            let is_braked = braked.contains(&link.key());
             let Some(mut cursor) =
                 (if is_braked { self.links.ask(&link.name, LinkQuestion::Place).await } else { None })
             else {
@@ -288,8 +307,14 @@ impl Commands {
         Ok(links)
     }
 
+    /// Returns the rule and the peer of each link whose report matches.
+    fn links_where(&self, matches: impl Fn(&LinkReport) -> bool) -> BTreeSet<(String, String)> {
+        self.status.reports().into_iter().filter(matches).map(|link| (link.rule, link.peer)).collect()
+    }
+
     fn reports(&self, named: &[NamedLink]) -> Vec<LinkReport> {
-        let is_named = |l: &LinkReport| named.iter().any(|n| n.rule.name == l.rule && n.destination.peer == l.peer);
+        let named: BTreeSet<_> = named.iter().map(NamedLink::key).collect();
+        let is_named = |l: &LinkReport| named.contains(&(l.rule.clone(), l.peer.clone()));
         self.status.reports().into_iter().filter(is_named).collect()
     }
 }

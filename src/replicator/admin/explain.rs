@@ -69,10 +69,11 @@ impl Explainer {
         let links = plan::links(&set, &self.site)
             .into_iter()
             .filter(|(_, view)| view.rule.bucket == bucket && !view.rule.is_import());
+        let reports: Vec<LinkReport> = self.status.reports().into_iter().filter(|l| l.bucket == bucket).collect();
         for (name, view) in links {
             let standings = self.links.ask(&name, |tell| LinkQuestion::Standing(versions.clone(), tell)).await;
             let is_of_link = |l: &LinkReport| l.rule == view.rule.name && l.peer == view.peer.name();
-            let report = self.status.reports().into_iter().find(is_of_link);
+            let report = reports.iter().find(|link| is_of_link(link)).cloned();
             let since = report.as_ref().and_then(|l| l.copies_since);
             let rule = Projection { since, ..Projection::of(&view.settings()) };
             let at_peer = self.at_peer(&name, &view, &rule, key).await;

@@ -13,7 +13,7 @@ use crate::drill::report::Report;
 use crate::drill::trend;
 use crate::replicator::Replicator;
 use crate::report::verdict::{self, backlog, lag};
-use crate::report::{LinkReport, PeerReport, ScanReport, SiteReport, Validity};
+use crate::report::{LinkReport, PeerReport, ScanReport, SiteReport, Validity, summary};
 use crate::words;
 use axum::Router;
 use axum::extract::State;
@@ -34,6 +34,8 @@ const POLICY: &str =
     "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// Most bytes of the table of links, whose hour of lag takes up to 1 kB each.
 const LINKS_BYTES_MAX: usize = 44_000;
+/// A longer table of links follows its totals and causes.
+const LINKS_WITHOUT_TOTALS_MAX: usize = 20;
 /// Most bytes of the table of peers.
 const PEERS_BYTES_MAX: usize = 6_000;
 /// Most peers that are down named under "Needs attention".
@@ -117,7 +119,7 @@ fn html(
 
 fn links(report: &SiteReport, reader: Reader, history: &History) -> String {
     let mut links: Vec<&LinkReport> = report.links.iter().collect();
-    links.sort_by(|a, b| b.by_lag(a));
+    links.sort_by(|a, b| summary::worst_first(a, b));
     let row = |l: &&LinkReport| {
         vec![
             escaped(&l.rule),
@@ -134,13 +136,33 @@ fn links(report: &SiteReport, reader: Reader, history: &History) -> String {
         ]
     };
     let table = Table {
-        caption: "Links, highest lag first",
+        caption: "Links, worst first",
         head: &["Rule", "Bucket", "Peer", "State", "Lag", "Objective", "Last hour", "Backlog", "ETA", "Parked", "Why"],
         bytes_max: LINKS_BYTES_MAX,
         all: links.len() as u64,
+        command: "isthmus status -o wide",
+    };
+    let overview = if links.len() > LINKS_WITHOUT_TOTALS_MAX { totals_and_causes(report) } else { String::new() };
+    overview + &table.with(links.iter().map(row))
+}
+
+fn totals_and_causes(report: &SiteReport) -> String {
+    let totals = format!("<p>{}.</p>", escaped(&summary::totals(&report.links)));
+    let causes = summary::causes(&report.links);
+    if causes.is_empty() {
+        return totals;
+    }
+    let row = |cause: &summary::Cause<'_>| {
+        vec![escaped(cause.reason), escaped(&cause.worst.peer), cause.links.to_string(), escaped(&cause.worst.rule)]
+    };
+    let table = Table {
+        caption: "Causes that links share",
+        head: &["Cause", "Peer", "Links", "Worst rule"],
+        bytes_max: PEERS_BYTES_MAX / 2,
+        all: causes.len() as u64,
         command: "isthmus status",
     };
-    table.with(links.iter().map(row))
+    totals + &table.with(causes.iter().map(row))
 }
 
 /// Time until the backlog is drained, at the speed of the last minute.
@@ -231,9 +253,11 @@ fn scans(scans: &[ScanReport], reader: Reader) -> String {
         head: &["Bucket", "Last scan", "Events", "Why"],
         bytes_max: PEERS_BYTES_MAX,
         all: scans.len() as u64,
-        command: "isthmus status",
+        command: "isthmus status -o wide",
     };
-    table.with(scans.iter().map(row))
+    let mut scans: Vec<&ScanReport> = scans.iter().collect();
+    scans.sort_by_cached_key(|scan| scan.condition().is_none());
+    table.with(scans.into_iter().map(row))
 }
 
 /// Renders the drives of the local store.

@@ -219,7 +219,7 @@ impl Proof {
         let (is_repaired, (key, version_id)) = (reason.is_none(), difference.place());
         let LinkLabels { rule, bucket, peer } = &self.labels;
         tracing::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "Background verification found a version that differs between this site and the peer.");
-        self.metrics.differences.get_or_create(&self.labels).inc();
+        self.metrics.differed(&self.labels, 1);
         self.update(|shown| {
             shown.differences += 1;
             shown.repaired += u64::from(is_repaired);
@@ -238,7 +238,7 @@ impl Proof {
         if !pass.is_proven {
             return;
         }
-        self.metrics.verified.get_or_create(&self.labels).set(pass.began_at as f64 / 1000.0);
+        self.metrics.verified_at(&self.labels, pass.began_at);
         self.update(|shown| shown.verified_at = Some(pass.began_at));
     }
 

@@ -81,6 +81,11 @@ pub(super) const SITE: Section = Section {
             "Number of times the leader Lease changed holder, as last seen by this process. If processes disagree, \
              the higher value is current",
         ),
+        gauge(
+            &["peer_links", "peer_links_owned"],
+            &["peer"],
+            "Links to the peer, and those that this process owns. Only with `compact_metrics`, in place of `link_owned`",
+        ),
         gauge(&["peer_up"], &["peer"], "1 if the peer is reachable"),
         gauge(
             &["certificate_issued_timestamp_seconds", "certificate_expiry_timestamp_seconds"],

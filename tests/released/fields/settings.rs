@@ -211,7 +211,8 @@ fn a_changed_field_changes_exactly_its_setting() {
 #[test]
 fn the_keys_of_a_replicator_mean_the_same_in_role_site() {
     let keys = "{site_name: a, rules_dir: b, kubernetes: {lease: c}, refs_dir: d, journal: e, admin_socket: f, join_token_file: g,
-        peer_listen: '127.0.0.1:1', admin_listen: '127.0.0.1:2', page_token_file: h, proof_pause_seconds: 7, ports_file: i}";
+        peer_listen: '127.0.0.1:1', admin_listen: '127.0.0.1:2', page_token_file: h, proof_pause_seconds: 7, ports_file: i,
+        compact_metrics: true}";
     let names = |map: &Json| map.as_object().expect("a map").keys().cloned().collect::<std::collections::BTreeSet<_>>();
     let dir = tempfile::tempdir().expect("create a directory");
     let [site, replicator] = [(Role::Site, "store: {drives: [d0]}"), (Role::Replicator, "{}")].map(|(role, more)| {

@@ -166,7 +166,7 @@ fn an_ordinary_conflict_is_no_task_and_a_backlog_has_an_end_or_none_that_is_know
     assert!(text.contains("<p>Nothing.</p>") && text.contains("since the process started: 49."), "{text}");
     assert!(text.contains("<td>unknown</td>"), "its backlog does not shrink: {text}");
     (report.links[0].measured_at, report.links[0].backlog_versions) = (1_000, Some(300));
-    history.add_points(&report);
+    history.add_points(&report.links);
     (report.links[0].measured_at, report.links[0].backlog_versions) = (31_000, Some(100));
     assert!(shown(&report, &history).contains("<td>15.0s</td>"));
     report.links[0].backlog_versions = Some(0);
@@ -246,7 +246,7 @@ fn a_thousand_links_with_an_hour_of_lag_and_full_lists_are_a_small_page() {
             .links
             .iter_mut()
             .for_each(|l| l.lag_seconds = l.lag_seconds.map(|lag| 999.0 - lag + f64::from(round % 2)));
-        history.add_points(&report);
+        history.add_points(&report.links);
     }
     report.links[0].parked_versions = 1000;
     let waiting = waiting(1000, &"\"<".repeat(500));
@@ -255,7 +255,9 @@ fn a_thousand_links_with_an_hour_of_lag_and_full_lists_are_a_small_page() {
     println!("{} bytes in {:?}", text.len() + STYLE.len(), began.elapsed());
     assert!(text.len() + STYLE.len() < 100_000, "{}", text.len());
     let more = |command: &str| text.contains(&format!(" more: <code>{command}</code>"));
-    assert!(more("isthmus status") && more("isthmus backlog --parked") && more("isthmus conflicts --limit 1000"));
+    assert!(
+        more("isthmus status -o wide") && more("isthmus backlog --parked") && more("isthmus conflicts --limit 1000")
+    );
     assert!(text.matches("<td>rule-").count() > 30, "some of each are shown");
 }
 
