@@ -2,6 +2,7 @@
 //!
 //! This module defines the events that a reader receives, and merges the logs of several drives into one feed.
 //! `object/feed/changes.rs` does the reads from the drives.
+pub mod activity;
 pub mod backlog;
 pub mod cursor;
 pub mod delivery;

@@ -39,7 +39,8 @@ tokio::task_local! {
 #[derive(Clone)]
 pub struct Workers {
     clock: Arc<dyn Clock>,
-    entries: Arc<Mutex<Vec<Arc<Entry>>>>,
+    /// By order of registration.
+    entries: Arc<Mutex<BTreeMap<u64, Arc<Entry>>>>,
 }
 
 impl Workers {
@@ -56,7 +57,8 @@ impl Workers {
     /// Returns the status of every worker, sorted by name. It never waits for a pass.
     pub fn list(&self) -> Vec<WorkerStatus> {
         let now = Instant::now();
-        let mut all: Vec<_> = lock(&self.entries).iter().map(|entry| entry.record().status(&entry.name, now)).collect();
+        let mut all: Vec<_> =
+            lock(&self.entries).values().map(|entry| entry.record().status(&entry.name, now)).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
@@ -76,6 +78,8 @@ pub fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
 pub struct Worker {
     entry: Arc<Entry>,
     registry: Workers,
+    /// The entry's key in the registry.
+    number: u64,
     is_temporary: bool,
 }
 
@@ -84,8 +88,11 @@ impl Worker {
     pub fn start(name: impl Into<String>) -> Worker {
         let registry = Workers::current();
         let entry = Arc::new(Entry { name: name.into(), clock: registry.clock.clone(), record: Mutex::default() });
-        lock(&registry.entries).push(entry.clone());
-        Worker { entry, registry, is_temporary: false }
+        let mut entries = lock(&registry.entries);
+        let number = entries.last_key_value().map_or(0, |(last, _)| last + 1);
+        entries.insert(number, entry.clone());
+        drop(entries);
+        Worker { entry, registry, number, is_temporary: false }
     }
 
     /// Registers a worker for something that can be removed, such as a bucket. It leaves the list when it ends, unless it
@@ -148,7 +155,7 @@ impl Drop for Worker {
         if std::thread::panicking() {
             self.entry.fail(None, &"the worker's task panicked");
         } else if self.is_temporary || DISMISSED.try_with(|()| ()).is_ok() {
-            lock(&self.registry.entries).retain(|entry| !Arc::ptr_eq(entry, &self.entry));
+            lock(&self.registry.entries).remove(&self.number);
         }
         self.entry.record().end(End::Stopped);
     }

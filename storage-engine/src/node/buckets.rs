@@ -5,6 +5,7 @@ use crate::account::ReadAgain;
 use crate::config::{self, Settings};
 use crate::object::{self, BucketLock, Quota, Versioning};
 use crate::worker::{self, Worker};
+use futures::future::join_all;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -12,6 +13,8 @@ use tokio_util::sync::CancellationToken;
 const QUOTAS_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the store tries to apply the configured buckets that it could not apply at startup.
 const DEFERRED_INTERVAL: Duration = Duration::from_secs(1);
+/// How many buckets are created at once, so that they share the drives' syncs.
+const BUCKETS_AT_ONCE: usize = 64;
 
 /// Returns the configured buckets, including the audit bucket.
 fn configured(settings: &Settings) -> Vec<config::BucketSettings> {
@@ -27,9 +30,19 @@ impl StoreNode {
     /// Creates or updates the configured buckets. Returns those that have to wait, because drives are offline or full.
     pub(super) async fn make_buckets(&self, settings: &Settings) -> Result<Vec<config::BucketSettings>, StartError> {
         self.declare_quotas(settings);
-        let mut deferred = Vec::new();
-        for bucket in configured(settings) {
-            match self.make_bucket(&bucket).await {
+        let (buckets, mut results, mut deferred) = (configured(settings), Vec::new(), Vec::new());
+        // The audit bucket comes last, and may also be among the others.
+        let (listed, audit) = buckets.split_at(settings.buckets.len());
+        if listed.len() > BUCKETS_AT_ONCE {
+            // One scan fills the cache. If it fails, so does each bucket.
+            _ = self.objects.buckets().await;
+        }
+        for some in listed.chunks(BUCKETS_AT_ONCE).chain([audit]) {
+            let making: Vec<_> = some.iter().map(|bucket| self.make_bucket(bucket)).collect();
+            results.extend(join_all(making).await);
+        }
+        for (bucket, result) in buckets.into_iter().zip(results) {
+            match result {
                 Ok(()) => {}
                 Err(error) if self.must_wait(&error) => {
                     tracing::warn!(
@@ -104,7 +117,9 @@ impl StoreNode {
     async fn ensure_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         let config::BucketSettings { name, versioning, object_lock, .. } = bucket;
         let state = if *versioning { Versioning::Enabled } else { Versioning::Unversioned };
+        let exists = self.objects.has_bucket(name).await;
         let made = match object_lock {
+            _ if exists => Err(object::Error::BucketExists),
             true => self.objects.create_locked_bucket(name).await,
             false => self.objects.create_bucket(name, state).await,
         };

@@ -138,6 +138,11 @@ impl Objects {
         self.0.buckets.bucket_to_read(name).await
     }
 
+    /// Whether the bucket is certain to exist.
+    pub(crate) async fn has_bucket(&self, name: &str) -> bool {
+        self.0.buckets.bucket_by_name(name).await.is_ok()
+    }
+
     /// Lists all buckets, sorted by name.
     ///
     /// # Errors
@@ -242,8 +247,18 @@ impl Buckets {
     /// # Errors
     /// [`Error::Unavailable`]. A partial list is never returned.
     pub(super) async fn list(&self) -> Result<Vec<Bucket>, Error> {
+        let generation = match self.cache.list() {
+            // Like a scan, the read fails without a quorum.
+            Ok(all) => return self.system.document(PREFIX).await.map(|_| all),
+            Err(generation) => generation,
+        };
         let documents = self.system.documents(PREFIX).await?;
-        documents.iter().map(|d| from_document(d).map(|held| held.bucket)).collect()
+        let all = documents.iter().map(from_document).collect::<Result<Vec<_>, _>>()?;
+        if all.len() >= CACHED_LIST_MIN {
+            all.iter().for_each(|held| self.system.sets.activity.watch(held.bucket.id, &held.bucket.name));
+            self.cache.learn_all(generation, &all);
+        }
+        Ok(all.into_iter().map(|held| held.bucket).collect())
     }
 
     /// Returns a receiver that is notified whenever a bucket is, or may have been, created, changed or deleted.
@@ -347,6 +362,7 @@ impl Buckets {
         name::check(name).map_err(|_| absent())?;
         let document = self.system.document(&document_key(name)).await?.ok_or_else(absent)?;
         let held = from_document(&document)?;
+        self.system.sets.activity.watch(held.bucket.id, name);
         self.cache.learn(generation, &held);
         Ok(held)
     }
@@ -360,6 +376,8 @@ impl Buckets {
     ) -> Result<Order, Error> {
         // A change that fails keeps the bucket out of the cache, which a refused one need not.
         self.system.sets.check_writable()?;
+        // Declared first, so that readers hear of the change after the cache has dropped the bucket.
+        let _changing = self.system.sets.activity.changing(name);
         let change = self.cache.change(name);
         let swapped = Box::pin(self.system.swap_document(&document_key(name), seen, content)).await;
         if swapped.as_ref().map_or_else(is_race, |_| true) {
@@ -385,6 +403,8 @@ impl Buckets {
     }
 }
 
+/// A shorter list of buckets is cheap to read from the drives.
+const CACHED_LIST_MIN: usize = 32;
 const PREFIX: &str = "bucket/";
 /// Fields of the document.
 const ID: &str = "id";

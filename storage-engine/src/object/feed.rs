@@ -1,4 +1,5 @@
 //! Serves the change feed of a bucket, and tracks its consumers and what they have delivered.
+mod activity;
 mod backlog;
 mod changes;
 pub(super) mod consumer;
@@ -21,10 +22,12 @@ pub(super) struct Feed {
     turn: AtomicUsize,
     /// The cache of replication destinations and consumer progress.
     deliveries: DeliveryCache,
+    activity: activity::Served,
 }
 
 impl Feed {
     pub(super) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>) -> Self {
-        Feed { sets, system, turn: AtomicUsize::default(), deliveries: DeliveryCache::default() }
+        let (turn, deliveries, activity) = Default::default();
+        Feed { sets, system, turn, deliveries, activity }
     }
 }

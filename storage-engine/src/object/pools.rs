@@ -35,6 +35,7 @@ use super::set::ErasureSet;
 use super::set::pins::Pins;
 use crate::clock::HlcClock;
 use crate::drive::Count;
+use crate::feed::activity::ActivityLog;
 use crate::metrics::Metrics;
 use crate::record::BucketId;
 use crate::worker;
@@ -72,6 +73,7 @@ pub(crate) struct Sets {
     pub(super) metrics: Arc<Metrics>,
     /// The blobs that are being read or written in any set.
     pub(super) pins: Pins,
+    pub(super) activity: Arc<ActivityLog>,
     view: watch::Sender<Arc<View>>,
     /// The views that were replaced, and that operations may still use.
     earlier: Mutex<Vec<Weak<View>>>,
@@ -89,7 +91,9 @@ impl Sets {
     pub(super) fn new(pools: Vec<Pool<ErasureSet>>) -> Sets {
         let first = &pools[0].sets[0];
         let (clock, metrics, pins) = (first.clock.clone(), first.metrics.clone(), Pins::default());
-        let attached = pools.into_iter().map(|pool| pool.map(|id, set| Arc::new(set.in_pool(id, pins.clone()))));
+        let activity = first.activity.clone();
+        let attached =
+            pools.into_iter().map(|pool| pool.map(|id, set| Arc::new(set.in_pool(id, pins.clone(), activity.clone()))));
         Sets {
             view: watch::Sender::new(Arc::new(View::new(attached.collect(), None))),
             earlier: Mutex::default(),
@@ -101,6 +105,7 @@ impl Sets {
             clock,
             metrics,
             pins,
+            activity,
         }
     }
 

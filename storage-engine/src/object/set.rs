@@ -39,6 +39,7 @@ use crate::clock::HlcClock;
 use crate::drive::interface::StoreDrive;
 use crate::drive::{Count, DriveSlot};
 use crate::erasure::code::{self, Code};
+use crate::feed::activity::ActivityLog;
 use crate::feed::backlog::QuietSpans;
 use crate::feed::sets::SetId;
 use crate::feed::sightings::Sightings;
@@ -119,6 +120,8 @@ pub(crate) struct ErasureSet {
     sightings: Mutex<Sightings>,
     /// Log ranges that are known to contain no backlog for a reader.
     quiet: Mutex<QuietSpans>,
+    /// The store's log of changed buckets.
+    pub(super) activity: Arc<ActivityLog>,
     /// Notified when the set's damaged versions may have been restored or deleted.
     pub(super) review: Notify,
 }
@@ -141,6 +144,7 @@ impl ErasureSet {
             last_capacity: Default::default(),
             sightings: Mutex::default(),
             quiet: Mutex::default(),
+            activity: Arc::default(),
             review: Notify::new(),
             nodes: None,
             code: Code::new(quorum.k, parity).map(Arc::new),
@@ -170,9 +174,9 @@ impl ErasureSet {
         ErasureSet { slots, ..ErasureSet::new(drives, parity, clock, metrics) }
     }
 
-    /// Gives the set its place in a store, and the pins that all of the store's sets share.
-    pub(super) fn in_pool(self, id: SetId, pins: Pins) -> Self {
-        ErasureSet { id, pins, ..self }
+    /// Gives the set its place in a store, and the state that all of the store's sets share.
+    pub(super) fn in_pool(self, id: SetId, pins: Pins, activity: Arc<ActivityLog>) -> Self {
+        ErasureSet { id, pins, activity, ..self }
     }
 
     /// Returns the number by which reports and logs know the drive in a slot.

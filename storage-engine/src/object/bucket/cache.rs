@@ -3,6 +3,7 @@
 //! It relies on every bucket change going through this process, which invalidates the entry before acknowledging the
 //! change. Updates are always checked against the drives, never against the cache.
 use super::state::StoredBucket;
+use crate::object::Bucket;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
@@ -27,6 +28,10 @@ struct CachedBuckets {
     /// Buckets with a change of unknown outcome (it failed, or its request was dropped), and its generation. It may
     /// still take effect, so they are not cached until a later change has excluded it.
     doubtful: BTreeMap<String, u64>,
+    /// The generation at which `buckets` held every bucket.
+    complete_at: Option<u64>,
+    /// The number of changes in progress.
+    changing: usize,
 }
 
 /// A bucket change in progress. If it is dropped without [`end`](PendingChange::end), its outcome is treated as
@@ -63,9 +68,28 @@ impl BucketCache {
         known.buckets.insert(name.clone(), held.clone());
     }
 
+    /// Returns all buckets, sorted by name, or the generation to pass to [`learn_all`](BucketCache::learn_all).
+    pub(super) fn list(&self) -> Result<Vec<Bucket>, u64> {
+        let known = self.lock();
+        // A bucket that is being created can already take writes, so healing and garbage collection must see it.
+        let is_complete = known.complete_at == Some(known.generation) && known.changing == 0;
+        is_complete.then(|| known.buckets.values().map(|held| held.bucket.clone()).collect()).ok_or(known.generation)
+    }
+
+    /// Caches all buckets, under the conditions of [`learn`](BucketCache::learn).
+    pub(super) fn learn_all(&self, generation: u64, all: &[StoredBucket]) {
+        let mut known = self.lock();
+        if known.generation == generation && known.doubtful.is_empty() && all.len() < CACHED_BUCKETS_MAX {
+            known.buckets = all.iter().map(|held| (held.bucket.name.clone(), held.clone())).collect();
+            known.complete_at = Some(generation);
+        }
+    }
+
     /// Invalidates a bucket's entry. Call this before changing the bucket.
     pub(crate) fn change<'c>(&'c self, name: &'c str) -> PendingChange<'c> {
-        PendingChange { cache: self, name, began: self.lock().generation, has_ended: false }
+        let mut known = self.lock();
+        known.changing += 1;
+        PendingChange { cache: self, name, began: known.generation, has_ended: false }
     }
 
     /// Returns a receiver that is notified whenever a bucket is, or may have been, created, changed or deleted.
@@ -91,6 +115,7 @@ impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
         let mut known = self.cache.lock();
         known.generation += 1;
+        known.changing -= 1;
         known.buckets.remove(self.name);
         if !self.has_ended {
             let now = known.generation;
@@ -109,7 +134,7 @@ impl Drop for PendingChange<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object::{Bucket, Quota, Versioning};
+    use crate::object::{Quota, Versioning};
     use crate::record::BucketId;
     use crate::version::{Hlc, Order, Origin, VersionId};
 
@@ -133,6 +158,22 @@ mod tests {
             order: Order { hlc: Hlc::from_millis(millis), origin: Origin::new("a"), version_id: VersionId::NULL },
             is_marked: false,
         }
+    }
+
+    #[test]
+    fn the_list_is_served_only_while_no_bucket_can_be_missing() {
+        let cache = BucketCache::default();
+        let learn = || cache.learn_all(cache.list().unwrap_err(), &[held(1)]);
+        learn();
+        assert_eq!(cache.list().unwrap().len(), 1);
+        let creation = cache.change("new");
+        learn();
+        drop(creation);
+        learn();
+        assert!(cache.list().is_err(), "the creation may still take effect");
+        cache.change("new").end();
+        learn();
+        assert!(cache.list().is_ok());
     }
 
     #[test]

@@ -192,6 +192,7 @@ impl Objects {
                 let why = format!("the bucket's {} exceeds the limit of {TEXT_BYTES_MAX} bytes", kind.name());
                 return Err(Error::Invalid(why));
             }
+            let _changing = self.0.sets.activity.changing(name);
             let seen = held.map(|(_, order)| order);
             let swapped =
                 self.0.system.swap_document(&key(bucket.id, kind), seen.as_ref(), Some(&write(&document))).await;

@@ -28,8 +28,9 @@ impl Objects {
     ///
     /// # Errors
     /// Fails if `cursor` has expired ([`Error::Expired`]), too few drives answer, or the bucket does not exist.
-    pub async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
-        let bucket = self.bucket(bucket).await?.id;
+    pub async fn backlog(&self, name: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
+        let bucket = self.bucket(name).await?.id;
+        self.0.sets.activity.watch(bucket, name);
         let Resumed { positions, rest } = Resumed::new(&*self.0.sets.ready().await?, cursor)?;
         let has_pools = positions.len() > 1 || !rest.retired.is_empty();
         let parts = positions

@@ -55,9 +55,14 @@ impl Objects {
     /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
         let mut found = Vec::new();
+        let documents = self.0.system.documents(PREFIX).await?;
         for bucket in self.buckets().await? {
-            for document in self.0.system.documents(&prefix(bucket.id)).await? {
-                let Consumer { name, floor, keeps_versioning, .. } = from_document(bucket.id, &document);
+            let prefix = prefix(bucket.id);
+            let [first, end] = [false, true].map(|includes_own| {
+                documents.partition_point(|it| it.key < prefix || includes_own && it.key.starts_with(&prefix))
+            });
+            for document in &documents[first..end] {
+                let Consumer { name, floor, keeps_versioning, .. } = from_document(bucket.id, document);
                 let waits = match self.backlog(&bucket.name, floor.as_ref(), &Interest::default()).await {
                     // A floor that this store does not know counts as nothing read.
                     Err(Error::Expired) => self.backlog(&bucket.name, None, &Interest::default()).await?,
@@ -217,7 +222,7 @@ impl Feed {
         let documents = self.system.documents(PREFIX).await?;
         let kept: BTreeSet<String> = buckets.list().await?.into_iter().map(|bucket| prefix(bucket.id)).collect();
         for SystemDocument { key, order, .. } in documents {
-            if !kept.iter().any(|prefix| key.starts_with(prefix)) {
+            if key.get(..prefix(BucketId::SYSTEM).len()).is_none_or(|prefix| !kept.contains(prefix)) {
                 match self.system.swap_document(&key, Some(&order), None).await {
                     Err(err) if !is_race(&err) => return Err(err),
                     _ => {}

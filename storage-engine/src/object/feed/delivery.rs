@@ -15,6 +15,7 @@ use crate::object::set::ErasureSet;
 use crate::object::system::document::DocumentContent;
 use crate::object::{Error, Objects, OpenedVersion};
 use crate::record::{BucketId, Record};
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,6 +25,9 @@ use tokio::time::{Instant, timeout_at};
 const PREFIX: &str = "destinations/";
 /// The field of the system object that holds the list, as JSON.
 const FIELD: &str = "list";
+
+/// How many lists are written at once, so that they share the drives' syncs.
+const WRITES_AT_ONCE: usize = 64;
 
 /// How long a request waits for drives to say where they logged a version. A hung drive must not hold up a read.
 const LOCATE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -35,8 +39,8 @@ pub(crate) struct DeliveryCache {
     destinations: Mutex<Option<BTreeMap<String, Arc<[Destination]>>>>,
     /// Held while the destinations are read from the drives.
     loading: tokio::sync::Mutex<()>,
-    /// Held while the destinations are written to the drives.
-    saving: tokio::sync::Mutex<()>,
+    /// Held while the destinations are written to the drives. True if the drives are known to have the cached lists.
+    saving: tokio::sync::Mutex<bool>,
     progress: Mutex<BTreeMap<BucketId, BucketProgress>>,
 }
 
@@ -57,7 +61,7 @@ impl DeliveryCache {
     fn set_destinations(&self, all: Destinations, replaces: bool) {
         let mut known = lock(&self.destinations);
         if replaces || known.is_none() {
-            *known = Some(all.into_iter().map(|(bucket, list)| (bucket, list.into())).collect());
+            *known = Some(shared(all));
         }
     }
 
@@ -81,6 +85,10 @@ impl BucketProgress {
     }
 }
 
+fn shared(all: Destinations) -> BTreeMap<String, Arc<[Destination]>> {
+    all.into_iter().map(|(bucket, list)| (bucket, list.into())).collect()
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing panics while the lock is held, and every state is valid.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -93,26 +101,25 @@ impl Objects {
     /// [`Error::Unavailable`], [`Error::Full`]: the change applies, but may be lost at a restart; call again.
     pub async fn set_destinations(&self, mut all: Destinations) -> Result<(), Error> {
         all.retain(|_, list| !list.is_empty());
-        let _saving = self.0.feed.deliveries.saving.lock().await;
+        let deliveries = &self.0.feed.deliveries;
+        let mut is_saved = deliveries.saving.lock().await;
         self.prepare_roles(&all).await?;
         self.prepare_synchronous(&all).await?;
-        self.0.feed.deliveries.set_destinations(all.clone(), true);
-        let stored = self.0.system.documents(PREFIX).await?;
-        let entry = |(bucket, list): (&String, &Vec<Destination>)| {
-            let list = serde_json::to_string(list).expect("all map keys are strings");
-            (format!("{PREFIX}{bucket}"), BTreeMap::from([(FIELD.to_owned(), list)]))
+        let cached = lock(&deliveries.destinations).clone();
+        let cached = cached.filter(|_| std::mem::take(&mut *is_saved));
+        deliveries.set_destinations(all.clone(), true);
+        let stored = match cached {
+            Some(cached) => cached,
+            None => shared(self.0.feed.read_destinations().await?),
         };
-        let mut wanted: BTreeMap<_, _> = all.iter().map(entry).collect();
-        for document in stored {
-            match wanted.get(&document.key) {
-                None => drop(self.0.system.swap_document(&document.key, Some(&document.order), None).await?),
-                Some(fields) if *fields == document.content.fields => drop(wanted.remove(&document.key)),
-                Some(_) => {}
-            }
+        let removed = stored.keys().filter(|bucket| !all.contains_key(*bucket));
+        let changed = all.keys().filter(|bucket| stored.get(*bucket).is_none_or(|list| list[..] != all[*bucket][..]));
+        let buckets: Vec<&String> = removed.chain(changed).collect();
+        for some in buckets.chunks(WRITES_AT_ONCE) {
+            let writes: Vec<_> = some.iter().map(|bucket| self.0.feed.write_destinations(bucket, &all)).collect();
+            join_all(writes).await.into_iter().collect::<Result<(), Error>>()?;
         }
-        for (key, fields) in wanted {
-            self.0.system.put_document(&key, &DocumentContent { fields, ..DocumentContent::default() }).await?;
-        }
+        *is_saved = true;
         Ok(())
     }
 
@@ -151,14 +158,32 @@ impl Feed {
     async fn load_destinations(&self, bucket: &str) -> Result<Option<Arc<[Destination]>>, Error> {
         let _loading = self.deliveries.loading.lock().await;
         if self.deliveries.destinations(bucket).is_none() {
-            // A list that cannot be decoded is left out until the replicator writes it again.
-            let decoded = self.system.documents(PREFIX).await?.into_iter().filter_map(|document| {
-                let list = serde_json::from_str(document.content.fields.get(FIELD)?).ok()?;
-                Some((document.key.strip_prefix(PREFIX)?.to_owned(), list))
-            });
-            self.deliveries.set_destinations(decoded.collect(), false);
+            let stored = self.read_destinations().await?;
+            self.deliveries.set_destinations(stored, false);
         }
         Ok(self.deliveries.destinations(bucket).flatten())
+    }
+
+    /// Reads all lists from the drives. One that cannot be decoded is left out until the replicator writes it again.
+    async fn read_destinations(&self) -> Result<Destinations, Error> {
+        let decoded = self.system.documents(PREFIX).await?.into_iter().filter_map(|document| {
+            let list = serde_json::from_str(document.content.fields.get(FIELD)?).ok()?;
+            Some((document.key.strip_prefix(PREFIX)?.to_owned(), list))
+        });
+        Ok(decoded.collect())
+    }
+
+    /// Saves the list that `all` has for a bucket, or deletes the saved one if it has none.
+    async fn write_destinations(&self, bucket: &str, all: &Destinations) -> Result<(), Error> {
+        let key = format!("{PREFIX}{bucket}");
+        if let Some(list) = all.get(bucket) {
+            let list = serde_json::to_string(list).expect("all map keys are strings");
+            let fields = BTreeMap::from([(FIELD.to_owned(), list)]);
+            self.system.put_document(&key, &DocumentContent { fields, ..DocumentContent::default() }).await?;
+        } else if let Some(saved) = self.system.document(&key).await? {
+            self.system.swap_document(&key, Some(&saved.order), None).await?;
+        }
+        Ok(())
     }
 
     /// The reports of the consumers of a bucket.

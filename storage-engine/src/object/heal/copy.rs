@@ -188,6 +188,7 @@ impl Copier {
     }
 
     async fn tell(&self, drive: &dyn StoreDrive, record: &Record, op: DriveOp) -> Result<DriveVerdict, CopyError> {
+        let _writing = self.set.activity.writing(record.bucket);
         loop {
             let (epoch, bucket, key) = (self.set.epoch(), record.bucket, record.key().to_owned());
             match drive.call(DriveRequest { epoch, bucket, key, op: op.clone() }).await?.verdict {

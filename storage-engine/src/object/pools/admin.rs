@@ -50,7 +50,7 @@ impl Objects {
         let pool = pool.map(|id, opened| {
             let set = ErasureSet::in_slots(opened.slots, opened.parity, sets.clock.clone(), sets.metrics.clone());
             set.drives.iter().for_each(|drive| sets.clock.observe(drive.ceiling()));
-            Arc::new(set.in_pool(id, sets.pins.clone()))
+            Arc::new(set.in_pool(id, sets.pins.clone(), sets.activity.clone()))
         });
         sets.publish(|view| {
             // A pool that was missing may have a newer map, or may have been emptied.

@@ -447,8 +447,11 @@ impl ErasureSet {
                 continue;
             }
             let request = DriveRequest { epoch, bucket, key: key.to_owned(), op: op(slot) };
-            let drive = drive.clone();
-            let call: DriveCall = Box::pin(async move { (slot, drive.call(request).await) });
+            let (drive, writing) = (drive.clone(), self.activity.writing(bucket));
+            let call: DriveCall = Box::pin(async move {
+                let _writing = writing;
+                (slot, drive.call(request).await)
+            });
             calls.push(if in_order.is_some() { started(call) } else { call });
         }
         Fanout { calls, epoch, tally, full: 0, refuse_held: false, is_abort_refused: false, why: None }
