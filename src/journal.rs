@@ -21,6 +21,7 @@ use crate::link::{Checkpoint, Record, Row};
 use crate::report::JournalReport;
 use crate::report::cause::{Failure, JournalCause};
 use async_trait::async_trait;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,6 +165,11 @@ pub trait Journal: Send + Sync + 'static {
         held: &[(LinkId, u64)],
         lease: Duration,
     ) -> Result<Renewed, Error>;
+    /// Returns links whose leases are held, with their holders, and updates the opaque `revision`. Returns `None` if they have not
+    /// changed since that revision. A journal may leave links out, which makes their standby processes try to claim them.
+    async fn owners(&self, _revision: &mut String) -> Result<Option<BTreeMap<LinkId, String>>, Error> {
+        Ok(Some(BTreeMap::new()))
+    }
     /// Releases a link's lease, so that another process can acquire it immediately.
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error>;
     /// Loads a link's checkpoint and up to `limit` retry rows (records of failed versions), earliest due first.

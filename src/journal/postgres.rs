@@ -21,6 +21,7 @@ use backon::{ExponentialBuilder, Retryable};
 use sqlx::migrate::MigrateError;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, PgRow, PgSslMode};
 use sqlx::{Connection, Row as _};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -315,6 +316,16 @@ impl Journal for PostgresJournal {
         lease: Duration,
     ) -> Result<Renewed, Error> {
         self.attempt(|| owner::renew(&self.pool, holder, links_wanted, held, lease)).await
+    }
+
+    async fn owners(&self, revision: &mut String) -> Result<Option<BTreeMap<LinkId, String>>, Error> {
+        let current = self.attempt(|| owner::revision(&self.pool)).await?;
+        if current == *revision {
+            return Ok(None);
+        }
+        let owners = self.attempt(|| owner::all(&self.pool)).await?;
+        *revision = current;
+        Ok(Some(owners))
     }
 
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {

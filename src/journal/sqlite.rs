@@ -2,8 +2,9 @@
 //!
 //! Because no second process can open the file, every ownership claim succeeds and renewals write nothing. Each write
 //! transaction still checks the link's epoch. Queries run on the connection's own thread and never block the async
-//! runtime. Cancelling a future rolls back its transaction.
+//! runtime. A cancelled call takes effect entirely or not at all.
 mod foreign;
+mod writes;
 
 use super::catalog::Catalogs;
 use super::catalog::sql::SqliteCatalogs;
@@ -18,13 +19,15 @@ use sqlx::sqlite::{
     SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqliteLockingMode, SqliteRow, SqliteSynchronous,
 };
 use sqlx::{Connection, QueryBuilder, Row as _, Sqlite};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use storage_engine::drive::disk;
 use storage_engine::feed::Cursor;
 use storage_engine::version::VersionId;
 use tokio::sync::Mutex;
+use writes::{Write, Writes};
 
 pub(super) const MIGRATIONS: [(&str, &str); 6] = [
     ("0001_links", include_str!("migrations/sqlite/0001_links.sql")),
@@ -49,6 +52,9 @@ const WAL_BYTES_MAX: u64 = 8 << 20;
 pub struct SqliteJournal {
     path: PathBuf,
     connection: Arc<Mutex<SqliteConnection>>,
+    writes: Writes,
+    /// The epochs of the links that are claimed, which spare each renewal a query per link.
+    epochs: std::sync::Mutex<HashMap<LinkId, u64>>,
 }
 
 impl SqliteJournal {
@@ -79,10 +85,32 @@ impl SqliteJournal {
             migrated = SqliteCatalogs::migrator().run(&mut connection).await;
         }
         match migrated {
-            Ok(()) => Ok(SqliteJournal { path: path.to_owned(), connection: Arc::new(Mutex::new(connection)) }),
+            Ok(()) => Ok(SqliteJournal {
+                path: path.to_owned(),
+                connection: Arc::new(Mutex::new(connection)),
+                writes: Writes::default(),
+                epochs: Default::default(),
+            }),
             Err(MigrateError::Execute(e) | MigrateError::ExecuteMigration(e, _)) => Err(with_path(e)),
             Err(other) => Err(Error::Unusable(format!("{}: {other}", path.display()))),
         }
+    }
+
+    async fn write(&self, write: Write) -> Result<u64, Error> {
+        self.writes.run(&self.connection, write).await
+    }
+
+    fn epochs(&self) -> MutexGuard<'_, HashMap<LinkId, u64>> {
+        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails unless this is the link's current epoch.
+    async fn check_epoch(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
+        if self.epochs().get(link) == Some(&epoch) {
+            return Ok(());
+        }
+        let mut db = self.connection.lock().await;
+        owned(&mut db, link, epoch).await.map(drop)
     }
 }
 
@@ -227,30 +255,19 @@ async fn upsert_rows(db: &mut SqliteConnection, link: i64, rows: &[Row]) -> Resu
 #[async_trait]
 impl Journal for SqliteJournal {
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
-        let mut db = self.connection.lock().await;
-        let mut tx = db.begin().await?;
-        let current = find(&mut tx, link).await?.map_or(0, |(_, epoch)| epoch);
-        let epoch = super::next_epoch(current, terms.at_least)?;
-        sqlx::query(
-            "INSERT INTO link (rule, bucket, peer, holder, epoch) VALUES (?, ?, ?, ?, ?)
-             ON CONFLICT (rule, bucket, peer) DO UPDATE SET holder = excluded.holder, epoch = excluded.epoch",
-        )
-        .bind(&link.rule)
-        .bind(&link.bucket)
-        .bind(&link.peer)
-        .bind(holder)
-        .bind(int(epoch))
-        .execute(&mut *tx)
-        .await?;
-        tx.commit().await?;
+        self.epochs().remove(link);
+        let epoch =
+            self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: terms.at_least }).await?;
+        self.epochs().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
         Ok(Claim::Owned { epoch })
     }
 
     async fn renew(&self, _: &str, _: u64, held: &[(LinkId, u64)], _: Duration) -> Result<Renewed, Error> {
-        let mut db = self.connection.lock().await;
+        // A journal that hangs must not keep leases alive.
+        drop(self.connection.lock().await);
         let mut kept = Vec::new();
         for (link, epoch) in held {
-            if owned(&mut db, link, *epoch).await.is_ok() {
+            if self.check_epoch(link, *epoch).await.is_ok() {
                 kept.push(link.clone());
             }
         }
@@ -258,8 +275,9 @@ impl Journal for SqliteJournal {
     }
 
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
-        let mut db = self.connection.lock().await;
-        owned(&mut db, link, epoch).await.map(drop)
+        self.check_epoch(link, epoch).await?;
+        self.epochs().remove(link);
+        Ok(())
     }
 
     async fn load(&self, link: &LinkId, limit: usize) -> Result<(Option<Checkpoint>, Vec<Row>), Error> {
@@ -284,14 +302,7 @@ impl Journal for SqliteJournal {
     }
 
     async fn record(&self, link: &LinkId, epoch: u64, record: &Record) -> Result<(), Error> {
-        let mut db = self.connection.lock().await;
-        let mut tx = db.begin().await?;
-        let id = owned(&mut tx, link, epoch).await?;
-        put_checkpoint(&mut tx, id, &record.checkpoint).await?;
-        delete_rows(&mut tx, id, record).await?;
-        upsert_rows(&mut tx, id, &record.upserts).await?;
-        tx.commit().await?;
-        Ok(())
+        self.write(Write::Record { link: link.clone(), epoch, record: Box::new(record.clone()) }).await.map(drop)
     }
 
     async fn release(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
@@ -377,15 +388,8 @@ impl Journal for SqliteJournal {
         if known >= epoch {
             return Ok(known);
         }
-        let row = sqlx::query(
-            "INSERT INTO inbound_epoch (incoming, epoch) VALUES (?, ?)
-             ON CONFLICT (incoming) DO UPDATE SET epoch = max(epoch, excluded.epoch) RETURNING epoch",
-        )
-        .bind(incoming)
-        .bind(int(epoch))
-        .fetch_one(&mut *db)
-        .await?;
-        uint(&row, "epoch")
+        drop(db);
+        self.write(Write::Epoch { incoming: incoming.into(), epoch }).await
     }
 
     async fn add_conflict(&self, conflict: &Conflict) -> Result<(), Error> {
@@ -452,17 +456,7 @@ impl Journal for SqliteJournal {
     }
 
     async fn accept_spec(&self, document: &str, generation: u64, spec: &str) -> Result<(), Error> {
-        let mut db = self.connection.lock().await;
-        sqlx::query(
-            "INSERT INTO accepted_spec (document, generation, spec) VALUES (?, ?, ?)
-             ON CONFLICT (document) DO UPDATE SET generation = excluded.generation, spec = excluded.spec",
-        )
-        .bind(document)
-        .bind(int(generation))
-        .bind(spec)
-        .execute(&mut *db)
-        .await?;
-        Ok(())
+        self.write(Write::Spec { document: document.into(), generation, spec: spec.into() }).await.map(drop)
     }
 
     async fn verb_states(&self) -> Result<Vec<(String, String)>, Error> {
@@ -472,18 +466,7 @@ impl Journal for SqliteJournal {
     }
 
     async fn set_verb_state(&self, subject: &str, state: Option<&str>) -> Result<(), Error> {
-        let mut db = self.connection.lock().await;
-        let query = match state {
-            Some(state) => sqlx::query(
-                "INSERT INTO verb_state (subject, state) VALUES (?, ?)
-                 ON CONFLICT (subject) DO UPDATE SET state = excluded.state",
-            )
-            .bind(subject)
-            .bind(state),
-            None => sqlx::query("DELETE FROM verb_state WHERE subject = ?").bind(subject),
-        };
-        query.execute(&mut *db).await?;
-        Ok(())
+        self.write(Write::State { subject: subject.into(), state: state.map(String::from) }).await.map(drop)
     }
 
     fn catalogs(&self) -> Arc<dyn Catalogs> {

@@ -8,6 +8,7 @@ use crate::journal::sql::int;
 use crate::journal::{Claim, ClaimTerms, Error, LinkId, Renewed};
 use sqlx::postgres::{PgConnection, PgPool, PgRow};
 use sqlx::{Connection as _, Row as _};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The SQL here counts in milliseconds.
@@ -144,6 +145,24 @@ pub async fn renew(
         |r: &PgRow| Ok(LinkId { rule: r.try_get("rule")?, bucket: r.try_get("bucket")?, peer: r.try_get("peer")? });
     let kept = kept.iter().map(link).collect::<Result<_, sqlx::Error>>()?;
     Ok(Renewed { kept, holders: holders.unsigned_abs() })
+}
+
+/// Returns a text that changes whenever a lease is granted, which raises an epoch, or ends.
+pub async fn revision(pool: &PgPool) -> Result<String, Failure> {
+    let query =
+        "SELECT concat(sum(epoch), '/', count(*) FILTER (WHERE expires > statement_timestamp())) FROM link_owner";
+    Ok(sqlx::query_scalar(query).fetch_one(pool).await?)
+}
+
+/// Returns the links whose leases are held, with their holders.
+pub async fn all(pool: &PgPool) -> Result<BTreeMap<LinkId, String>, Failure> {
+    let rows: Vec<(String, String, String, String)> = sqlx::query_as(
+        "SELECT l.rule, l.bucket, l.peer, o.holder FROM link_owner o JOIN link l ON l.id = o.link
+         WHERE o.expires > statement_timestamp()",
+    )
+    .fetch_all(pool)
+    .await?;
+    Ok(rows.into_iter().map(|(rule, bucket, peer, holder)| (LinkId { rule, bucket, peer }, holder)).collect())
 }
 
 /// Releases the link's lease.

@@ -33,6 +33,21 @@ async fn sqlite_journal_conforms_and_survives_kills() {
 }
 
 #[tokio::test]
+async fn a_fenced_write_does_not_fail_those_that_share_its_commit() {
+    let dir = TempDir::new().unwrap();
+    let journal = SqliteJournal::open(&dir.path().join("journal.sqlite")).await.unwrap();
+    let links = ["a", "b", "c"].map(|rule| LinkId { rule: rule.into(), bucket: "b".into(), peer: "p".into() });
+    let terms = ClaimTerms { at_least: 5, lease: Duration::ZERO, patience: Duration::ZERO };
+    futures::future::try_join_all(links.iter().map(|link| journal.claim(link, "here", terms))).await.unwrap();
+    let record = Record::default();
+    let writes = links.iter().zip([5, 4, 5]).map(|(link, epoch)| journal.record(link, epoch, &record));
+    let results = futures::future::join_all(writes).await;
+    assert!(matches!(results[..], [Ok(()), Err(Error::Fenced { ours: 4, current: 5 }), Ok(())]), "{results:?}");
+    let saved: Vec<_> = journal.links(None).await.unwrap().into_iter().map(|(link, _)| link.rule).collect();
+    assert_eq!(saved, ["a", "c"]);
+}
+
+#[tokio::test]
 async fn second_process_on_the_same_journal_is_refused_with_a_clear_error() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("journal.sqlite");
