@@ -20,6 +20,7 @@ pub use storage_engine::api::{
     BucketInfo, DrillReply, DrillRequest, LostEntry, LostList, RemoteAnswer, RemoteRead, StoreHealth,
 };
 use storage_engine::api::{PoolList, PoolRequest};
+pub use storage_engine::feed::activity::Activity;
 pub use storage_engine::feed::delivery::{Destinations, Progress};
 pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 use storage_engine::object::audit::AuditEntry;
@@ -97,6 +98,11 @@ pub trait Store: Send + Sync + 'static {
         _progress: Progress,
     ) -> Result<(), Error> {
         Err(Error::Invalid("this store does not support replication status".into()))
+    }
+    /// Lists the buckets that may have changed since the response with this token, waiting up to `wait` for one. Returns `None`
+    /// if the store cannot tell. It must fail while the change feed cannot be read.
+    async fn activity(&self, _token: &str, _wait: Duration) -> Result<Option<Activity>, Error> {
+        Ok(None)
     }
     /// Replaces the replication destinations of all buckets, which the store reports to S3 clients.
     async fn set_destinations(&self, _destinations: Destinations) -> Result<(), Error> {

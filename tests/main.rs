@@ -12,6 +12,7 @@ mod hostile;
 mod kube;
 mod local;
 mod manifests;
+mod many_links;
 mod mc;
 mod monitoring;
 mod own_site;

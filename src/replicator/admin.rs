@@ -7,6 +7,7 @@ mod drills;
 pub mod explain;
 pub mod history;
 mod locks;
+mod methods;
 pub mod page;
 mod pools;
 mod requests;

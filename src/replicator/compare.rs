@@ -7,6 +7,7 @@ pub mod content;
 pub mod job;
 pub mod proof;
 pub mod reconcile;
+pub(super) mod schedule;
 #[cfg(test)]
 mod tests;
 pub mod verify;

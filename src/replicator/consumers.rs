@@ -15,7 +15,7 @@ use crate::rule::watch_directory::{LoadedFolder, Snapshot};
 use crate::rule::{Rule, RuleSet};
 use crate::store::{self, ConsumerUsage, LifecycleAnswer, LifecycleQuestion};
 use crate::words::bytes;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::event::receiver_of_consumer;
@@ -26,14 +26,20 @@ use tokio::time::sleep;
 /// Shortest and longest time between two attempts to find consumers that were left behind.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The rule that sends on this link. Whatever a rule of another Site says counts as well.
-fn rule_of<'a>(rules: &'a RuleSet, link: &LinkId) -> Option<&'a Rule> {
-    let peer = link.peer.split('@').next();
-    let is_its = |rule: &&Rule| rule.uid == link.rule && rule.destinations.iter().any(|d| Some(&*d.peer) == peer);
-    rules.rules.values().find(is_its)
+/// Rules by their UIDs.
+type Rules<'a> = HashMap<&'a str, &'a Rule>;
+
+fn by_uid(set: &RuleSet) -> Rules<'_> {
+    set.rules.values().map(|rule| (rule.uid.as_str(), rule)).collect()
 }
 
-fn report(rules: &RuleSet, usage: ConsumerUsage) -> ConsumerReport {
+/// The rule that sends on this link. Whatever a rule of another Site says counts as well.
+fn rule_of<'a>(rules: &Rules<'a>, link: &LinkId) -> Option<&'a Rule> {
+    let peer = link.peer.split('@').next();
+    rules.get(link.rule.as_str()).copied().filter(|rule| rule.destinations.iter().any(|d| Some(&*d.peer) == peer))
+}
+
+fn report(rules: &Rules<'_>, usage: ConsumerUsage) -> ConsumerReport {
     let ConsumerUsage { bucket, name, waits, moved_millis, keeps_versioning } = usage;
     let link = link_of_consumer(&name);
     ConsumerReport {
@@ -56,6 +62,7 @@ fn is_of_drill(usage: &ConsumerUsage) -> bool {
 
 /// Returns the change feed consumers that are not used by any rule, drill or notification target.
 pub(super) fn unneeded(rules: &RuleSet, found: Vec<ConsumerUsage>) -> Vec<ConsumerReport> {
+    let rules = &by_uid(rules);
     let others = found.into_iter().filter(|usage| !is_of_drill(usage));
     let reports = others.map(|usage| report(rules, usage));
     reports.filter(|report| report.rule.is_none() && report.receiver.is_none()).collect()
@@ -99,7 +106,8 @@ impl Consumers {
     /// Fails if the store is unavailable.
     pub async fn list(&self) -> Result<Vec<ConsumerReport>, AdminError> {
         let found = self.shared.store.consumers().await.map_err(|e| AdminError::Unavailable(e.to_string()))?;
-        let rules = &self.rules.borrow().rules;
+        let snapshot = self.rules.borrow();
+        let rules = &by_uid(&snapshot.rules);
         Ok(found.into_iter().map(|usage| report(rules, usage)).collect())
     }
 
@@ -112,7 +120,8 @@ impl Consumers {
             store::Error::NoSuchBucket(_) | store::Error::Invalid(_) => AdminError::from(e),
             e => AdminError::Unavailable(e.to_string()),
         })?;
-        let rules = &self.rules.borrow().rules;
+        let snapshot = self.rules.borrow();
+        let rules = &by_uid(&snapshot.rules);
         let named = |(consumer, count): (String, u64)| {
             let link = link_of_consumer(&consumer);
             let rule = link.as_ref().and_then(|link| rule_of(rules, link));
@@ -232,9 +241,9 @@ impl Consumers {
         let former = LoadedFolder::restore(accepted).snapshot.rules;
         let known = links.iter().map(|link| &link.rule).chain(former.rules.values().map(|rule| &rule.uid));
         let known: BTreeSet<&String> = known.collect();
-        let is_left = |link: &LinkId| {
-            known.contains(&link.rule) && !is_canary(&link.rule) && rule_of(&snapshot.rules, link).is_none()
-        };
+        let active = by_uid(&snapshot.rules);
+        let is_left =
+            |link: &LinkId| known.contains(&link.rule) && !is_canary(&link.rule) && rule_of(&active, link).is_none();
         let registered = self.shared.store.consumers().await?;
         let registered = registered.into_iter().filter_map(|c| Some((link_of_consumer(&c.name)?, c.bucket)));
         let registered: Vec<(LinkId, String)> = registered.filter(|(link, _)| is_left(link)).collect();

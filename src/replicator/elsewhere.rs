@@ -6,32 +6,116 @@ use super::link_status::LinkStatus;
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::run::{consumer_name, recreated};
+use super::signals::{News, Signal, Subscription, lock};
 use crate::drill::is_canary;
 use crate::journal::LinkId;
 use crate::link::{Checkpoint, RowState};
 use crate::report::LinkReport;
-use crate::rule::plan::LinkView;
+use crate::rule::plan::{LinkName, LinkView};
 use crate::store::source::Source;
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 /// How many failed versions of a link are read. The reported number does not exceed it.
 const FAILED_MAX: usize = 1_000;
+/// How many links are measured at once.
+const AT_ONCE: usize = 16;
 
-/// Reports on the links that other processes own. Links whose state cannot be determined are omitted.
-pub(super) async fn reports(shared: &SiteResources, status: &LinkStatus, refill: &Refill) -> Vec<LinkReport> {
-    let standby: Vec<LinkReport> = status.reports().into_iter().filter(|l| l.state == "standby").collect();
-    if standby.is_empty() {
-        return standby;
+type Checkpoints = BTreeMap<LinkId, Checkpoint>;
+
+/// The report of a link without a backlog, which holds until its bucket, rule or checkpoint changes.
+struct Idle {
+    id: LinkId,
+    checkpoint: Option<Checkpoint>,
+    report: LinkReport,
+    signal: Arc<Signal>,
+    _subscription: Subscription<Signal>,
+}
+
+/// Measures the links that other processes own.
+pub(super) struct Elsewhere {
+    shared: SiteResources,
+    status: LinkStatus,
+    refill: Arc<Refill>,
+    idle: Mutex<BTreeMap<LinkName, Idle>>,
+}
+
+impl Elsewhere {
+    pub fn new(shared: SiteResources, status: LinkStatus, refill: Arc<Refill>) -> Self {
+        Elsewhere { shared, status, refill, idle: Mutex::default() }
     }
-    let views = status.links.views();
-    let Ok(checkpoints) = shared.journal.links(None).await else { return Vec::new() };
-    let mut all = Vec::new();
-    for link in standby {
-        let view = views.iter().find(|(_, v)| v.rule.name == link.rule && v.peer.name() == link.peer);
-        if let Some((name, view)) = view {
-            all.extend(measured(shared, &*status.links.source(name), refill, link, view, &checkpoints).await);
+
+    /// Reports on the links. Those whose state cannot be determined are omitted.
+    pub async fn reports(&self) -> Vec<LinkReport> {
+        let Elsewhere { shared, status, .. } = self;
+        if !status.links.has_standby() {
+            lock(&self.idle).clear();
+            return Vec::new();
         }
+        let (activity, now) = (&status.links.activity, shared.clock.now_millis());
+        let is_confirmed = activity.has_many_links() && activity.confirm(now).await;
+        let Ok(checkpoints) = shared.journal.links(None).await else { return Vec::new() };
+        let (checkpoints, views) = (Checkpoints::from_iter(checkpoints), status.links.views());
+        lock(&self.idle).retain(|name, _| is_confirmed && views.contains_key(name));
+        let standby = status.reports().into_iter().filter(|link| link.state == "standby");
+        let mut standby: BTreeMap<_, _> = standby.map(|link| ((link.rule.clone(), link.peer.clone()), link)).collect();
+        let (mut all, mut due) = (Vec::new(), Vec::new());
+        for (name, view) in &views {
+            let Some(link) = standby.remove(&(view.rule.name.clone(), name.peer.clone())) else { continue };
+            match lock(&self.idle).get(name).filter(|idle| idle.holds(view, &checkpoints)) {
+                Some(idle) => all.push(idle.report_at(now, link)),
+                None => due.push((name, view, link)),
+            }
+        }
+        for some in due.chunks(AT_ONCE) {
+            let measuring: Vec<_> =
+                some.iter().map(|(name, view, link)| self.measure(name, view, link, &checkpoints)).collect();
+            all.extend(join_all(measuring).await.into_iter().flatten());
+        }
+        all.sort_by(|a, b| (&a.rule, &a.peer).cmp(&(&b.rule, &b.peer)));
+        super::scans::qualify(&*shared.store, &status.links, all)
     }
-    super::scans::qualify(&*shared.store, &status.links, all)
+
+    async fn measure(
+        &self,
+        name: &LinkName,
+        view: &LinkView,
+        link: &LinkReport,
+        checkpoints: &Checkpoints,
+    ) -> Option<LinkReport> {
+        let (links, signal) = (&self.status.links, Arc::default());
+        let _subscription = links.activity.others.add(&view.rule.bucket, &signal);
+        let source = links.source(name);
+        let bucket = source.bucket(&view.rule.bucket).await.ok()?;
+        let id = LinkId { rule: view.rule.uid.clone(), bucket: bucket.id, peer: view.far_end() };
+        let checkpoint = checkpoints.get(&id).cloned();
+        // A link without a checkpoint is at the beginning of the feed.
+        let position = checkpoint.clone().unwrap_or_default();
+        let report = measured(&self.shared, &*source, &self.refill, link.clone(), view, &id, &position).await?;
+        let has_rows = report.parked_versions + report.retry_versions > 0;
+        if report.backlog_versions == Some(0) && !has_rows && !view.rule.is_import() {
+            lock(&self.idle)
+                .insert(name.clone(), Idle { id, checkpoint, report: report.clone(), signal, _subscription });
+        }
+        Some(report)
+    }
+}
+
+impl Idle {
+    fn holds(&self, view: &LinkView, checkpoints: &Checkpoints) -> bool {
+        self.signal.unread() == News::NONE
+            && self.report.rule_generation == Some(view.rule.generation)
+            && self.id.peer == view.far_end()
+            && checkpoints.get(&self.id) == self.checkpoint.as_ref()
+            && self.checkpoint.as_ref().is_none_or(|checkpoint| !awaits_backfill(view, checkpoint))
+    }
+
+    /// Combines the figures with what this process knows about the link now.
+    fn report_at(&self, now: u64, link: LinkReport) -> LinkReport {
+        let LinkReport { owner, runs_at_owner, suspended, .. } = link;
+        LinkReport { measured_at: now, owner, runs_at_owner, suspended, ..self.report.clone() }
+    }
 }
 
 async fn measured(
@@ -40,23 +124,19 @@ async fn measured(
     refill: &Refill,
     link: LinkReport,
     view: &LinkView,
-    checkpoints: &[(LinkId, Checkpoint)],
+    id: &LinkId,
+    checkpoint: &Checkpoint,
 ) -> Option<LinkReport> {
-    let bucket = source.bucket(&view.rule.bucket).await.ok()?;
-    let id = LinkId { rule: view.rule.uid.clone(), bucket: bucket.id, peer: view.far_end() };
-    // A link without a checkpoint is at the beginning of the feed.
-    let beginning = Checkpoint::default();
-    let checkpoint = checkpoints.iter().find(|(other, _)| *other == id).map_or(&beginning, |(_, saved)| saved);
     let settings = view.settings();
-    let awaits_resync = !refill.compared(&consumer_name(&id)).includes(refill.losses(settings.peer_origin.as_str()));
-    if awaits_resync && !is_canary(&bucket.name) || awaits_backfill(view, checkpoint) {
+    let awaits_resync = !refill.compared(&consumer_name(id)).includes(refill.losses(settings.peer_origin.as_str()));
+    if awaits_resync && !is_canary(&view.rule.bucket) || awaits_backfill(view, checkpoint) {
         return None;
     }
     let now = shared.clock.now_millis();
     // Failed versions lie between the floor and the cursor. Without a floor, they may be anywhere in the feed.
-    let backlog = source.backlog(&bucket.name, checkpoint.floor.as_ref(), &settings.interest()).await.ok()?;
-    let parked_versions = shared.journal.parked(&id).await.ok()?;
-    let (_, failed) = shared.journal.load(&id, FAILED_MAX).await.ok()?;
+    let backlog = source.backlog(&view.rule.bucket, checkpoint.floor.as_ref(), &settings.interest()).await.ok()?;
+    let parked_versions = shared.journal.parked(id).await.ok()?;
+    let (_, failed) = shared.journal.load(id, FAILED_MAX).await.ok()?;
     let compares = checkpoint.reach.as_ref().and_then(|r| r.existing.as_ref()).is_some_and(|e| e.compares);
     let has_pass = checkpoint.reach.as_ref().is_some_and(|reach| reach.existing.is_some());
     let lag = backlog.oldest_pending_since.map_or(0.0, |at| now.saturating_sub(at) as f64 / 1000.0);

@@ -25,6 +25,8 @@ const COMPARISON_POLL: Duration = Duration::from_millis(100);
 const JOURNAL_EVERY: Duration = Duration::from_secs(60);
 /// Time between two looks at the consumers of the store, which counts for each what waits for it.
 const CONSUMERS_EVERY: Duration = Duration::from_secs(60);
+/// A store with many consumers is asked less often.
+const EVERY_PER_CONSUMER: Duration = Duration::from_millis(30);
 
 /// A cached value, which is `None` until it is known. Readers get a copy instead of a lock guard, because a caller that held
 /// the lock and read the value again would deadlock.
@@ -108,8 +110,10 @@ impl Health {
         let consumers = async {
             let worker = Worker::start("health/consumers");
             loop {
-                self.consumers.set(worker.try_pass("Cannot list the change feed consumers.", store.consumers()).await);
-                sleep(CONSUMERS_EVERY).await;
+                let found = worker.try_pass("Cannot list the change feed consumers.", store.consumers()).await;
+                let pause = EVERY_PER_CONSUMER * found.as_ref().map_or(0, |found| found.len() as u32);
+                self.consumers.set(found);
+                sleep(pause.max(CONSUMERS_EVERY)).await;
             }
         };
         let store = async {

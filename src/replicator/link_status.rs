@@ -18,6 +18,9 @@ use tokio::sync::watch;
 
 /// How often a replicator checks whether it has news for the others.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
+/// It looks at every link, so a large site checks less often.
+const SHARE_PER_LINK: Duration = Duration::from_millis(1);
+const SHARE_MAX: Duration = Duration::from_secs(10);
 
 /// The source of link reports for the site's status, admin commands and the checks before a drill.
 #[derive(Clone)]
@@ -50,7 +53,7 @@ impl LinkStatus {
                     self.observations.save(&*shared.journal, shared.claims.holder(), &links, self.clock.now_millis());
                 worker.try_pass("Cannot save the state of the links for the other replicators.", save).await;
             }
-            tokio::time::sleep(SHARE_EVERY).await;
+            tokio::time::sleep(self.links.activity.spread(SHARE_PER_LINK).clamp(SHARE_EVERY, SHARE_MAX)).await;
         }
     }
 

@@ -1,7 +1,9 @@
 //! Starts, updates and stops links when the active resources change. `run.rs` runs a single link.
+use super::activity::{Activity, BucketWatch};
 use super::compare::Comparer;
 use super::compare::buckets::BucketWatcher;
 use super::compare::proof::Proof;
+use super::compare::schedule::{PeerSchedule, Schedule};
 use super::compare::verify::Comparison;
 use super::connections::Connections;
 use super::drill_registry::Drills;
@@ -9,7 +11,7 @@ use super::import::{self, Import, Sources};
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::run::Command;
-use super::run::owner::{self, LinkPath};
+use super::run::owner::{self, LinkPath, Owner};
 use super::run::question::LinkQuestion;
 use super::send::far_end::{Far, FarEnd};
 use super::send::foreign::gate::Gate;
@@ -44,6 +46,7 @@ const LINK_TIMEOUT: Duration = Duration::from_secs(5);
 struct LinkHandle {
     commands: mpsc::Sender<Command>,
     watch: LinkWatch,
+    bucket: Arc<BucketWatch>,
     /// Why the destination is unreachable, if it is.
     trouble: watch::Receiver<Option<Failure<PeerCause>>>,
     /// The journal error that stops the link, if there is one.
@@ -69,7 +72,7 @@ struct Gateway {
 
 impl LinkHandle {
     fn report(&self) -> LinkReport {
-        let report = self.watch.report.borrow().clone();
+        let report = self.bucket.current(|| self.watch.report.borrow().clone());
         let proof = if report.is_pushed_here() { self.proof.borrow().clone() } else { None };
         let (dialect, requests_sent) = match &*self.watch.far_end.borrow() {
             Some(FarEnd::S3(end)) => (Some(end.target.dialect().name().to_string()), Some(end.target.requests_sent())),
@@ -123,6 +126,7 @@ pub(super) struct Links {
     tasks: Tasks,
     /// The bandwidth and transfer limits that the links share.
     pub limits: SiteLimits,
+    pub activity: Arc<Activity>,
     /// The external stores that imports read.
     sources: Sources,
     state: Mutex<State>,
@@ -137,6 +141,8 @@ struct State {
     links: BTreeMap<LinkName, LinkHandle>,
     /// Links that were stopped and may still be draining.
     ending: BTreeMap<LinkName, JoinHandle<()>>,
+    /// By Peer name.
+    bucket_checks: BTreeMap<String, Arc<PeerSchedule>>,
 }
 
 impl Links {
@@ -150,9 +156,9 @@ impl Links {
         comparer: Comparer,
         tasks: Tasks,
     ) -> Self {
-        let (limits, state) = Default::default();
+        let (limits, activity, state) = Default::default();
         let sources = Sources::new(shared.clone(), refs.clone(), tasks.clone());
-        Links { sources, site, shared, refs, drills, refill, comparer, tasks, limits, state }
+        Links { sources, site, shared, refs, drills, refill, comparer, tasks, limits, activity, state }
     }
 
     /// Returns the rule set that was applied last.
@@ -213,14 +219,20 @@ impl Links {
 
     /// Whether any link of this rule is running or still shutting down in this process.
     pub fn runs_links_of(&self, rule_uid: &str) -> bool {
-        let mut state = self.state();
-        state.ending.retain(|_, task| !task.is_finished());
-        state.links.keys().chain(state.ending.keys()).any(|name| name.rule == rule_uid)
+        let (state, first) = (self.state(), LinkName { rule: rule_uid.into(), peer: String::new() });
+        let mut ending = state.ending.range(&first..).take_while(|(name, _)| name.rule == rule_uid);
+        ending.any(|(_, task)| !task.is_finished())
+            || state.links.range(&first..).next().is_some_and(|(name, _)| name.rule == rule_uid)
     }
 
     /// Returns the report of each started link, without the fields that `replicator/link_status.rs` adds.
     pub fn reports(&self) -> Vec<LinkReport> {
         self.state().links.iter().map(|(name, link)| self.drills.with_cut(name, link.report())).collect()
+    }
+
+    /// Whether any link waits because another process may own it.
+    pub fn has_standby(&self) -> bool {
+        self.state().links.values().any(|link| link.watch.report.borrow().state == "standby")
     }
 
     /// Returns the report of one link, or `None` if it has not been started.
@@ -231,7 +243,11 @@ impl Links {
     /// Asks every link that this process runs to measure its backlog, and waits until each has a measurement from `since`
     /// (Unix milliseconds) or later. Cancel-safe. It does not return while a link waits for the local store.
     pub async fn measure(&self, since: u64) {
-        let watches: Vec<LinkWatch> = self.state().links.values().map(|link| link.watch.clone()).collect();
+        // One response of the store renews the measurements of all idle links.
+        let is_confirmed = self.activity.has_many_links() && self.activity.confirm(since).await;
+        let is_due = |link: &&LinkHandle| !is_confirmed || link.report().measured_at < since;
+        let watches: Vec<LinkWatch> =
+            self.state().links.values().filter(is_due).map(|link| link.watch.clone()).collect();
         for route in watches.iter().filter_map(|watch| watch.route.borrow().clone()) {
             route.measure.notify_one();
         }
@@ -293,6 +309,8 @@ impl Links {
     pub async fn apply(&self, set: RuleSet, connections: &Connections) {
         let set = Arc::new(set);
         let old = std::mem::replace(&mut self.state().applied, set.clone());
+        self.state().ending.retain(|_, task| !task.is_finished());
+        self.state().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
         self.limits.set(&set, &self.site);
         let views = plan::links(&set, &self.site);
         self.sources.apply(views.values());
@@ -365,13 +383,14 @@ impl Links {
         let (tell_route, route) = watch::channel(None);
         let mut state = self.state();
         let former = state.ending.remove(&name);
-        state.ending.retain(|_, task| !task.is_finished());
         tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparer.comparison(&view, watch.clone(), true)));
         let (show_proof, proof) = watch::channel(None);
         let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone() };
-        self.tasks.spawn_until(side_tasks.clone(), buckets.run(comparison.clone()));
+        let checks = state.bucket_checks.entry(name.peer.clone()).or_default().clone();
+        let schedule = Schedule::new(self.activity.clone(), checks, &view.rule.bucket, &view.destination.bucket);
+        self.tasks.spawn_until(side_tasks.clone(), buckets.run_on(comparison.clone(), schedule));
         let (pace, metrics) = (self.shared.pace, self.shared.metrics.clone());
         let pace = if matches!(view.peer, FarDoc::S3(_)) { pace.paid_by_request() } else { pace };
         let prover = Proof { labels: owner::labels(&view), pace, metrics, show: show_proof };
@@ -379,22 +398,21 @@ impl Links {
         if importer.is_none() {
             self.tasks.spawn_until(side_tasks.clone(), prover.run(comparison));
         }
-        let shared = self.shared.clone();
-        let task = tokio::spawn(async move {
-            // An earlier link of this name must end first: its last record would fence this link, and its clean-up
-            // would remove what belongs to this one.
-            if let Some(mut former) = former
-                && timeout(END_MAX, &mut former).await.is_err()
-            {
-                former.abort();
-            }
-            owner::own_and_report(shared, view, path, inbox, show, tell_route, tell_journal_failure).await;
-            if let Some(importer) = importer {
-                importer.clean_up().await;
-            }
-        });
+        let bucket = if importer.is_some() { BucketWatch::polling() } else { self.activity.watch(&view.rule.bucket) };
+        let owner = Owner {
+            shared: self.shared.clone(),
+            view,
+            path,
+            commands: inbox,
+            shown: show,
+            route: tell_route,
+            journal_failure: tell_journal_failure,
+            watch: bucket.clone(),
+        };
+        let task = tokio::spawn(run_after(former, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();
-        let handle = LinkHandle { commands, watch, trouble, journal_failure, gate, task, compared, proof, _side_tasks };
+        let handle =
+            LinkHandle { commands, watch, bucket, trouble, journal_failure, gate, task, compared, proof, _side_tasks };
         state.links.insert(name, handle);
     }
 
@@ -418,6 +436,21 @@ impl Links {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("the lock is not poisoned")
+    }
+}
+
+/// Runs a link once the former link of its name has ended, whose last record would fence this link, and whose clean-up would
+/// remove what belongs to this one.
+async fn run_after(former: Option<JoinHandle<()>>, mut owner: Box<Owner>, importer: Option<Arc<Importer>>) {
+    if let Some(mut former) = former
+        && timeout(END_MAX, &mut former).await.is_err()
+    {
+        former.abort();
+    }
+    owner.run().await;
+    drop(owner);
+    if let Some(importer) = importer {
+        Box::pin(importer.clean_up()).await;
     }
 }
 

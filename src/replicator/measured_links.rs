@@ -2,10 +2,8 @@
 //!
 //! A link's periodic measurement can be a second old, so it may miss a write that was acknowledged just before the
 //! command. These commands therefore wait for new measurements.
-use super::elsewhere;
+use super::elsewhere::Elsewhere;
 use super::link_status::LinkStatus;
-use super::refill::Refill;
-use super::resources::SiteResources;
 use crate::link::planted::{self, Planted};
 use crate::report::LinkReport;
 use std::time::Duration;
@@ -16,15 +14,13 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the report of each link, measured after this call began. A link that cannot be measured in time has an unknown
 /// lag.
-pub(super) async fn reports(shared: &SiteResources, status: &LinkStatus, refill: &Refill) -> Vec<LinkReport> {
+pub(super) async fn reports(status: &LinkStatus, elsewhere: &Elsewhere) -> Vec<LinkReport> {
     // A measurement from the current millisecond may be older than this call.
-    let next_millisecond = shared.clock.now_millis() + 1;
+    let next_millisecond = status.clock.now_millis() + 1;
     let since = if planted::has(Planted::LagFromLastMeasurement) { 0 } else { next_millisecond };
     sleep(Duration::from_millis(1)).await;
-    let (_, others) = tokio::join!(
-        timeout(TIMEOUT, status.links.measure(since)),
-        timeout(TIMEOUT, elsewhere::reports(shared, status, refill))
-    );
+    let (_, others) =
+        tokio::join!(timeout(TIMEOUT, status.links.measure(since)), timeout(TIMEOUT, elsewhere.reports()));
     let others = others.unwrap_or_default();
     let mut links: Vec<_> = status.reports().into_iter().map(|link| link.measured_since(since)).collect();
     LinkReport::complete_all(&mut links, &others);

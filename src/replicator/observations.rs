@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The prefix of the states in the journal. The name of the process follows.
 const ROOT: &str = "observed/";
-/// A sender checks its destination bucket every two seconds. After this long, its link is taken to be gone.
+/// A blocked link checks its destination bucket at least every ten seconds. After this long, it is taken to be gone.
 const INCOMING_SILENT: Duration = Duration::from_secs(15);
 /// How often unchanged observations are saved again.
 const REFRESH_MILLIS: u64 = 10_000;
@@ -33,8 +33,8 @@ struct Saved {
 
 #[derive(Default)]
 struct State {
-    /// When each blocked link last asked this process.
-    blocked: BTreeMap<BlockedIncoming, Instant>,
+    /// By peer and bucket: each blocked link, and when it last asked this process.
+    blocked: BTreeMap<(String, String), (BlockedIncoming, Instant)>,
     /// What this process saved last.
     own: Saved,
     /// What the other processes have saved, by their names.
@@ -43,7 +43,7 @@ struct State {
 
 impl State {
     fn blocked_here(&self) -> BTreeSet<BlockedIncoming> {
-        self.blocked.iter().filter(|(_, at)| at.elapsed() < INCOMING_SILENT).map(|(link, _)| link.clone()).collect()
+        self.blocked.values().filter(|(_, at)| at.elapsed() < INCOMING_SILENT).map(|(link, _)| link.clone()).collect()
     }
 
     fn valid_others(&self, now: u64) -> impl Iterator<Item = (&String, &Saved)> {
@@ -63,11 +63,13 @@ impl Observations {
     /// Records what is wrong with the bucket that a peer's link has asked for, or with `None` that nothing is.
     pub(super) fn note_incoming(&self, peer: &str, bucket: &str, problem: Option<&str>) {
         let blocked = &mut self.state().blocked;
-        blocked.retain(|link, at| at.elapsed() < INCOMING_SILENT && (link.bucket != bucket || link.peer != peer));
-        if let Some(problem) = problem {
-            let link = BlockedIncoming { peer: peer.into(), bucket: bucket.into(), message: problem.into() };
-            blocked.insert(link, Instant::now());
-        }
+        let key = (peer.to_owned(), bucket.to_owned());
+        let link =
+            |problem: &str| BlockedIncoming { peer: peer.into(), bucket: bucket.into(), message: problem.into() };
+        match problem {
+            Some(problem) => blocked.insert(key, (link(problem), Instant::now())),
+            None => blocked.remove(&key),
+        };
     }
 
     /// Returns the incoming links that a local bucket blocks, whichever replicator they are connected to.
@@ -92,7 +94,10 @@ impl Observations {
             let holder = subject.strip_prefix(ROOT).filter(|holder| *holder != own_name)?;
             Some((holder.to_owned(), serde_json::from_str(json).ok()?))
         });
-        self.state().others = others.collect();
+        let others = others.collect();
+        let mut state = self.state();
+        state.others = others;
+        state.blocked.retain(|_, (_, at)| at.elapsed() < INCOMING_SILENT);
     }
 
     /// Saves this process's observations if they have changed or aged, and deletes those of processes that have ended.

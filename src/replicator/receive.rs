@@ -3,6 +3,7 @@
 //! so that a former owner cannot write. The version is then merged into the local store. A rejected version is counted and
 //! logged, and nothing is stored.
 mod bucket;
+mod changed_buckets;
 mod deciding;
 mod drill;
 pub mod stale_pieces;
@@ -13,7 +14,7 @@ use super::refill::Refill;
 use crate::drill::is_canary;
 use crate::journal::{Conflict, Journal};
 use crate::link::{Reason, Why};
-use crate::peer::frame::bucket::BucketAsk;
+use crate::peer::frame::bucket::{BucketAsk, ChangedBuckets};
 use crate::peer::frame::content::ContentAsk;
 use crate::peer::frame::drill::DrillAsk;
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
@@ -100,7 +101,10 @@ impl Receiver for SiteReceiver {
     }
 
     async fn bucket(&self, site: &str, peer: &str, ask: BucketAsk) -> Answer {
-        bucket::answer(self, site, peer, ask).await
+        match ChangedBuckets::token_of(&ask) {
+            Some(token) => changed_buckets::answer(self, peer, &token).await,
+            None => bucket::answer(self, site, peer, ask).await,
+        }
     }
 
     async fn contents(&self, _site: &str, peer: &str, ask: ContentAsk) -> Answer {

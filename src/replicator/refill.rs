@@ -249,6 +249,15 @@ impl Refill {
         Losses { here: self.last_loss.load(Ordering::Relaxed), there }
     }
 
+    /// Returns a value that changes whenever a loss at any site becomes known.
+    pub(super) fn all_losses(&self) -> u64 {
+        self.memory()
+            .peers
+            .values()
+            .map(|mark| mark.loss)
+            .fold(self.last_loss.load(Ordering::Relaxed), u64::wrapping_add)
+    }
+
     /// A link has compared everything after these losses.
     async fn set_compared(&self, link: &str, losses: Losses) {
         let state = serde_json::to_string(&losses).expect("the value serializes to JSON");

@@ -8,6 +8,7 @@ mod batch;
 mod begin;
 pub mod existing;
 pub mod feed;
+mod idle;
 mod measure;
 mod next;
 pub mod owner;
@@ -30,6 +31,7 @@ use crate::report::{ConditionReport, LinkReport};
 use crate::rule::plan::LinkView;
 use crate::store::Cursor;
 use crate::telemetry::metrics::Metrics;
+use idle::Idle;
 use measure::Measures;
 use next::{LinkInput, UnderWay};
 use perform::Brought;
@@ -96,6 +98,7 @@ pub struct RunningLink<'a> {
     under_way: UnderWay,
     place: Place,
     measures: Measures,
+    idle: Idle,
     reports: ProgressReports,
     troubles: Troubles,
     /// The push that has just succeeded.
@@ -144,6 +147,11 @@ struct Ending {
 impl RunningLink<'_> {
     /// Runs the link until it has drained or lost its ownership. Cancel-safe: in-flight versions are resent after a restart.
     pub async fn run(mut self) -> Ended {
+        self.run_in_place().await
+    }
+
+    /// Runs the link without moving it into the future, which would hold it twice.
+    async fn run_in_place(&mut self) -> Ended {
         let is_up = self.far_end.borrow_and_update().is_some();
         self.step(if is_up { Event::PeerUp } else { Event::PeerDown });
         if self.conditions.borrow_and_update().iter().any(|c| c.holds) {
@@ -154,6 +162,7 @@ impl RunningLink<'_> {
             if let Some(ended) = self.end() {
                 break ended;
             }
+            self.idle.check(&self.place.cursor);
             self.start_reads();
             let input = self.next().await;
             let is_new_far_end = matches!(input, LinkInput::FarEnd { .. });
@@ -162,6 +171,7 @@ impl RunningLink<'_> {
             }
             self.follow_window(is_new_far_end);
         };
+        self.idle.wake();
         self.metrics.stop_link(&self.labels);
         ended
     }

@@ -20,6 +20,7 @@ impl Tasks {
 
     /// Spawns a cancel-safe task that is dropped when `stop` is cancelled.
     pub fn spawn_until(&self, stop: CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(worker::inherit(stop.run_until_cancelled_owned(task)));
+        // Boxed, because the wrappers would hold an unboxed future more than once.
+        self.tracker.spawn(worker::inherit(stop.run_until_cancelled_owned(Box::pin(task))));
     }
 }

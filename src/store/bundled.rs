@@ -3,13 +3,14 @@
 pub mod network;
 
 use super::{
-    AccountAnswer, AccountRequest, Accounts, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo,
-    Client, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
+    AccountAnswer, AccountRequest, Accounts, Activity, Administration, Applied, Backlog, Body, BucketDocument,
+    BucketInfo, Client, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
     LifecycleQuestion, LostList, PieceLayout, Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Store,
     StoreHealth, Stretch,
 };
 use async_trait::async_trait;
 use std::ops::Range;
+use std::time::Duration;
 use storage_engine::account::sharing;
 use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
@@ -56,6 +57,9 @@ impl Store for BundledStore {
     }
     async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         self.0.changes(bucket, cursor, limit).await
+    }
+    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
+        self.0.activity(token, wait).await.map(Some)
     }
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
         self.0.head(bucket).await

@@ -48,7 +48,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     );
     assert_eq!(
         names(&report.replicator),
-        "bucket-check/orders/ams certificate/peer-listener certificate/peer/ams consumer-cleanup destinations \
+        "bucket-check/orders/ams certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
          drill-cleanup drill-deadlines health/consumers health/journal health/store jobs journal-reload lag-history \
          link-leases link-planner lost-versions migrations peer-users resources resync stale-chunks store-users verify/orders/ams"
     );

@@ -5,9 +5,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus::store::memory::MemoryStore;
-use isthmus::store::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
+use isthmus::store::{
+    Activity, Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::version::{Origin, Version, VersionId, VersionKind, merge};
 use tokio::sync::Notify;
@@ -155,6 +158,19 @@ impl Store for SiteStore {
             }
             changed.await;
         }
+    }
+    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
+        let (began, changed) = (tokio::time::Instant::now(), self.0.changed.notified());
+        let head = || format!("{:?}", self.contents().store.head());
+        if head() == token {
+            _ = tokio::time::timeout(wait, changed).await;
+        }
+        self.feed_responds().await?;
+        let mut found = Activity::default();
+        (found.token, found.is_complete) = (head(), !token.is_empty());
+        found.objects.extend((found.token != token).then(|| BUCKET.to_owned()));
+        found.waited_millis = began.elapsed().as_millis() as u64;
+        Ok(Some(found))
     }
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
         Ok(self.bucket_contents(bucket)?.store.head())

@@ -2,10 +2,13 @@
 //! configuration to replicate.
 //!
 //! This file only enforces size limits. `replicator/receive/bucket.rs` checks permissions.
+use super::reconcile::{Answer, ITEMS_MAX};
 use super::store::StoreNews;
 use super::{AtMost, Error};
+use crate::link::reconcile::Item;
+use std::collections::BTreeSet;
 use storage_engine::object::{BucketDocument, DocumentKind};
-use storage_engine::version::{Hlc, Origin, Stamp};
+use storage_engine::version::{Hlc, Origin, Stamp, VersionId};
 use storage_engine::wire::Fields;
 
 /// The most documents of one bucket: one of each kind, and room for kinds of newer builds.
@@ -38,6 +41,52 @@ pub struct BucketState {
     pub refused: Option<String>,
     /// The change feed positions used to detect data loss.
     pub stores: StoreNews,
+}
+
+/// The buckets at a peer whose settings may have changed since an earlier answer.
+///
+/// The request is a [`BucketAsk`] without a bucket, which older releases refuse. The answer is an [`Answer::Items`] whose keys
+/// are the token and then the buckets, with `is_last` set if the list is complete.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ChangedBuckets {
+    /// The opaque position to send with the next request.
+    pub token: String,
+    /// `None` if any bucket may have changed.
+    pub buckets: Option<BTreeSet<String>>,
+}
+
+impl ChangedBuckets {
+    /// The number of the request's field with the token.
+    const TOKEN: u32 = 7;
+
+    pub fn request(token: &str) -> BucketAsk {
+        let (link, epoch, bucket, documents, relayed, stores) = Default::default();
+        let mut unknown = Fields::default();
+        unknown.put(Self::TOKEN, &token.to_owned());
+        BucketAsk { link, epoch, bucket, documents, relayed, stores, unknown }
+    }
+
+    /// Returns the token, if this is a request for the changed buckets.
+    pub fn token_of(ask: &BucketAsk) -> Option<String> {
+        ask.unknown.clone().take(Self::TOKEN).ok()?
+    }
+
+    pub fn into_answer(self) -> Answer {
+        let buckets = self.buckets.filter(|buckets| buckets.len() < ITEMS_MAX);
+        let item =
+            |key| Item { key, version_id: VersionId::NULL, hash: None, beside: None, purged_at: None, twin: None };
+        let is_last = buckets.is_some();
+        Answer::Items {
+            items: [self.token].into_iter().chain(buckets.unwrap_or_default()).map(item).collect(),
+            is_last,
+        }
+    }
+
+    pub fn from_answer(answer: Answer) -> Option<Self> {
+        let Answer::Items { items, is_last } = answer else { return None };
+        let mut keys = items.into_iter().map(|item| item.key);
+        Some(ChangedBuckets { token: keys.next()?, buckets: is_last.then(|| keys.collect()) })
+    }
 }
 
 /// A document on the wire: kind, HLC bits, origin, text.

@@ -1,15 +1,17 @@
-//! Checks every few seconds that a link's source and destination buckets are compatible, reports mismatches as
+//! Checks that a link's source and destination buckets are compatible, reports mismatches as
 //! conditions, and replicates bucket configuration if the rule enables that. A blocking condition pauses the link. The
 //! same exchange carries the change feed positions used to detect data loss (`replicator/refill.rs`).
 //!
-//! One cancel-safe task runs per link. `replicator/receive/bucket.rs` is the peer's side.
+//! One cancel-safe task runs per link, and `schedule.rs` says when it checks.
+//! `replicator/receive/bucket.rs` is the peer's side.
+use super::schedule::{PEER_TIMEOUT, Schedule};
 use super::verify::Comparison;
 use crate::drill::is_canary;
 use crate::peer::client::Connection;
 use crate::peer::frame::bucket::{BucketAsk, BucketState};
 use crate::peer::frame::reconcile::Answer;
 use crate::peer::frame::store::StoreNews;
-use crate::replicator::refill::Refill;
+use crate::replicator::refill::{Losses, Refill};
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::push::{Route, consumer_name, link_name};
 use crate::report::ConditionReport;
@@ -23,12 +25,8 @@ use storage_engine::worker::{self, Worker};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How often both buckets are compared. A changed document, or a corrected bucket, is noticed no later.
-const EVERY: Duration = Duration::from_secs(2);
 /// When refused documents are sent again: the peer may have extended the grant since.
 const REFUSED_AGAIN: Duration = Duration::from_secs(30);
-/// How long a peer may take to answer.
-const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The task that checks the source and destination buckets of one link.
 pub struct BucketWatcher {
@@ -53,24 +51,37 @@ enum Destination {
     Deleted,
 }
 
+/// What a link remembers between its checks.
+struct Checked {
+    brought: Option<BroughtDocuments>,
+    destination: Destination,
+    /// The connection of the last check, if only a change at one of the sites can alter its result.
+    settled: Option<Arc<Connection>>,
+}
+
 impl BucketWatcher {
     /// Runs the checks until the future is dropped. `links` provides the link's current settings.
-    pub async fn run(self, mut links: watch::Receiver<Arc<Comparison>>) {
+    pub async fn run(self, links: watch::Receiver<Arc<Comparison>>) {
+        self.run_on(links, Schedule::new(Arc::default(), Arc::default(), "", "")).await;
+    }
+
+    /// Runs the checks on a schedule that the link shares with others.
+    pub(crate) async fn run_on(self, mut links: watch::Receiver<Arc<Comparison>>, schedule: Schedule) {
         let name = {
             let link = links.borrow();
             format!("bucket-check/{}/{}", link.bucket, link.peer)
         };
         let worker = Worker::start_temporary(name);
-        let mut brought: Option<BroughtDocuments> = None;
-        let mut destination = Destination::NeverSeen;
+        let mut checked = Checked { brought: None, destination: Destination::NeverSeen, settled: None };
         loop {
+            let turn = Box::pin(schedule.turn()).await;
             let link = links.borrow_and_update().clone();
-            let mut line = link.watch.far_end.clone();
-            line.mark_unchanged();
+            let (mut line, mut route) = (link.watch.far_end.clone(), link.watch.route.clone());
+            let (is_up, is_owned) = (line.borrow_and_update().is_some(), route.borrow_and_update().is_some());
             let warning = "Cannot check the link's source and destination buckets.";
             // Without a result, the last known conditions stay.
-            let check = self.compare(&link, &mut brought, &mut destination);
-            if let Some(Some(conditions)) = worker.try_pass(warning, check).await {
+            let check = worker.try_pass(warning, self.compare(&link, &mut checked, &schedule));
+            if let Some(Some(conditions)) = check.await {
                 self.show.send_if_modified(|current| {
                     let has_changed = *current != conditions;
                     if has_changed {
@@ -79,9 +90,12 @@ impl BucketWatcher {
                     has_changed
                 });
             }
+            drop(turn);
+            let follows_news = schedule.follows_news();
             tokio::select! {
-                () = tokio::time::sleep(EVERY) => {}
-                _ = line.changed() => {}
+                () = schedule.wait(checked.settled.take()), if is_up && is_owned || !follows_news => {}
+                Ok(()) = route.changed(), if follows_news => {}
+                Ok(()) = line.changed() => {}
                 changed = links.changed() => if changed.is_err() { return },
             }
         }
@@ -91,8 +105,8 @@ impl BucketWatcher {
     async fn compare(
         &self,
         link: &Comparison,
-        brought: &mut Option<BroughtDocuments>,
-        destination: &mut Destination,
+        Checked { brought, destination, settled }: &mut Checked,
+        schedule: &Schedule,
     ) -> Result<Option<Vec<ConditionReport>>, String> {
         let (route, line) = (link.watch.route.borrow().clone(), link.watch.far_end.borrow().clone());
         let (Some(route), Some(far_end)) = (route, line) else {
@@ -111,6 +125,7 @@ impl BucketWatcher {
             is_recent && Arc::ptr_eq(&last.line, &line) && last.documents == documents
         });
         let stores = self.news(link, &route).await;
+        let reported = stores.compared_after;
         let ask = BucketAsk {
             link: link_name(&route.id),
             epoch: route.claim.epoch,
@@ -149,13 +164,30 @@ impl BucketWatcher {
             (None, _) => Destination::Deleted,
         };
         if let (Some(there), false) = (&there, is_already_sent) {
-            *brought = Some(BroughtDocuments { line, documents, refused: there.refused.clone(), at: Instant::now() });
+            *brought = Some(BroughtDocuments {
+                line: line.clone(),
+                documents,
+                refused: there.refused.clone(),
+                at: Instant::now(),
+            });
         }
         let refused = brought.as_ref().filter(|_| there.is_some()).and_then(|brought| brought.refused.clone());
         let mut conditions = judge(&own, there.as_deref(), link.settings.object_lock, &link.peer, &link.peer_bucket);
         conditions.extend(refused.map(|why| condition("DocumentsRefused", why, false)));
         if let Some(there) = &there {
+            let are_compatible = conditions.is_empty();
             conditions.extend(self.follow_losses(link, &route, &there.stores).await);
+            if !is_canary(&link.bucket) {
+                schedule.note_resync(there.stores.is_refilled);
+                // The peer's resync ends only after each link has said that it has compared all keys.
+                let compared = self.refill.compared(&consumer_name(&route.id));
+                let losses = Losses {
+                    here: route.losses.last_here(),
+                    there: there.stores.own.as_ref().map_or(0, |own| own.loss),
+                };
+                *settled = Some(line)
+                    .filter(|_| are_compatible && compared.includes(losses) && reported == Some(compared.there));
+            }
         }
         Ok(Some(conditions))
     }

@@ -22,6 +22,12 @@ impl RunningLink<'_> {
     /// # Errors
     /// Returns the reason why the link must stop immediately.
     pub(super) fn apply(&mut self, input: LinkInput) -> Result<(), Ended> {
+        if matches!(input, LinkInput::Read(_) | LinkInput::DataLost(_) | LinkInput::Command(Some(Command::Alter(_)))) {
+            self.idle.wake();
+        }
+        if !matches!(input, LinkInput::Measured(_)) {
+            self.end_sleep();
+        }
         let event = match input {
             LinkInput::ClaimLost => {
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
@@ -49,13 +55,24 @@ impl RunningLink<'_> {
                 self.under_way.wake_at = None;
                 Event::Tick
             }
+            LinkInput::News => {
+                self.idle.take_news();
+                self.measures.wake();
+                return Ok(());
+            }
+            LinkInput::Turn(turn) => {
+                self.idle.begin_turn(turn);
+                self.measures.wake();
+                return Ok(());
+            }
             LinkInput::FiguresWanted => {
-                self.measures.next_at = Instant::now();
+                self.measures.request();
                 return Ok(());
             }
             LinkInput::Measured(measurement) => {
                 self.measured(measurement);
                 self.report_progress();
+                self.begin_sleep();
                 Event::Tick
             }
         };
@@ -187,7 +204,7 @@ impl RunningLink<'_> {
             Some(Command::Alter(view)) => {
                 *self.view = *view;
                 // The lag is unknown until it has been measured under the changed rule.
-                self.measures.next_at = Instant::now();
+                self.measures.request();
                 self.refresh_settings()
             }
             Some(Command::Ask(question)) => question.answer(&self.link, self.clock.now_millis()),

@@ -3,6 +3,7 @@ use super::RunningLink;
 pub use super::batch::BATCH;
 use super::existing::{self, Surveyed};
 use crate::link::BackfillScan;
+use crate::replicator::activity::Mode;
 use crate::replicator::compare::reconcile;
 use crate::replicator::send::push::Route;
 use crate::store::{self, Cursor, FeedBatch};
@@ -52,12 +53,23 @@ impl FeedTrouble {
 impl RunningLink<'_> {
     /// Starts the next change feed and backfill reads, if the link needs them and they are not already in progress.
     pub(super) fn start_reads(&mut self) {
-        if self.place.is_intake_open && self.under_way.reading.is_none() {
+        let is_at_end = self.idle.kept.as_ref().is_some_and(|kept| kept.is_at_end);
+        if self.place.is_intake_open && !is_at_end && self.under_way.reading.is_none() {
+            let activity = &self.idle.watch.activity;
+            // A link that polls never closes its read, so it must not keep others from opening theirs.
+            let reads = (activity.mode() != Mode::Polling).then(|| activity.reads.clone());
             let after = std::mem::take(&mut self.place.pause);
             let (route, cursor) = (self.route.clone(), self.place.cursor.clone());
             self.under_way.reading = Some(Box::pin(async move {
                 tokio::time::sleep(after).await;
-                match route.changes(cursor.as_ref(), BATCH).await {
+                let read = match reads {
+                    Some(reads) => {
+                        let _permit = reads.acquire().await;
+                        route.next_changes(cursor.as_ref(), BATCH).await
+                    }
+                    None => route.changes(cursor.as_ref(), BATCH).await,
+                };
+                match read {
                     Ok(batch) => Ok(batch),
                     Err(e) => Err(FeedTrouble::of(&route, e).await),
                 }

@@ -3,6 +3,7 @@
 use super::{RunningLink, recreated};
 use crate::link::Event;
 use crate::link::planted::{self, Planted};
+use crate::replicator::activity::Mode;
 use crate::replicator::send::push::Route;
 use crate::report::LinkReport;
 use crate::report::lateness::Lateness;
@@ -18,6 +19,9 @@ const EVERY_MIN: Duration = Duration::from_millis(100);
 const EVERY_MAX: Duration = Duration::from_millis(500);
 /// How often a link without work is measured. Its feed and its line wake it when something changes.
 const EVERY_IDLE: Duration = Duration::from_secs(1);
+/// How often a kept measurement is published while the link has work, at a large site.
+const KEPT_PER_LINK: Duration = Duration::from_millis(1);
+const KEPT_MAX: Duration = Duration::from_secs(4);
 /// Measuring takes at most one twentieth of the link's time, because the link waits meanwhile.
 const SHARE: u32 = 20;
 /// The pass over existing versions is counted only at every twentieth measurement, because the store walks over
@@ -33,8 +37,12 @@ pub(super) struct Measures {
     done: u64,
     lateness: Lateness,
     pub traffic: TrafficMeter,
-    /// Nothing waits, and a read of the feed is open.
+    /// The link is measured rarely, because a change to its feed would wake it.
     is_idle: bool,
+    /// The link's report no longer changes with time, so it is not published again.
+    is_asleep: bool,
+    /// The next measurement must come from the store.
+    is_requested: bool,
     /// Measurements left until the pass over existing versions is counted again.
     until_counted: u32,
     /// The last count of the backfill's unread versions, and [`crate::link::Link::rewinds`] at that time. The count stays
@@ -45,9 +53,18 @@ pub(super) struct Measures {
 impl Measures {
     /// Creates a schedule whose first measurement is due immediately.
     pub fn new() -> Self {
-        let (done, lateness) = (0, Lateness::default());
-        let traffic = TrafficMeter::default();
-        Measures { next_at: Instant::now(), done, lateness, traffic, is_idle: false, until_counted: 0, counted: None }
+        let (done, lateness, traffic, is_idle, is_asleep, is_requested, until_counted, counted) = Default::default();
+        Measures {
+            next_at: Instant::now(),
+            done,
+            lateness,
+            traffic,
+            is_idle,
+            is_asleep,
+            is_requested,
+            until_counted,
+            counted,
+        }
     }
 
     /// Schedules the next backlog measurement sooner if the link was idle, because idle links are measured rarely. Call it
@@ -56,6 +73,11 @@ impl Measures {
         if std::mem::take(&mut self.is_idle) {
             self.next_at = self.next_at.min(Instant::now() + EVERY_MIN);
         }
+    }
+
+    /// Makes the link ask the store for its backlog now.
+    pub fn request(&mut self) {
+        (self.next_at, self.is_requested) = (Instant::now(), true);
     }
 
     pub fn acked(&mut self, waited_ms: u64) {
@@ -69,12 +91,24 @@ pub(super) struct Measurement {
     began: Instant,
     /// Unix milliseconds.
     at: u64,
-    is_bucket_gone: bool,
+    basis: Basis,
     /// Backlog behind the link's cursor; `None` if it cannot be counted at the moment.
     behind: Option<Backlog>,
     /// Backlog behind the pass over existing versions. The outer `None` means that it was not counted this time, the
     /// inner one that it could not be.
     behind_pass: Option<Option<Backlog>>,
+}
+
+/// Where a measurement comes from.
+enum Basis {
+    /// An earlier one, because the bucket has not changed.
+    Kept,
+    Store {
+        /// Whether the link's bucket exists, if it was looked up successfully.
+        has_bucket: Option<bool>,
+        /// For a quiet bucket, whether the feed has nothing at all after the cursor.
+        is_at_end: Option<bool>,
+    },
 }
 
 /// A query to the local store for a link's backlog.
@@ -86,24 +120,34 @@ pub(super) struct BacklogQuestion {
     /// Position of the pass over existing versions, if it is to be counted this time.
     pass_cursor: Option<Option<Cursor>>,
     looks_for_bucket: bool,
+    is_quiet: bool,
 }
 
 impl BacklogQuestion {
     /// Queries the store for the link's backlog.
     pub async fn answer(self) -> Measurement {
         let began = Instant::now();
-        let is_bucket_gone =
-            self.looks_for_bucket && matches!(self.route.check_bucket().await, Err(store::Error::NoSuchBucket(_)));
-        let behind = self.backlog(self.cursor.as_ref()).await;
+        let has_bucket = if self.looks_for_bucket { self.has_bucket().await } else { None };
+        let cursor = self.cursor.as_ref();
+        let unfiltered = if self.is_quiet { self.backlog(cursor, &Interest::default()).await } else { None };
+        let is_at_end = unfiltered.map(|all| all.versions == 0);
+        let behind = if is_at_end == Some(true) { unfiltered } else { self.backlog(cursor, &self.interest).await };
         let behind_pass = match &self.pass_cursor {
-            Some(cursor) => Some(self.backlog(cursor.as_ref()).await),
+            Some(cursor) => Some(self.backlog(cursor.as_ref(), &self.interest).await),
             None => None,
         };
-        Measurement { began, at: self.at, is_bucket_gone, behind, behind_pass }
+        Measurement { began, at: self.at, basis: Basis::Store { has_bucket, is_at_end }, behind, behind_pass }
     }
 
-    async fn backlog(&self, cursor: Option<&Cursor>) -> Option<Backlog> {
-        match self.route.source.backlog(&self.route.bucket, cursor, &self.interest).await {
+    async fn has_bucket(&self) -> Option<bool> {
+        match self.route.check_bucket().await {
+            Ok(()) => Some(true),
+            Err(error) => matches!(error, store::Error::NoSuchBucket(_)).then_some(false),
+        }
+    }
+
+    async fn backlog(&self, cursor: Option<&Cursor>, interest: &Interest) -> Option<Backlog> {
+        match self.route.source.backlog(&self.route.bucket, cursor, interest).await {
             Ok(backlog) => Some(backlog),
             Err(e) => {
                 tracing::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
@@ -114,25 +158,42 @@ impl BacklogQuestion {
 }
 
 impl RunningLink<'_> {
+    /// Returns the last measurement if it can stand in for a new one.
+    pub(super) fn kept_measurement(&mut self) -> Option<Measurement> {
+        self.idle.check(&self.place.cursor);
+        let kept = self.idle.kept.as_ref().filter(|_| !self.measures.is_requested && self.pass_to_count().is_none())?;
+        let (at, behind) = match self.idle.watch.activity.mode() {
+            Mode::Failing => (self.clock.now_millis(), None),
+            Mode::Following | Mode::Polling => (self.idle.watch.valid_until(), Some(kept.backlog)),
+        };
+        Some(Measurement { began: Instant::now(), at, basis: Basis::Kept, behind, behind_pass: None })
+    }
+
+    /// Returns the position of the backfill, if its unread versions are to be counted.
+    fn pass_to_count(&self) -> Option<Option<Cursor>> {
+        let is_due = self.measures.until_counted == 0 || self.last_count().is_none();
+        self.link.survey().filter(|pass| !pass.compares && is_due).map(|pass| pass.cursor)
+    }
+
     /// Builds the backlog query for the link's current position.
     pub(super) fn backlog_question(&self) -> BacklogQuestion {
-        let is_due = self.measures.until_counted == 0 || self.last_count().is_none();
-        let pass = self.link.survey().filter(|pass| !pass.compares && is_due);
+        // An open read of the feed would report that the bucket is gone.
+        let is_watched = self.under_way.reading.is_some() || self.idle.watch.activity.mode() == Mode::Following;
         BacklogQuestion {
             at: self.clock.now_millis(),
             route: self.route.clone(),
             interest: self.settings.interest(),
             cursor: self.place.cursor.clone(),
-            pass_cursor: pass.map(|pass| pass.cursor),
-            // An open read of the feed would report that the bucket is gone.
-            looks_for_bucket: self.under_way.reading.is_none(),
+            pass_cursor: self.pass_to_count(),
+            looks_for_bucket: self.idle.doubts_bucket || !is_watched,
+            is_quiet: self.idle.is_quiet(),
         }
     }
 
     /// Publishes a consistent status snapshot that combines the link's own state with the measured backlog after its cursor.
     pub(super) fn measured(&mut self, measurement: Measurement) {
-        let Measurement { began, at, is_bucket_gone, behind, behind_pass } = measurement;
-        self.place.is_bucket_gone |= is_bucket_gone;
+        let Measurement { began, at, basis, behind, behind_pass } = measurement;
+        let measured_from = self.place.cursor.clone();
         // If the feed were still failing, a read would have failed again by now.
         self.troubles.feed.take_if(|(_, at)| behind.is_some() && at.elapsed() > FEED_WORKS_AFTER);
         if behind.is_some_and(|b| b.versions == 0) {
@@ -142,13 +203,57 @@ impl RunningLink<'_> {
         let existing = self.existing(behind, behind_pass).filter(|_| !self.awaits_resync());
         let report = self.report(at, behind, existing);
         self.metrics.show_link(&self.labels, &report);
-        self.measures.is_idle = report.backlog_versions == Some(0)
-            && report.existing_versions == Some(0)
-            && self.under_way.reading.is_some();
+        let has_work = has_work(&report);
         self.metrics.throttled(&self.labels, self.route.limits.waited_seconds());
         self.shown.send_replace(report);
-        let took = began.elapsed();
-        self.measures.next_at = Instant::now() + if self.measures.is_idle { EVERY_IDLE } else { pause_after(took) };
+        if let Basis::Store { has_bucket, is_at_end } = basis {
+            self.place.is_bucket_gone |= has_bucket == Some(false);
+            self.idle.doubts_bucket &= has_bucket != Some(true);
+            let holds = is_at_end.is_some() && !self.idle.doubts_bucket && measured_from == self.place.cursor;
+            self.keep_measurement(at, behind.filter(|_| holds), is_at_end == Some(true), has_work);
+        }
+        self.idle.end_turn();
+        self.schedule_measurement(has_work, began.elapsed());
+    }
+
+    fn schedule_measurement(&mut self, has_work: bool, took: Duration) {
+        let activity = &self.idle.watch.activity;
+        // One of many links soon measures again, so that it can close its read.
+        let lingers = !activity.has_many_links() || activity.mode() != Mode::Following;
+        let pause = match &self.idle.kept {
+            Some(_) => Some(activity.spread(KEPT_PER_LINK).clamp(EVERY_IDLE, KEPT_MAX)),
+            None => (!has_work && lingers && self.under_way.reading.is_some()).then_some(EVERY_IDLE),
+        };
+        let measures = &mut self.measures;
+        (measures.is_idle, measures.is_asleep, measures.is_requested) = (pause.is_some(), false, false);
+        measures.next_at = Instant::now() + pause.unwrap_or_else(|| pause_after(took));
+    }
+
+    /// Stops publishing reports if the last one stays true for as long as the bucket does not change.
+    pub(super) fn begin_sleep(&mut self) {
+        let Some(kept) = self.idle.kept.as_ref().filter(|_| self.idle.queued.is_none()) else { return };
+        let report = self.shown.borrow();
+        let has_traffic = report.traffic.is_some_and(|it| {
+            let levels = [it.bytes_per_second, it.in_flight, it.backlog_versions];
+            it.failures_last_minute > 0 || levels.iter().any(|level| level.current > 0)
+        });
+        // A link that has paused after an error resumes without an event.
+        let is_paused = report.state == "peer_down" && self.far_end.borrow().is_some();
+        // The window of an external target shrinks only while the link runs.
+        if !self.settings.by_arrival && !has_work(&report) && !has_traffic && !is_paused && self.has_reported() {
+            self.metrics.show_idle_link(&self.labels, &report, &self.idle.watch.activity.confirmed_at);
+            (self.measures.is_asleep, self.measures.next_at) = (true, kept.revisit_at);
+        }
+    }
+
+    /// Makes a sleeping link publish reports again.
+    pub(super) fn end_sleep(&mut self) {
+        if std::mem::take(&mut self.measures.is_asleep) {
+            let report = self.idle.watch.current(|| self.shown.borrow().clone());
+            self.metrics.show_link(&self.labels, &report);
+            self.measures.traffic.measured(self.clock.now_millis(), 0, Some((0, 0)));
+            self.measures.wake();
+        }
     }
 
     fn report(&mut self, at: u64, behind: Option<Backlog>, existing: Option<Backlog>) -> LinkReport {
@@ -214,6 +319,11 @@ impl RunningLink<'_> {
     fn last_count(&self) -> Option<Backlog> {
         self.measures.counted.filter(|(rewinds, _)| *rewinds == self.link.rewinds()).map(|(_, unread)| unread)
     }
+}
+
+/// Whether anything is, or may be, waiting to be sent.
+fn has_work(report: &LinkReport) -> bool {
+    report.backlog_versions != Some(0) || report.existing_versions != Some(0)
 }
 
 /// How long to wait after a measurement that took `took`.

@@ -7,6 +7,7 @@ use super::perform::{Flight, Landed, Recording};
 use super::{Command, RunningLink};
 use crate::journal;
 use crate::link::Scope;
+use crate::replicator::signals::{News, Turn};
 use crate::store::Cursor;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -50,6 +51,10 @@ pub(super) enum LinkInput {
     DataLost(Option<Cursor>),
     /// A command from the replicator, or `None` if the command channel is closed.
     Command(Option<Command>),
+    /// The link's bucket may have changed.
+    News,
+    /// It is the link's turn to find out whether its bucket has changed.
+    Turn(Turn),
     /// The link's timer fired.
     Woken,
     /// A new measurement of the backlog was requested.
@@ -76,10 +81,13 @@ impl RunningLink<'_> {
     /// Waits for the link's next input. The backlog is measured during this wait, when the link's state cannot change, so
     /// that all reported values are consistent.
     pub(super) async fn next(&mut self) -> LinkInput {
-        let route = self.route.clone();
+        let (route, is_idle) = (self.route.clone(), self.idle.kept.is_some());
         let UnderWay { reading, flights, recording, reporting, surveying, counting, wake_at } = &mut self.under_way;
         tokio::select! {
-            () = route.claim.lost() => return LinkInput::ClaimLost,
+            () = route.claim.lost(), if !is_idle => return LinkInput::ClaimLost,
+            () = route.claim.revoked(), if is_idle => return LinkInput::ClaimLost,
+            () = self.idle.watch.signal().wait(|news| news != News::NONE) => return LinkInput::News,
+            turn = wait(&mut self.idle.queued) => return LinkInput::Turn(turn),
             () = route.claim.called_back(), if self.ending.drains_as.is_none() => return LinkInput::CalledBack,
             Some(landed) = flights.next(), if !flights.is_empty() => return LinkInput::Landed(landed),
             (seq, result) = wait(recording) => return LinkInput::Recorded { seq, result },
@@ -102,6 +110,9 @@ impl RunningLink<'_> {
             () = until(&*self.clock, *wake_at) => return LinkInput::Woken,
             () = route.measure.notified() => return LinkInput::FiguresWanted,
             () = tokio::time::sleep_until(self.measures.next_at) => {}
+        }
+        if let Some(kept) = self.kept_measurement() {
+            return LinkInput::Measured(kept);
         }
         // Boxed because it runs rarely: the memory of a thousand links is mostly that of their futures.
         let measurement = Box::pin(self.backlog_question().answer());

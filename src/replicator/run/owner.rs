@@ -4,6 +4,7 @@
 //! While another process owns the link, this one is on standby. If the lease is lost, the link stops immediately. If
 //! links are rebalanced, the link drains and releases its lease. `replicator/links.rs` runs one [`own`] task per link.
 use super::begin::{Blocked, Loaded};
+use super::idle::Idle;
 use super::measure::Measures;
 use super::next::UnderWay;
 use super::perform::Brought;
@@ -11,18 +12,21 @@ use super::progress::ProgressReports;
 use super::{Command, Ended, Ending, Place, RunningLink, Troubles, begin, recreated, removal};
 use crate::journal::{Error, LinkId};
 use crate::link::{Holdback, Link};
+use crate::replicator::activity::{BucketWatch, Mode};
 use crate::replicator::refill::{LinkLosses, Refill};
 use crate::replicator::resources::SiteResources;
 use crate::replicator::send::claim::{Claimed, LinkClaim, WantedLink};
 use crate::replicator::send::far_end::{Far, FarEnd};
 use crate::replicator::send::limits::LinkLimits;
 use crate::replicator::send::push::{Route, link_name};
+use crate::replicator::signals::Turn;
 use crate::report::cause::{Failure, JournalCause};
 use crate::report::labels::LinkLabels;
 use crate::report::{ConditionReport, LinkReport};
 use crate::rule::plan::LinkView;
 use crate::store::source::Source;
 use crate::store::{self, BucketInfo};
+use futures::future::BoxFuture;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -48,9 +52,9 @@ pub struct LinkPath {
 
 /// The result of an attempt to start a link.
 enum Start<'a> {
-    Run(RunningLink<'a>),
+    Run(Box<RunningLink<'a>>),
     /// Another process owns the link (with its name), or is given time to take it.
-    Elsewhere(Option<String>),
+    Elsewhere(LinkId, Option<String>),
 }
 
 /// Publishes the journal error that stops a link, or `None` while there is none.
@@ -66,74 +70,140 @@ pub async fn own(
     shown: watch::Sender<LinkReport>,
     route: watch::Sender<Option<Arc<Route>>>,
 ) {
-    own_and_report(shared, view, path, commands, shown, route, JournalFailure::default()).await;
+    let (watch, journal_failure) = (BucketWatch::polling(), JournalFailure::default());
+    Owner { shared, view, path, commands, shown, route, journal_failure, watch }.run().await;
 }
 
-/// Runs a link like [`own`], and also publishes the cause of its journal errors.
-pub(crate) async fn own_and_report(
-    shared: SiteResources,
-    mut view: LinkView,
-    path: LinkPath,
-    mut commands: mpsc::Receiver<Command>,
-    shown: watch::Sender<LinkReport>,
-    route: watch::Sender<Option<Arc<Route>>>,
-    journal_failure: JournalFailure,
-) {
-    let labels = labels(&view);
-    shared.metrics.start_link(&labels);
-    let (mut epoch_min, mut wanted) = (0, None);
-    loop {
-        let now = shared.clock.now_millis();
-        // Futures that run rarely are boxed here: the memory of a thousand links is mostly that of their futures.
-        let starting = start(&shared, &mut view, &labels, &path, &mut commands, &shown, &mut wanted, epoch_min);
-        let report = match Box::pin(starting).await {
+/// The inputs and outputs of the task that runs one link.
+pub(crate) struct Owner {
+    pub shared: SiteResources,
+    pub view: LinkView,
+    pub path: LinkPath,
+    pub commands: mpsc::Receiver<Command>,
+    pub shown: watch::Sender<LinkReport>,
+    pub route: watch::Sender<Option<Arc<Route>>>,
+    pub journal_failure: JournalFailure,
+    pub watch: Arc<BucketWatch>,
+}
+
+impl Owner {
+    /// Runs the link as [`own`] describes. Futures that run rarely are boxed, because they would add to every idle link.
+    pub async fn run(&mut self) {
+        let labels = labels(&self.view);
+        self.shared.metrics.start_link(&labels);
+        let (mut epoch_min, mut wanted) = (0, None);
+        let mut next_turn = self.turn_after(async {});
+        loop {
+            let turn = tokio::select! {
+                biased;
+                turn = &mut next_turn => turn,
+                command = self.commands.recv() => match command {
+                    Some(Command::Alter(next)) => {
+                        (self.view, next_turn) = (*next, self.turn_after(async {}));
+                        continue;
+                    }
+                    // Dropping the question tells the caller that the link does not run here.
+                    Some(Command::Ask(_)) => continue,
+                    Some(Command::Remove) => {
+                        // The link must not count towards this process's share of links while it is cleaned up.
+                        drop((wanted, next_turn));
+                        return Box::pin(removal::forget_stopped(&self.shared, &self.view)).await;
+                    }
+                    Some(Command::Drain) | None => return,
+                }
+            };
+            self.watch.signal().take();
+            let Some(next) = self.attempt(turn, &labels, &mut wanted, &mut epoch_min).await else { return };
+            next_turn = next;
+        }
+    }
+
+    /// Tries to start the link, and runs it until it ends. Returns the wait for the next attempt, if there is to be one.
+    async fn attempt(
+        &mut self,
+        turn: Turn,
+        labels: &LinkLabels,
+        wanted: &mut Option<WantedLink>,
+        epoch_min: &mut u64,
+    ) -> Option<BoxFuture<'static, Turn>> {
+        let (route, shared) = (self.route.clone(), self.shared.clone());
+        let started = match Box::pin(start(self, labels, wanted, *epoch_min)).await {
             Ok(Start::Run(mut run)) => {
-                journal_failure.send_replace(None);
-                run.troubles.journal_failure = journal_failure.clone();
-                let (id, claim) = (run.route.id.clone(), run.route.claim.clone());
-                shared.metrics.own(&labels, claim.epoch);
+                drop(turn);
+                run.troubles.journal_failure.send_replace(None);
+                shared.metrics.own(labels, run.route.claim.epoch);
                 route.send_replace(Some(run.route.clone()));
-                let ended = Box::pin(run.run()).await;
-                route.send_replace(None);
-                journal_failure.send_replace(None);
-                shared.metrics.disown(&labels);
-                if let Ended::Fenced { highest } = ended {
-                    epoch_min = highest + 1;
-                }
-                match Box::pin(release(&shared, &labels, &path.far_end, &id, &claim, ended)).await {
-                    Next::Stop => return,
-                    Next::Restart => continue,
-                    Next::StandBy => LinkReport::standby(&labels, shared.clock.now_millis(), None),
-                }
+                let ended = run.run_in_place().await;
+                Ok((ended, run.route.clone()))
             }
-            Ok(Start::Elsewhere(by)) => {
-                journal_failure.send_replace(None);
-                LinkReport::standby(&labels, now, by)
-            }
-            Err(blocked) => {
-                journal_failure.send_replace(if let Blocked::Journal(error) = &blocked {
-                    error.failure()
-                } else {
-                    None
-                });
-                report_blocked(&labels, now, &blocked, &shown)
-            }
+            Ok(Start::Elsewhere(id, by)) => Err(NotStarted::Elsewhere(id, by)),
+            Err(blocked) => Err(NotStarted::Blocked(Box::new(blocked), turn)),
         };
-        shown.send_replace(report);
-        tokio::select! {
-            () = tokio::time::sleep(PAUSE) => {}
-            command = commands.recv() => match command {
-                // The next start uses the new settings.
-                Some(Command::Alter(next)) => view = *next,
-                // Dropping the question tells the caller that the link does not run here.
-                Some(Command::Ask(_)) => {}
-                Some(Command::Remove) => {
-                    // The link must not count towards this process's share of links while it is cleaned up.
-                    drop(wanted.take());
-                    return Box::pin(removal::forget_stopped(&shared, &view)).await;
-                }
-                Some(Command::Drain) | None => return,
+        self.journal_failure.send_replace(started.as_ref().err().and_then(NotStarted::journal_failure));
+        let (ended, ran) = match started {
+            Ok(ran) => ran,
+            Err(why) => return Some(self.wait_out(labels, why)),
+        };
+        route.send_replace(None);
+        shared.metrics.disown(labels);
+        if let Ended::Fenced { highest } = ended {
+            *epoch_min = highest + 1;
+        }
+        match Box::pin(release(&shared, labels, &self.path.far_end, &ran.id, &ran.claim, ended)).await {
+            Next::Stop => None,
+            Next::Restart => Some(self.turn_after(async {})),
+            Next::StandBy => Some(self.wait_out(labels, NotStarted::Elsewhere(ran.id.clone(), None))),
+        }
+    }
+
+    /// Reports why the link does not run, and returns the wait for the next attempt. Only few links can afford to poll.
+    fn wait_out(&self, labels: &LinkLabels, why: NotStarted) -> BoxFuture<'static, Turn> {
+        let now = self.shared.clock.now_millis();
+        self.shown.send_replace(match &why {
+            NotStarted::Elsewhere(_, by) => LinkReport::standby(labels, now, by.clone()),
+            NotStarted::Blocked(blocked, _) => report_blocked(labels, now, blocked, &self.shown),
+        });
+        let (watch, claims) = (self.watch.clone(), self.shared.claims.clone());
+        let (is_one_of_many, mode) = (watch.activity.has_many_links(), watch.activity.mode());
+        match why {
+            NotStarted::Elsewhere(id, Some(by)) if is_one_of_many => {
+                self.turn_after(async move { claims.stand_by(id, by).await })
             }
+            NotStarted::Blocked(blocked, _)
+                if is_one_of_many && mode == Mode::Following && blocked.word().is_some() =>
+            {
+                self.turn_after(async move { watch.signal().wait(|news| news.settings || news.anything).await })
+            }
+            // After an error the link keeps its turn for a moment, which limits the rate of attempts of all links.
+            why => self.turn_after(async move {
+                tokio::time::sleep(PAUSE / 10).await;
+                drop(why);
+                tokio::time::sleep(PAUSE - PAUSE / 10).await;
+            }),
+        }
+    }
+
+    /// Waits for `delay` and then for a turn to start. A link whose bucket is being written goes first.
+    fn turn_after(&self, delay: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, Turn> {
+        let watch = self.watch.clone();
+        Box::pin(async move {
+            delay.await;
+            watch.activity.lanes.turn(watch.signal().wait(|news| news.objects)).await
+        })
+    }
+}
+
+/// Why a link does not run in this process.
+enum NotStarted {
+    Elsewhere(LinkId, Option<String>),
+    Blocked(Box<Blocked>, #[expect(dead_code, reason = "it is only held")] Turn),
+}
+
+impl NotStarted {
+    fn journal_failure(&self) -> Option<Failure<JournalCause>> {
+        match self {
+            NotStarted::Blocked(blocked, _) if let Blocked::Journal(error) = &**blocked => error.failure(),
+            _ => None,
         }
     }
 }
@@ -198,15 +268,12 @@ pub fn labels(view: &LinkView) -> LinkLabels {
 
 /// Claims a link and prepares it to run, under an epoch of at least `epoch_min`.
 async fn start<'a>(
-    shared: &SiteResources,
-    view: &'a mut LinkView,
+    owner: &'a mut Owner,
     labels: &LinkLabels,
-    path: &LinkPath,
-    commands: &'a mut mpsc::Receiver<Command>,
-    shown: &watch::Sender<LinkReport>,
     wanted: &mut Option<WantedLink>,
     epoch_min: u64,
 ) -> Result<Start<'a>, Blocked> {
+    let Owner { shared, view, path, commands, shown, journal_failure, watch: bucket_watch, .. } = owner;
     let bucket = match bucket(&*path.source, view).await {
         Ok(bucket) => bucket,
         Err(blocked) => {
@@ -219,7 +286,7 @@ async fn start<'a>(
     let id = LinkId { rule: view.rule.uid.clone(), bucket: bucket.id, peer: view.far_end() };
     let claim = match claim(shared, &id, &path.far_end, epoch_min).await? {
         Claimed::Owned(claim) => claim,
-        Claimed::Elsewhere(by) => return Ok(Start::Elsewhere(by)),
+        Claimed::Elsewhere(by) => return Ok(Start::Elsewhere(id, by)),
     };
     let loaded = if view.rule.is_import() {
         begin::load_import(shared, &*path.source, &id, &bucket.name).await
@@ -258,7 +325,7 @@ async fn start<'a>(
         losses: LinkLosses::new(path.last_loss.clone(), is_new),
     };
     let (covered, losses) = (route.covered.subscribe(), route.losses.heard.subscribe());
-    Ok(Start::Run(RunningLink {
+    Ok(Start::Run(Box::new(RunningLink {
         labels: labels.clone(),
         route: Arc::new(route),
         settings: Arc::new(settings.clone()),
@@ -277,11 +344,12 @@ async fn start<'a>(
         under_way: UnderWay::default(),
         place: Place { cursor, ..Place::default() },
         measures: Measures::new(),
+        idle: Idle::new(bucket_watch.clone(), seed.finish()),
         reports: ProgressReports::new(path.refill.clone()),
-        troubles: Troubles::default(),
+        troubles: Troubles { journal_failure: journal_failure.clone(), ..Troubles::default() },
         brought: Brought::default(),
         ending: Ending::default(),
-    }))
+    })))
 }
 
 /// Returns the bucket of the rule if it can be replicated.

@@ -82,11 +82,25 @@ impl RunningLink<'_> {
         {
             return;
         }
+        // An unchanged report is repeated when the link revisits its feed.
+        if self.idle.kept.is_some() && self.has_reported() {
+            return;
+        }
         let progress = self.progress();
         if lock(&self.reports.last).as_ref().is_none_or(|last| last.is_outdated_by(&progress)) {
             let report = send(self.route.clone(), self.reports.last.clone(), None, progress);
             self.under_way.reporting = Some(Box::pin(report));
         }
+    }
+
+    /// Whether the store has the link's current progress.
+    pub(super) fn has_reported(&self) -> bool {
+        let progress = self.progress();
+        lock(&self.reports.last).as_ref().is_some_and(|last| match &last.outcome {
+            Outcome::Accepted(last) => *last == progress,
+            Outcome::Unsupported => true,
+            Outcome::Failed => false,
+        })
     }
 
     fn progress(&self) -> Progress {

@@ -4,8 +4,11 @@
 //! A lease is valid if the journal confirmed it less than one lease duration ago, by this process's monotonic clock. A
 //! process that was paused therefore knows that it has lost a link before it sends another frame. Processes that share
 //! a journal balance the links by releasing any above their fair share.
+mod standby;
+
 use crate::journal::{Claim, ClaimTerms, Error, Journal, LinkId};
-use std::collections::BTreeMap;
+use standby::Standby;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -61,6 +64,11 @@ impl LinkClaim {
         }
     }
 
+    /// Like [`LinkClaim::lost`], but without a timer: it relies on [`Claims::keep`] to notice that the lease has expired.
+    pub(crate) async fn revoked(&self) {
+        self.lost.cancelled().await;
+    }
+
     /// Waits until this process is asked to hand the link over to another one, to balance the links between processes.
     pub async fn called_back(&self) {
         self.called_back.cancelled().await;
@@ -91,6 +99,7 @@ pub struct Claims {
     terms: Terms,
     began: Instant,
     state: Mutex<ClaimsState>,
+    standby: Standby,
 }
 
 #[derive(Default)]
@@ -122,7 +131,7 @@ impl Claims {
 
     /// Creates an empty set of leases for `holder`.
     pub fn new(journal: Arc<dyn Journal>, holder: String, terms: Terms) -> Self {
-        Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default() }
+        Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default(), standby: Standby::default() }
     }
 
     /// Counts one more link that this process could run, until the returned guard is dropped. The count determines each
@@ -185,9 +194,39 @@ impl Claims {
         }
     }
 
+    /// Waits until `owner` may no longer hold the link's lease. [`Claims::keep`] must be running.
+    pub(crate) async fn stand_by(&self, link: LinkId, owner: String) {
+        self.standby.wait(link, owner).await;
+    }
+
     /// Renews the leases until `stop`, then deregisters this process from the journal. If the future is dropped, the
     /// leases expire.
     pub async fn keep(&self, stop: CancellationToken) {
+        tokio::select! {
+            biased;
+            () = self.renew_until(stop) => {}
+            () = self.revoke_expired() => {}
+            () = self.standby.watch(&*self.journal) => {}
+        }
+    }
+
+    /// Ends each lease that was not renewed in time, until the future is dropped.
+    async fn revoke_expired(&self) {
+        let mut pause = self.terms.renew;
+        loop {
+            tokio::time::sleep(pause).await;
+            let now = millis(self.began.elapsed());
+            pause = self.terms.renew;
+            for lease in self.state().leases.values() {
+                match lease.held_until.load(Ordering::Acquire).saturating_sub(now) {
+                    0 => lease.lost.cancel(),
+                    left => pause = pause.min(Duration::from_millis(left)),
+                }
+            }
+        }
+    }
+
+    async fn renew_until(&self, stop: CancellationToken) {
         let mut tick = tokio::time::interval(self.terms.renew);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let worker = Worker::start("link-leases");
@@ -211,22 +250,21 @@ impl Claims {
     }
 
     async fn renew(&self) -> Result<(), Error> {
-        let (held, wanted) = {
+        let (held, leases, wanted) = {
             let state = self.state();
             let held: Vec<_> = state.leases.iter().map(|(link, lease)| (link.clone(), lease.epoch)).collect();
-            (held, state.wanted)
+            (held, state.leases.values().cloned().collect::<Vec<_>>(), state.wanted)
         };
         let asked_at = millis(self.began.elapsed());
         let renewed = self.journal.renew(&self.holder, wanted, &held, self.terms.lease).await?;
-        let mut state = self.state();
-        state.holders = renewed.holders.max(1);
-        for (link, epoch) in held {
-            let Some(lease) = state.leases.get(&link).filter(|l| l.epoch == epoch) else { continue };
-            if renewed.kept.contains(&link) {
+        self.state().holders = renewed.holders.max(1);
+        let kept: Option<HashSet<_>> = (renewed.kept.len() < held.len()).then(|| renewed.kept.iter().collect());
+        for ((link, epoch), lease) in held.iter().zip(leases) {
+            if kept.as_ref().is_none_or(|kept| kept.contains(link)) {
                 lease.held_until.fetch_max(asked_at + millis(self.terms.lease), Ordering::AcqRel);
             } else {
                 lease.lost.cancel();
-                state.leases.remove(&link);
+                self.forget(link, *epoch);
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use crate::link::token_bucket::{Class, TokenBucket};
 use crate::report::transport::TransportLimit;
 use crate::rule::RuleSet;
 use futures::StreamExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -150,7 +150,8 @@ impl SiteLimits {
     /// Updates the limits from the resources, and removes those of deleted rules and peers.
     pub fn set(&self, set: &RuleSet, site: &str) {
         let mut rules = self.rules.lock().expect("the lock is not poisoned");
-        rules.retain(|uid, _| set.rules.values().any(|rule| rule.uid == *uid));
+        let uids: HashSet<_> = set.rules.values().map(|rule| &rule.uid).collect();
+        rules.retain(|uid, _| uids.contains(uid));
         for rule in set.rules.values() {
             let limits = rules.entry(rule.uid.clone()).or_default();
             limits.limit.bucket().set(rule.bandwidth);

@@ -61,11 +61,16 @@ impl Route {
             tokio::time::sleep(CHECK_BUCKET_AFTER).await;
             self.check_bucket().await
         };
-        let batch = tokio::select! {
+        tokio::select! {
             biased;
-            batch = self.source.changes(&self.bucket, cursor, limit) => batch?,
-            Err(gone @ store::Error::NoSuchBucket(_)) = check => return Err(gone),
-        };
+            batch = self.next_changes(cursor, limit) => batch,
+            Err(gone @ store::Error::NoSuchBucket(_)) = check => Err(gone),
+        }
+    }
+
+    /// Like [`Route::changes`], but may go on waiting at a bucket that was recreated and is empty.
+    pub(crate) async fn next_changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
+        let batch = self.source.changes(&self.bucket, cursor, limit).await?;
         // An older store does not say which bucket the batch belongs to.
         if batch.bucket.is_empty() || batch.bucket == self.id.bucket { Ok(batch) } else { Err(self.bucket_gone()) }
     }

@@ -11,8 +11,8 @@ mod readers;
 
 use crate::store::audit::{OfferedEntry, log};
 use crate::store::{
-    AccountAnswer, AccountRequest, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo, Client,
-    Completeness, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
+    AccountAnswer, AccountRequest, Activity, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo,
+    Client, Completeness, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
     LifecycleQuestion, LostList, Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Readers, Store, StoreHealth,
     Stretch,
 };
@@ -23,6 +23,8 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::HeaderValue;
 use line::{AskBody, Failures, Line, Target};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,6 +35,7 @@ use storage_engine::api::message::{
     event_from_bytes,
 };
 use storage_engine::api::{PoolList, PoolRequest};
+use storage_engine::feed::activity;
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::identity::Identity;
 use storage_engine::object::audit::AuditEntry;
@@ -108,6 +111,22 @@ impl NetworkStore {
                 Err(ConnectionBroken(why)) => broken = Some((number, why)),
             }
         }
+    }
+
+    /// Sends a request in JSON. Returns `None` if the store is too old to know the operation.
+    async fn ask_json<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        request: impl Serialize,
+        patience: Duration,
+    ) -> Result<Option<T>, Error> {
+        let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
+        let question = framed(&serde_json::to_vec(&request).map_err(invalid)?);
+        let (_, mut reader) = match self.ask_encoded(operation, question, patience).await {
+            Err(error) if lacks(operation, &error) => return Ok(None),
+            answered => answered?,
+        };
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map(Some).map_err(invalid)
     }
 
     /// Sends a request with a body. It is sent once, because the body cannot be read twice.
@@ -224,13 +243,7 @@ async fn messages<T>(
 #[async_trait]
 impl Administration for NetworkStore {
     async fn share(&self, request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
-        let invalid = |error| Error::Invalid(format!("{}: {error}", sharing::OPERATION));
-        let question = framed(&serde_json::to_vec(&request).map_err(invalid)?);
-        let (_, mut reader) = match self.ask_encoded(sharing::OPERATION, question, CONNECT_TIMEOUT).await {
-            Err(error) if lacks(sharing::OPERATION, &error) => return Ok(None),
-            answered => answered?,
-        };
-        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map(Some).map_err(invalid)
+        self.ask_json(sharing::OPERATION, request, CONNECT_TIMEOUT).await
     }
 
     /// It is asked once: a key that was made twice would leave one that nobody knows.
@@ -293,6 +306,10 @@ impl Store for NetworkStore {
             }
             (other, _) => Err(unexpected(&other)),
         }
+    }
+
+    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
+        self.ask_json(activity::OPERATION, (token.to_owned(), wait.as_millis() as u64), BRIEF).await
     }
 
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {

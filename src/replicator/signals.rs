@@ -1,0 +1,146 @@
+//! Wakes the tasks that wait for news about a bucket, and limits how many of them act at once.
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+/// What may have changed in a bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct News {
+    pub objects: bool,
+    pub settings: bool,
+    /// Nothing is known about this bucket in particular, and all others get the same news.
+    pub anything: bool,
+}
+
+impl News {
+    pub const NONE: News = News { objects: false, settings: false, anything: false };
+    pub const OBJECTS: News = News { objects: true, ..News::NONE };
+    pub const SETTINGS: News = News { settings: true, ..News::NONE };
+    pub const ANYTHING: News = News { anything: true, ..News::NONE };
+
+    fn and(self, other: News) -> News {
+        News {
+            objects: self.objects || other.objects,
+            settings: self.settings || other.settings,
+            anything: self.anything || other.anything,
+        }
+    }
+}
+
+/// The unread news of one task.
+#[derive(Default)]
+pub(crate) struct Signal {
+    news: Mutex<News>,
+    raised: Notify,
+}
+
+impl Signal {
+    pub fn raise(&self, news: News) {
+        let mut unread = lock(&self.news);
+        if unread.and(news) != *unread {
+            *unread = unread.and(news);
+            self.raised.notify_waiters();
+        }
+    }
+
+    pub fn unread(&self) -> News {
+        *lock(&self.news)
+    }
+
+    /// Marks the news as read. Call it before looking at the bucket, so that a later change raises the signal again.
+    pub fn take(&self) -> News {
+        std::mem::take(&mut *lock(&self.news))
+    }
+
+    /// Waits for unread news that is wanted. Cancel-safe.
+    pub async fn wait(&self, is_wanted: fn(News) -> bool) {
+        loop {
+            let raised = self.raised.notified();
+            if is_wanted(self.unread()) {
+                return;
+            }
+            raised.await;
+        }
+    }
+}
+
+/// Subscribers by bucket name.
+pub(crate) struct Subscribers<T>(Mutex<BTreeMap<(String, usize), Arc<T>>>);
+
+impl<T> Default for Subscribers<T> {
+    fn default() -> Self {
+        Subscribers(Mutex::default())
+    }
+}
+
+/// Removes a subscriber when it is dropped.
+pub(crate) struct Subscription<T> {
+    all: Arc<Subscribers<T>>,
+    key: (String, usize),
+}
+
+impl<T> Drop for Subscription<T> {
+    fn drop(&mut self) {
+        lock(&self.all.0).remove(&self.key);
+    }
+}
+
+impl<T> Subscribers<T> {
+    pub fn add(self: &Arc<Self>, bucket: &str, subscriber: &Arc<T>) -> Subscription<T> {
+        let mut all = lock(&self.0);
+        let number = all.range(range_of(bucket)).next_back().map_or(0, |((_, last), _)| last + 1);
+        let key = (bucket.to_owned(), number);
+        all.insert(key.clone(), subscriber.clone());
+        Subscription { all: self.clone(), key }
+    }
+
+    pub fn count(&self) -> usize {
+        lock(&self.0).len()
+    }
+
+    /// Visits the subscribers of a bucket, and returns whether it has any.
+    pub fn visit(&self, bucket: &str, visit: impl Fn(&T)) -> bool {
+        lock(&self.0).range(range_of(bucket)).inspect(|(_, subscriber)| visit(subscriber)).count() > 0
+    }
+
+    pub fn visit_all(&self, visit: impl Fn(&T)) {
+        lock(&self.0).values().for_each(|subscriber| visit(subscriber));
+    }
+}
+
+fn range_of(bucket: &str) -> std::ops::RangeInclusive<(String, usize)> {
+    (bucket.to_owned(), 0)..=(bucket.to_owned(), usize::MAX)
+}
+
+/// A queue for work that all links may want at the same moment. A link whose own bucket has changed uses a second lane.
+pub(crate) struct Lanes {
+    ordinary: Arc<Semaphore>,
+    urgent: Arc<Semaphore>,
+}
+
+/// A place in one of the [`Lanes`].
+pub(crate) type Turn = OwnedSemaphorePermit;
+
+impl Lanes {
+    pub fn new(ordinary: usize, urgent: usize) -> Self {
+        Lanes { ordinary: Arc::new(Semaphore::new(ordinary)), urgent: Arc::new(Semaphore::new(urgent)) }
+    }
+
+    /// Waits for a turn, in the second lane too once `becomes_urgent` has returned.
+    pub async fn turn(&self, becomes_urgent: impl Future<Output = ()>) -> Turn {
+        let urgent = async {
+            becomes_urgent.await;
+            self.urgent.clone().acquire_owned().await
+        };
+        let turn = tokio::select! {
+            biased;
+            turn = self.ordinary.clone().acquire_owned() => turn,
+            turn = urgent => turn,
+        };
+        turn.expect("the semaphores are never closed")
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
