@@ -51,8 +51,10 @@ fn print(figure: &str, goal: &str, measured: &str) {
 /// Starts two sites without drives.
 async fn start(dir: &Path, state: LineState) -> anyhow::Result<(Pair, Arc<SyntheticStore>, Arc<Sink>)> {
     std::fs::create_dir_all(dir)?;
-    let (source, sink) = (Arc::new(SyntheticStore::new()), Arc::new(Sink::default()));
-    let pair = Pair::start(dir, source.clone(), sink.clone(), state).await?;
+    let source = Arc::new(SyntheticStore::new());
+    let destination = Arc::new(SyntheticStore::new());
+    let sink = destination.sink.clone();
+    let pair = Pair::start(dir, source.clone(), destination, state).await?;
     Ok((pair, source, sink))
 }
 

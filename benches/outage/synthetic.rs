@@ -1,12 +1,12 @@
-//! Stores without drives, so that a benchmark measures only the replicators and the network. [`SyntheticStore`]
-//! generates versions on demand, and [`Sink`] discards them and records which ones arrived.
+//! A store without drives, so that a benchmark measures only the replicators and the network. [`SyntheticStore`]
+//! generates versions on demand, and its [`Sink`] records and discards those that it receives.
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus::store::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::feed::FeedEvent;
@@ -21,6 +21,7 @@ pub struct SyntheticStore {
     head: watch::Sender<u64>,
     began_millis: u64,
     bytes: Bytes,
+    pub sink: Arc<Sink>,
 }
 
 impl SyntheticStore {
@@ -29,6 +30,7 @@ impl SyntheticStore {
             head: watch::Sender::new(0),
             began_millis: SystemClock.now_millis(),
             bytes: (0..BYTES).map(|at| (at * 31) as u8).collect::<Vec<_>>().into(),
+            sink: Arc::default(),
         }
     }
 
@@ -67,14 +69,11 @@ fn number(id: VersionId) -> u64 {
 fn unsupported<T>() -> Result<T, Error> {
     Err(Error::Unavailable("this measurement does not ask it".into()))
 }
-fn info(name: &str) -> BucketInfo {
-    BucketInfo { id: "0".repeat(32), name: name.into(), versioned: true, ..BucketInfo::default() }
-}
 
 #[async_trait]
 impl Store for SyntheticStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        Ok(info(name))
+        Ok(BucketInfo { id: "0".repeat(32), name: name.into(), versioned: true, ..BucketInfo::default() })
     }
     async fn changes(&self, _: &str, from: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         let first = position(from);
@@ -87,7 +86,7 @@ impl Store for SyntheticStore {
         Ok(cursor(*self.head.borrow()))
     }
     async fn stat(&self, _: &str, _: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        Ok(Some(self.version(number(id))))
+        Ok((number(id) < *self.head.borrow()).then(|| self.version(number(id))))
     }
     async fn read_version(&self, _: &str, _: &str, _: VersionId) -> Result<Body, Error> {
         Ok(futures::stream::iter([Ok(self.bytes.clone())]).boxed())
@@ -106,11 +105,17 @@ impl Store for SyntheticStore {
         let oldest_pending_since = (versions > 0).then_some(self.began_millis);
         Ok(Backlog { versions, bytes: versions * BYTES as u64, oldest_pending_since })
     }
-    async fn apply_version(&self, _: &str, _: Version, _: Option<Body>, _: Option<String>) -> Result<Applied, Error> {
-        unsupported()
+    async fn apply_version(
+        &self,
+        _: &str,
+        version: Version,
+        body: Option<Body>,
+        _: Option<String>,
+    ) -> Result<Applied, Error> {
+        self.sink.take(version, body).await
     }
     async fn versions_of(&self, _: &str, _: &str) -> Result<Vec<Version>, Error> {
-        unsupported()
+        if *self.head.borrow() == 0 { Ok(Vec::new()) } else { unsupported() }
     }
     async fn list_versions(&self, _: &str, _: Option<(String, VersionId)>, _: usize) -> Result<Vec<Version>, Error> {
         unsupported()
@@ -120,7 +125,7 @@ impl Store for SyntheticStore {
     }
 }
 
-/// A store that accepts the versions of a [`SyntheticStore`] and keeps nothing of them.
+/// The record of which versions a [`SyntheticStore`] has received.
 #[derive(Default)]
 pub struct Sink {
     /// One bit for each version that has come.
@@ -146,17 +151,8 @@ impl Sink {
         seen[word] |= bit;
         is_new
     }
-}
 
-#[async_trait]
-impl Store for Sink {
-    async fn apply_version(
-        &self,
-        _: &str,
-        version: Version,
-        body: Option<Body>,
-        _: Option<String>,
-    ) -> Result<Applied, Error> {
+    async fn take(&self, version: Version, body: Option<Body>) -> Result<Applied, Error> {
         let Some(mut body) = body else { return Ok(Applied::NeedsBody) };
         let mut read = 0;
         while let Some(piece) = body.next().await {
@@ -172,41 +168,5 @@ impl Store for Sink {
         } else {
             Ok(Applied::AlreadyPresent)
         }
-    }
-    async fn versions_of(&self, _: &str, _: &str) -> Result<Vec<Version>, Error> {
-        Ok(Vec::new())
-    }
-    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        Ok(info(name))
-    }
-    async fn changes(&self, _: &str, _: Option<&Cursor>, _: usize) -> Result<FeedBatch, Error> {
-        std::future::pending().await
-    }
-    async fn head(&self, _: &str) -> Result<Cursor, Error> {
-        Ok(cursor(0))
-    }
-    async fn stat(&self, _: &str, _: &str, _: VersionId) -> Result<Option<Version>, Error> {
-        unsupported()
-    }
-    async fn read_version(&self, _: &str, _: &str, _: VersionId) -> Result<Body, Error> {
-        unsupported()
-    }
-    async fn list_versions(&self, _: &str, _: Option<(String, VersionId)>, _: usize) -> Result<Vec<Version>, Error> {
-        unsupported()
-    }
-    async fn stretch(&self, _: &str, _: &str, _: Option<&str>, _: usize) -> Result<Stretch, Error> {
-        unsupported()
-    }
-    async fn register(&self, _: &str, _: &str, _: bool) -> Result<Option<Cursor>, Error> {
-        Ok(None)
-    }
-    async fn commit(&self, _: &str, _: &str, _: &Cursor, _: &Cursor) -> Result<(), Error> {
-        Ok(())
-    }
-    async fn deregister(&self, _: &str, _: &str) -> Result<(), Error> {
-        Ok(())
-    }
-    async fn backlog(&self, _: &str, _: Option<&Cursor>, _: &Interest) -> Result<Backlog, Error> {
-        Ok(Backlog::default())
     }
 }
