@@ -158,6 +158,11 @@ nodes *ARGS:
 wan *ARGS:
     bash e2e/wan/run.sh {{ARGS}}
 
+# Measure many buckets, slow clients, competing teams or four-node sites (root): `just scale buckets --binary PATH`. See benches/scale/README.md.
+[positional-arguments]
+scale *ARGS:
+    bash benches/scale/run.sh "$@"
+
 # Test the web console in Chromium, and save a screenshot of every page in target/screenshots. The first run installs Playwright (npm).
 console:
     .ci/install console

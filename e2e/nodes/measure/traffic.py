@@ -8,13 +8,13 @@ import select
 import socket
 import time
 from collections import Counter
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import cache
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-from failures.store import SECRET_KEY, Node
+from failures.store import SECRET_KEY
 from harness.expect import Failure
 
 TIMEOUT_SECONDS = 60
@@ -23,6 +23,10 @@ TICK_SECONDS = 0.02
 LATENCY_STEP_SECONDS = 1e-5
 CONTENT_LENGTH = re.compile(rb"\ncontent-length: (\d+)", re.IGNORECASE)
 SIGNED_HEADERS = "host;x-amz-content-sha256;x-amz-date"
+
+
+class Server(Protocol):
+    address: str
 
 
 class Request(NamedTuple):
@@ -39,7 +43,7 @@ def signing_key(scope: str) -> bytes:
     return key
 
 
-def sign(method: str, target: str, body: bytes = b"", min_response_bytes: int = 0) -> Request:
+def sign(method: str, target: str, body: bytes = b"", min_response_bytes: int = 0, user: str = "test") -> Request:
     """Returns a request that any node accepts for 15 minutes. The target must be in SigV4's canonical form."""
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope = f"{now[:8]}/us-east-1/s3/aws4_request"
@@ -50,7 +54,7 @@ def sign(method: str, target: str, body: bytes = b"", min_response_bytes: int = 
     signature = hmac.digest(signing_key(scope), text.encode(), "sha256").hex()
     head = (
         f"{method} {target} HTTP/1.1\n{headers}content-length:{len(body)}\nauthorization:AWS4-HMAC-SHA256 "
-        f"Credential=test/{scope}, SignedHeaders={SIGNED_HEADERS}, Signature={signature}\n\n"
+        f"Credential={user}/{scope}, SignedHeaders={SIGNED_HEADERS}, Signature={signature}\n\n"
     )
     return Request(head.replace("\n", "\r\n").encode(), body, min_response_bytes)
 
@@ -58,7 +62,7 @@ def sign(method: str, target: str, body: bytes = b"", min_response_bytes: int = 
 class Traffic:
     """Spreads connections evenly over nodes. Each sends its next request when the previous one has ended."""
 
-    def __init__(self, nodes: list[Node], connections: int, requests: Iterator[Request]) -> None:
+    def __init__(self, nodes: Sequence[Server], connections: int, requests: Iterator[Request]) -> None:
         self.succeeded = 0
         self.errors: Counter[str] = Counter()
         self.seconds = 0.0

@@ -2,7 +2,6 @@
 
 import argparse
 import dataclasses
-import re
 import shutil
 import signal
 import sys
@@ -19,16 +18,11 @@ from .lag import Lag
 from .meter import Meter
 from .network import Link, Network
 from .objects import Objects, json_logs, noise
+from .options import program, size
 from .scenarios import SCENARIOS, Scenario
 from .systems import OURS, SYSTEMS, set_environment
 
 STATE = REPOSITORY / "target/wan"
-
-
-def size(text: str) -> int:
-    if not (match := re.fullmatch(r"([1-9]\d*)([kmg]?)", text.lower())):
-        raise argparse.ArgumentTypeError(f"expected a number such as 100, 4k, 16m or 2g, but got {text!r}")
-    return int(match[1]) << {"": 0, "k": 10, "m": 20, "g": 30}[match[2]]
 
 
 def link(text: str) -> Link | None:
@@ -38,12 +32,6 @@ def link(text: str) -> Link | None:
     if not (parsed.rtt_ms >= 0 and parsed.mbit > 0 and 0 <= parsed.loss_percent < 100):
         raise argparse.ArgumentTypeError(f"expected MS,MBIT,PERCENT such as 100,500,0.1, but got {text!r}")
     return parsed
-
-
-def program(text: str) -> Path:
-    if not (found := shutil.which(text)):
-        raise argparse.ArgumentTypeError(f"{text!r} is not an executable file")
-    return Path(found).resolve()
 
 
 def parse_options() -> argparse.Namespace:

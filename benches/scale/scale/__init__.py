@@ -1,0 +1,1 @@
+"""Benchmarks for sites with many buckets, clients or nodes."""
