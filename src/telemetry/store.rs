@@ -136,6 +136,10 @@ impl Collector for StoreMetrics {
         }
         self.encode_filters(&mut to)?;
         self.encode_memory(&mut to)?;
+        let mut limited = counter(&mut to, "store_rate_limited_requests", "S3 requests that a rate limit refused")?;
+        for (limit, count) in self.metrics.rate_limited() {
+            add(&mut limited, &[("limit", limit)], count)?;
+        }
         self.encode_certificates(&mut to)?;
         let mut refused = counter(&mut to, "store_callers_refused", "Clients rejected by the private API")?;
         for (reason, count) in &snapshot.callers_refused {

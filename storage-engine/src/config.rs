@@ -2,6 +2,7 @@
 mod console;
 mod pools;
 mod problem;
+mod rates;
 mod redact;
 mod services;
 mod url;
@@ -9,6 +10,7 @@ mod url;
 pub use console::{ConsoleOidc, ConsoleSettings};
 pub use pools::{POOL_DRIVES_MAX, PoolSettings, drives_per_set};
 pub use problem::Problem;
+pub use rates::{RateLimit, RateLimits, ReadRateLimits};
 pub use redact::{REDACTED, redact_url};
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
 pub use url::split_user;
@@ -137,7 +139,7 @@ pub struct Limits {
     /// listen queue.
     pub connections_max: u32,
     /// The maximum number of concurrent connections from one IPv4 address or IPv6 /64. Further ones get 503 `SlowDown`. All
-    /// clients behind one proxy count as one address.
+    /// clients behind one proxy count as one address, unless it is one of the `trusted_proxies`, which are exempt.
     pub connections_per_address_max: u32,
     /// The maximum number of wrong signatures per minute for one access key from one address. Further wrong signatures are
     /// throttled until the minute is over.

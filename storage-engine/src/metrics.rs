@@ -42,6 +42,8 @@ pub struct Metrics {
     callers_refused: Reasons,
     /// S3 requests that failed to authenticate.
     logins_failed: Reasons,
+    /// S3 requests that a rate limit has refused.
+    rate_limited: Reasons,
     /// What lifecycles removed.
     removed_by_lifecycle: Reasons,
     /// The counters by notification target. The map is bounded, because the configuration names the targets.
@@ -138,6 +140,7 @@ impl Default for Metrics {
             handshakes_failed: AtomicU64::new(0),
             callers_refused: Reasons::of(&CALLER_REFUSALS),
             logins_failed: Reasons::of(&LOGIN_FAILURES),
+            rate_limited: Reasons::of(&["user_requests", "user_bytes", "bucket_requests", "bucket_bytes"]),
             removed_by_lifecycle: Reasons::of(&LIFECYCLE_REMOVALS),
             events: Mutex::default(),
             filters: Default::default(),
@@ -146,6 +149,15 @@ impl Default for Metrics {
 }
 
 impl Metrics {
+    pub(crate) fn note_rate_limited(&self, limit: &'static str) {
+        self.rate_limited.count(limit);
+    }
+
+    /// Returns the number of S3 requests that each kind of rate limit has refused.
+    pub fn rate_limited(&self) -> BTreeMap<&'static str, u64> {
+        self.rate_limited.read()
+    }
+
     /// Passes the durations of requests to `times` from now on. Only the first call counts.
     pub fn time_with(&self, times: Box<dyn Times>) {
         // The process sets it once; a second value can be dropped.

@@ -184,7 +184,7 @@ impl StoreNode {
     ) -> StoreNode {
         let objects = Objects::over_pools(pools, clock.clone(), origin);
         let accounts = Accounts::new(objects.clone(), declared);
-        StoreNode::assemble(objects, accounts, settings, audit, clock).with_healing(settings)
+        StoreNode::assemble(objects, accounts, settings, audit, clock, None).with_healing(settings)
     }
 
     fn with_healing(self, settings: &Settings) -> StoreNode {
@@ -216,7 +216,7 @@ impl StoreNode {
     ) -> StoreNode {
         let objects = Objects::over(drives, parity, clock.clone(), origin);
         let accounts = Accounts::new(objects.clone(), declared);
-        StoreNode::assemble(objects, accounts, settings, audit, clock)
+        StoreNode::assemble(objects, accounts, settings, audit, clock, None)
     }
 
     fn assemble(
@@ -225,11 +225,13 @@ impl StoreNode {
         settings: &Settings,
         audit: Option<Arc<AuditLog>>,
         clock: Arc<dyn Clock>,
+        rates: Option<Arc<s3::RateLimiter>>,
     ) -> StoreNode {
+        let rates = rates.unwrap_or_else(|| s3::RateLimiter::new(objects.metrics().clone()));
         let accounts = Arc::new(accounts);
         let events =
             Arc::new(EventRegistry::new(&settings.event_receivers).with_minio_format(settings.minio_event_format));
-        let gate = s3::gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone());
+        let gate = s3::limited_gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone(), rates);
         let (limits, listen) = (settings.limits.clone(), settings.s3_listen);
         StoreNode {
             objects,
@@ -276,6 +278,13 @@ impl StoreNode {
         self.accounts.declared_in(place.display().to_string());
         self.read_again = Some(read);
         self
+    }
+
+    /// Applies the rate limits that `read` returns. They are read again whenever the configuration is
+    /// ([`reading_again`](Self::reading_again)). Only the first call has an effect.
+    pub async fn limit_rates(&self, read: config::ReadRateLimits) {
+        self.gate.rates.read_from(read);
+        self.gate.rates.reload().await;
     }
 
     /// Sends the audit log, if it is enabled, to `receiver` while the node runs.

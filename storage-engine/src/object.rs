@@ -81,7 +81,7 @@ pub use replica::completeness::Completeness;
 pub use replica::neighbour::{Neighbour, ReadRange, RemoteVersion};
 pub use replica::pieces::PieceLayout;
 pub use replica::stretch::Stretch;
-pub(crate) use set::blob::digest;
+pub(crate) use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use term::Term;
 pub use tier::{ColdCopy, Restore, Tier, TierKeeper};
 pub use watchdog::Watchdog;

@@ -34,10 +34,12 @@ pub use security::audit::{
     ArchivedFile, AuditArchive, AuditKeeper, AuditLog, AuditReceiver, AuditSender, BucketArchive,
 };
 pub(crate) use server::budget::BudgetShares;
+pub use server::budget::poll_client_ready;
 pub use server::gate::RequestGate;
 pub use server::listener::S3Listener;
 pub use server::listener::{LocalConnector, LocalReservation, RequestRouter, RoutedConnections};
 pub use server::pace::forwarded_body;
+pub(crate) use server::rates::RateLimiter;
 
 use crate::account::Accounts;
 use crate::config::Settings;
@@ -66,6 +68,19 @@ pub fn gate(
     audit: Option<Arc<AuditLog>>,
     events: Arc<EventRegistry>,
 ) -> RequestGate {
+    let rates = RateLimiter::new(objects.metrics().clone());
+    limited_gate(objects, accounts, settings, audit, events, rates)
+}
+
+/// Builds the S3 API like [`gate`], with a rate limiter that may outlast it.
+pub(crate) fn limited_gate(
+    objects: Objects,
+    accounts: Arc<Accounts>,
+    settings: &Settings,
+    audit: Option<Arc<AuditLog>>,
+    events: Arc<EventRegistry>,
+    rates: Arc<RateLimiter>,
+) -> RequestGate {
     if let Some(log) = &audit {
         objects.set_audit_log(log.clone());
     }
@@ -79,6 +94,7 @@ pub fn gate(
         book: book.clone(),
         objects: objects.clone(),
         first_user: first_user.clone(),
+        rates: rates.clone(),
         is_second: false,
         is_audited: audit.is_some(),
     };
@@ -127,6 +143,8 @@ pub fn gate(
         region,
         domains,
         failures,
+        rates,
+        drive_paths: settings.all_drives().into(),
         audit,
         metrics,
         objects,

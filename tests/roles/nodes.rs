@@ -1,5 +1,6 @@
 //! Tests the configuration, probes, metrics and commands of a store on four nodes.
 mod audit;
+mod clients;
 mod cluster;
 mod conversion;
 mod mc_admin;

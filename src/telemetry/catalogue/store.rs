@@ -154,6 +154,12 @@ pub(super) const STORE: Section = Section {
             "Stalled or idle S3 connections that were closed to free memory or a connection slot for another client",
         ),
         counter(
+            &["store_rate_limited_requests"],
+            &["limit"],
+            "S3 requests that got 503 `SlowDown` from a rate limit: `user_requests`, `user_bytes`, `bucket_requests` or \
+             `bucket_bytes`",
+        ),
+        counter(
             &["store_handshakes_failed"],
             &[],
             "Failed TLS handshakes on the S3 listener: the client did not use TLS, took longer than 10 s, or does \

@@ -156,7 +156,7 @@ pub trait DriveRequests: Send + Sync + 'static {
 #[async_trait]
 pub trait ShardStream: Send {
     /// Appends bytes to the shard. The caller must already have split them into checksummed blocks
-    /// ([`storage_model::erasure::block`]).
+    /// ([`storage_model::erasure::block`]). An empty write asks the drive to write out what it has buffered in memory.
     async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError>;
     /// Hints that the shard will not be read soon and may bypass the page cache. The shard will have at least the given
     /// size. Call this before the first write.

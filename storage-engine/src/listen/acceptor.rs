@@ -57,6 +57,12 @@ impl<L: ListeningSocket> Acceptor<L> {
         Acceptor { name, socket, slots: ConnectionSlots::new(limits), connections: JoinSet::new() }
     }
 
+    /// Exempts these networks from the limit per address.
+    pub(crate) fn exempting(self, networks: &[ipnet::IpNet]) -> Self {
+        self.slots.exempt(networks);
+        self
+    }
+
     /// Returns the next connection, or `None` after `stop`. While it waits for a slot, further clients wait in the listen queue.
     pub async fn accept(&mut self, stop: &CancellationToken) -> Option<Accepted<L::Stream>> {
         let Acceptor { name, socket, slots, connections } = self;

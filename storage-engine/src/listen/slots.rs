@@ -5,6 +5,7 @@
 //! listener.
 use super::Activity;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
+use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,6 +36,8 @@ pub struct ConnectionSlots {
 
 #[derive(Default)]
 struct Table {
+    /// The networks to which the limit per address does not apply.
+    exempt: Vec<IpNet>,
     next_id: u64,
     open: BTreeMap<u64, (IpAddr, Arc<Activity>)>,
     per_address: BTreeMap<IpAddr, usize>,
@@ -69,10 +72,14 @@ impl ConnectionSlots {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn exempt(&self, networks: &[IpNet]) {
+        self.lock().exempt = networks.to_vec();
+    }
+
     /// Returns a slot for a connection from `address`, or `None` if the connection is refused.
     pub async fn take(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionSlot> {
         loop {
-            match self.try_take(one_client(address)) {
+            match self.try_take(address) {
                 Admission::Admitted(slot) => return Some(slot),
                 Admission::Refused => return None,
                 Admission::Wait => {}
@@ -84,7 +91,10 @@ impl ConnectionSlots {
 
     fn try_take(self: &Arc<Self>, address: IpAddr) -> Admission {
         let mut table = self.lock();
-        let is_address_full = table.per_address.get(&address).is_some_and(|open| *open >= self.limits.per_address_max);
+        let is_exempt = table.exempt.iter().any(|network| network.contains(&address.to_canonical()));
+        let address = one_client(address);
+        let is_address_full =
+            !is_exempt && table.per_address.get(&address).is_some_and(|open| *open >= self.limits.per_address_max);
         if is_address_full || table.open.len() >= self.limits.connections_max {
             let candidates = table.open.values().filter(|(from, _)| !is_address_full || *from == address);
             let is_freeing = close_longest_stalled(candidates.map(|(_, activity)| &**activity), self.limits.stall);

@@ -155,6 +155,7 @@ impl StoreNode {
         match tokio::task::spawn_blocking(move || read()).await {
             Ok(Ok(settings)) => {
                 self.events.set_allowed_buckets(&settings.event_receivers);
+                self.gate.rates.reload().await;
                 self.set_quotas(&settings).await;
             }
             Ok(Err(error)) => worker::fail_quietly(error),

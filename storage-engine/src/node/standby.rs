@@ -149,6 +149,7 @@ impl Standby {
     async fn reload_accounts(&self) {
         if let Some(read) = &self.node.read_again {
             self.node.accounts.read_again(read.clone()).await;
+            self.node.gate.rates.reload().await;
         }
     }
 
@@ -165,7 +166,14 @@ impl Standby {
             objects.trust_empty_drives();
         }
         let accounts = standby.accounts.for_term(objects.clone());
-        let node = StoreNode::assemble(objects, accounts, &self.settings, standby.audit.clone(), standby.clock.clone());
+        let node = StoreNode::assemble(
+            objects,
+            accounts,
+            &self.settings,
+            standby.audit.clone(),
+            standby.clock.clone(),
+            Some(standby.gate.rates.clone()),
+        );
         if let Some(service) = standby.gate.admin.service.get() {
             node.serve_admin(service.clone());
         }

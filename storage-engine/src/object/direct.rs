@@ -1,8 +1,8 @@
 //! Direct transfers: a node reads or writes the shards of a large body itself, on the order of the primary.
-pub(crate) use super::set::blob::delegate::note_upload;
 pub use super::set::blob::delegate::{
     BodyDelegate, DIRECT_BYTES_MIN, ReadLease, ReadOrder, WriteOrder, WrittenBody, with_delegate,
 };
+pub(crate) use super::set::blob::delegate::{keep_at_primary, note_upload};
 pub use super::set::faults::FaultReport;
 
 use super::set::blob::BodyCipher;

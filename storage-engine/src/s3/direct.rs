@@ -1,9 +1,10 @@
 //! The S3 side of a [direct transfer](crate::object::direct), on the node that has the client's connection.
 //!
-//! Both functions must run in the task of that connection, because they use its memory account.
-use super::request::body::{incoming, outgoing};
+//! These functions must run in the task of that connection, because they use its memory account.
+use super::request::body::{incoming, object_data, outgoing};
 use super::request::checksum;
 use super::security::auth;
+use super::server::budget::Account;
 use super::server::host::Domains;
 use super::server::pace::{PACE_LIMIT, PacedBody};
 use crate::account::Accounts;
@@ -21,6 +22,11 @@ use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Request, S3Response, S3Result};
 use std::io;
 use tokio::sync::mpsc;
+
+/// Charges a transfer's memory to the access key of its request. The primary verifies the key before it orders a transfer.
+pub fn note_sender(request: &Parts) {
+    Account::note_user(auth::access_key(request));
+}
 
 /// Starts the download of an order. Returns `None` if its first bytes cannot be read.
 pub fn download(objects: &Objects, order: ReadOrder) -> BoxFuture<'_, Option<Body>> {
@@ -59,7 +65,7 @@ pub fn upload<'a>(
             return None;
         }
         let body = incoming(Some(input.into()), order.size_bytes, announced);
-        objects.store_ordered(order, claims, body).await
+        objects.store_ordered(order, claims, object_data(body)).await
     })
 }
 

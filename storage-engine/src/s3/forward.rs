@@ -25,6 +25,7 @@ use super::request::text::to_xml;
 use super::security::access::write_options;
 use super::server::budget::{self, Need, SMALL_BYTES};
 use super::server::host;
+use super::server::rates::throttled;
 use crate::object::migration::{LOOP_CODE, LOOP_HEADER, OldRequest, Reply, Upstream, xml};
 use futures::future::BoxFuture;
 use hyper::StatusCode;
@@ -122,11 +123,12 @@ async fn read(upstream: &Upstream, call: &Call<'_>) -> S3Result<Reply> {
         budget::reserve(Need::LISTING).await?;
         return list::forward(upstream, call, request).await;
     }
-    let reply = lookup::read(upstream, request, call.route.pinned.as_ref()).await?;
+    let mut reply = lookup::read(upstream, request, call.route.pinned.as_ref()).await?;
     let size_bytes = reply.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(u64::MAX);
     if reply.data.is_some() && size_bytes > SMALL_BYTES {
         budget::reserve(Need::download(size_bytes, false)).await?;
     }
+    reply.data = reply.data.take().map(throttled);
     Ok(reply)
 }
 

@@ -1,5 +1,6 @@
 //! The HTTP side of the S3 API: connections, limits, addressing and the entry point of each request.
 pub(super) mod budget;
+pub(super) mod download;
 pub(super) mod gate;
 pub(super) mod host;
 pub(super) mod labels;
@@ -7,3 +8,4 @@ pub(super) mod listener;
 pub(super) mod pace;
 mod preflight;
 pub(super) mod proxy;
+pub(super) mod rates;

@@ -83,6 +83,7 @@ impl Front {
         let (deliver, delivered) = oneshot::channel();
         lock(&self.transfers.offered).insert(offer.1, deliver);
         let (head, body) = request.into_parts();
+        direct::note_sender(&head);
         let upload = is_upload.then(|| (head.clone(), SharedBody::default()));
         let origin = Origin { ticket: Some((self.shared.node, offer.1)), ..origin };
         let held_back = upload.as_ref().map(|(_, body)| body);

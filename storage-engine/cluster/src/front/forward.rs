@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use storage_engine::s3::{Connection, forwarded_body};
+use storage_engine::s3::{Connection, forwarded_body, poll_client_ready};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -221,6 +221,7 @@ impl Body for ResponseBody {
     type Error = hyper::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        ready!(poll_client_ready(context));
         Pin::new(&mut self.get_mut().body).poll_frame(context)
     }
 

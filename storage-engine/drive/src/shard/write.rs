@@ -125,12 +125,18 @@ impl ShardWriter {
 #[async_trait]
 impl ShardStream for ShardWriter {
     async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError> {
-        self.waiting.push(bytes);
+        let is_flush = bytes.is_empty();
+        if !is_flush {
+            self.waiting.push(bytes);
+        }
         let pace = if self.direct.is_some() { DIRECT } else { CACHED };
-        if self.waiting_bytes() < pace.write_bytes {
+        if self.waiting_bytes() < pace.write_bytes && !is_flush {
             return Ok(());
         }
         self.writing.end(&self.file.files).await?;
+        if self.waiting_bytes() < DIRECT_BYTES {
+            return Ok(());
+        }
         self.file.files.state.check_online()?;
         if self.written - self.synced >= pace.sync_bytes {
             self.syncing.end(&self.file.files).await?;
@@ -138,6 +144,9 @@ impl ShardStream for ShardWriter {
             self.syncing = Job::start(&self.file, |disk, name| disk.sync(name)).await;
         }
         self.start_write().await;
+        if is_flush {
+            self.writing.end(&self.file.files).await?;
+        }
         Ok(())
     }
 

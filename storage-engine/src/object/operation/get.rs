@@ -4,6 +4,7 @@
 //! yet can be read from another site (`neighbour`).
 use crate::object::encryption::read_parts;
 use crate::object::replica::packed;
+use crate::object::set::pins::Pin;
 use crate::object::tier::ColdId;
 use crate::object::{Body, Bucket, ColdCopy, Completeness, Error, Objects, ReadRange, RemoteVersion, Versioning};
 use crate::quorum::doubt::InDoubt;
@@ -254,6 +255,11 @@ impl Objects {
 impl OpenedVersion {
     pub fn version(&self) -> &Version {
         &self.record.version
+    }
+
+    /// Protects the data on the drives from garbage collection between several reads.
+    pub(crate) fn pin_data(&self) -> Option<Pin> {
+        self.objects.0.sets.of_data(&self.record).map(|set| set.pins.keep_all(&self.record.blobs))
     }
 
     /// Returns how this store has encrypted the version, or `None` if it is unencrypted.

@@ -17,6 +17,8 @@ mod write;
 pub(crate) use rebuild::RebuildError;
 pub(in crate::object) use rewrite::ShardRewrite;
 pub(crate) use unread::UnreadBytes;
+pub(crate) use write::spool::SpoolDirectories;
+pub(crate) use write::turns::{Pressure, Turn, UploadMemory, with_upload_memory};
 pub(crate) use write::{BodyCipher, StoredBody};
 
 use super::pins::Pin;

@@ -6,7 +6,7 @@ use crate::object::operation::delete::DeleteOptions;
 use crate::object::{self, BodyClaims, Error, NewObject};
 use crate::s3::bucket::lifecycle;
 use crate::s3::handler::{KEY_BYTES_MAX, S3Handler, timestamp, traced, version_id};
-use crate::s3::request::body::incoming;
+use crate::s3::request::body::{incoming, object_data};
 use crate::s3::request::checksum::{self, show_checksums};
 use crate::s3::request::detour::Trailers;
 use crate::s3::request::lenient;
@@ -65,13 +65,13 @@ pub fn uploaded_body(
     extensions: &Extensions,
 ) -> S3Result<(BodyClaims, object::Body)> {
     if let Some(body) = UnsizedBody::take(extensions) {
-        return Ok((checksum::claims(headers, None, None)?.0, body));
+        return Ok((checksum::claims(headers, None, None)?.0, object_data(body)));
     }
     let trailers = trailers.or_else(|| extensions.get::<Trailers>().map(|Trailers(trailers)| trailers.clone()));
     let (expect, announced) = checksum::expect(headers, trailers)?;
     object::direct::note_upload();
     let body = incoming(blob, expect.size_bytes.unwrap_or_default(), announced);
-    Ok((expect, body))
+    Ok((expect, object_data(body)))
 }
 
 pub async fn put(handler: &S3Handler, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {

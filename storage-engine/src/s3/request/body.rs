@@ -3,8 +3,10 @@
 use crate::object::direct::DIRECT_BYTES_MIN;
 use crate::object::{Body, Error, OpenedVersion};
 use crate::s3::error;
-use crate::s3::server::budget::{self, Need, NoMemory, SMALL_BYTES};
+use crate::s3::server::budget::{self, Account, Need, NoMemory, SMALL_BYTES};
+use crate::s3::server::download::Download;
 use crate::s3::server::pace;
+use crate::s3::server::rates::throttled;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::StreamBody;
@@ -48,6 +50,14 @@ pub fn incoming(blob: Option<StreamingBlob>, size_bytes: u64, announced: Option<
     })
     .fuse() // readers may poll after the end
     .boxed()
+}
+
+/// Marks the request body as object data, which takes turns for memory and keeps to the bandwidth limits.
+pub fn object_data(body: Body) -> Body {
+    if let Some(account) = Account::current() {
+        account.offer_upload();
+    }
+    throttled(body)
 }
 
 impl IncomingBody {
@@ -128,13 +138,23 @@ pub async fn outgoing(opened: &OpenedVersion, range: Range<u64>) -> S3Result<Str
     if size == 0 || (size > DIRECT_BYTES_MIN && Box::pin(opened.is_sent_directly(range.clone())).await) {
         return Ok(StreamingBlob::from(s3s::Body::empty()));
     }
-    if size > SMALL_BYTES {
-        let is_local = opened.cold.is_none() && opened.elsewhere.is_none();
-        budget::reserve(Need::download(size, !is_local || opened.encryption().is_some())).await?;
-    }
-    let mut body = opened.read(range);
+    let mut is_streamed = size > ONE_PIECE_BYTES;
+    let mut body = match Account::current().filter(|_| size > SMALL_BYTES) {
+        None => throttled(opened.read(range)),
+        Some(account) if opened.cold.is_none() && opened.elsewhere.is_none() => {
+            let need = Need::download(size, opened.encryption().is_some());
+            let is_uncopied = account.throttle().is_none() && account.reserve_spare(need);
+            is_streamed |= !is_uncopied;
+            if is_streamed { Download::start(account, opened, range, is_uncopied) } else { opened.read(range) }
+        }
+        // Each window would be a request to another store.
+        Some(_) => {
+            budget::reserve(Need::download(size, true)).await?;
+            throttled(opened.read(range))
+        }
+    };
     let first = body.try_next().await.map_err(unreadable)?.ok_or_else(|| short(size))?;
-    if size > ONE_PIECE_BYTES {
+    if is_streamed {
         let frames = stream::once(async { Ok(first) }).chain(body).map_ok(Frame::data);
         return Ok(StreamingBlob::from(s3s::Body::http_body_unsync(StreamBody::new(frames))));
     }
@@ -159,6 +179,7 @@ fn short(size: u64) -> S3Error {
 fn unreadable(source: io::Error) -> S3Error {
     match source.downcast::<Error>() {
         Ok(error) => error::from_object(error, false),
+        Err(source) if source.kind() == io::ErrorKind::OutOfMemory => NoMemory.into(),
         Err(source) => s3_error!(source, InternalError, "The object could not be read."),
     }
 }

@@ -25,6 +25,8 @@ use crate::s3::handler::version_id;
 use crate::s3::object::html_form::FormUpload;
 use crate::s3::request::document::xml_body;
 use crate::s3::request::text::{has_parameter, query_pairs};
+use crate::s3::server::budget::Account;
+use crate::s3::server::rates::{REFUSAL_DELAY, RateLimiter};
 use crate::version::VersionId;
 use facts::{facts, tag_fact};
 use hyper::header::HeaderValue;
@@ -95,6 +97,7 @@ pub struct Authorizer {
     pub objects: Objects,
     /// The first user of the store, who owns the buckets that have no recorded owner.
     pub first_user: Arc<str>,
+    pub rates: Arc<RateLimiter>,
     /// Whether this authorizer belongs to the inner `s3s` service, where the signature is already verified and [`Signed`] is
     /// in the request's extensions.
     pub is_second: bool,
@@ -297,12 +300,22 @@ impl S3Access for Authorizer {
                 let _ = labels.document.set(describe_document(&operation, &document)); // a request is authorized once
             }
         }
+        let user = labels.user.get().map(String::as_str);
+        let admitted = if permitted.is_ok() {
+            self.rates.admit(user, context.s3_path().get_bucket_name(), &operation)
+        } else {
+            Ok(())
+        };
         // A denied anonymous request gets no name, and so counts as a failed login.
         if signed.is_some() || permitted.is_ok() {
             let is_form = context.extensions_mut().get::<FormUpload>().is_some();
             let _ = labels.name.set(if is_form { "PostObject".to_owned() } else { operation }); // only the first name counts
         }
         permitted?;
+        if admitted.is_err() {
+            Box::pin(tokio::time::sleep(REFUSAL_DELAY)).await;
+            return admitted;
+        }
         fenced(self.objects.fences(), context)
     }
 }
@@ -336,6 +349,7 @@ impl Authorizer {
         };
         let user = signed.map(signer).transpose()?;
         if let Some(user) = &user {
+            Account::note_user(&user.name);
             let _ = labels.user.set(user.name.clone()); // only the first codec knows it
         }
         let target = Target::of(context)?;

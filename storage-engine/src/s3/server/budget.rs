@@ -4,27 +4,32 @@
 //! - Every connection has a fixed allowance, which covers its buffers and a body of up to [`SMALL_BYTES`]. Small requests
 //!   therefore never wait and take no lock.
 //! - A limited number of uploading connections may grow their read buffer (`listener/stream.rs`).
-//! - Every larger transfer reserves its peak memory from a pool (`pool.rs`) before it buffers anything, and keeps the
-//!   reservation until its response has been written.
+//! - Every larger request reserves memory from a pool (`pool.rs`) before it buffers anything. Uploads and downloads of objects
+//!   take turns (`turns.rs`). Other requests keep their peak memory until their response has been written.
 //!
 //! A request finds its connection's memory [`Account`] in a task-local variable, because `s3s` lies between the listener and
 //! the operations. Without a memory account, as when a test bypasses the listener, nothing is limited.
 mod ledger;
+mod output;
 mod pool;
+mod turns;
 
 pub(super) use pool::MemoryPool;
 
+use super::rates::Throttle;
 use crate::config::Limits;
 use crate::listen::Activity;
-use crate::object::Body;
+use crate::object::{Body, with_upload_memory};
 use futures::{StreamExt, TryStreamExt, stream};
 use ledger::Class;
+use output::PendingOutput;
 use s3s::{S3Error, s3_error};
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 
 const MIB: u64 = 1 << 20;
 /// A body up to this size needs no reservation.
@@ -95,6 +100,11 @@ impl Need {
         Need { bytes, class: if bytes > 16 * MIB { Class::Bulk } else { Class::Brief } }
     }
 
+    /// The buffer that a transfer keeps between its turns.
+    pub fn lasting(bytes: u64) -> Need {
+        Need { bytes, class: Class::Lasting }
+    }
+
     pub fn plus(self, bytes: u64) -> Need {
         Need { bytes: self.bytes + bytes, ..self }
     }
@@ -134,11 +144,25 @@ pub struct Account {
     was_refused: AtomicBool,
     /// Whether the current request is a write that this node has begun to carry out.
     has_begun_write: AtomicBool,
+    /// A hash of the current request's user, or 0 while none is known.
+    user: AtomicU64,
+    /// The size of the current request's body, if it is not small.
+    body_bytes: AtomicU64,
+    /// Whether that body is object data which the object layer has not claimed yet, and whether it has claimed it.
+    offers_upload: AtomicBool,
+    takes_turns: AtomicBool,
+    has_turn: AtomicBool,
+    /// The bandwidth limits of the current request. They are only valid while `is_throttled` is set.
+    throttle: Mutex<Option<Arc<Throttle>>>,
+    is_throttled: AtomicBool,
+    pub(super) output: PendingOutput,
 }
 
 impl Account {
     pub(super) fn new(pool: Arc<MemoryPool>, client: IpAddr, activity: Arc<Activity>) -> Arc<Account> {
         let (asked_bytes, is_chunked, was_refused, has_begun_write) = Default::default();
+        let (user, body_bytes, offers_upload, takes_turns, has_turn, throttle, is_throttled, output) =
+            Default::default();
         Arc::new(Account {
             id: pool.new_id(),
             pool,
@@ -148,12 +172,20 @@ impl Account {
             is_chunked,
             was_refused,
             has_begun_write,
+            user,
+            body_bytes,
+            offers_upload,
+            takes_turns,
+            has_turn,
+            throttle,
+            is_throttled,
+            output,
         })
     }
 
     /// Runs `connection` with this memory account as its task-local account.
     pub(super) fn scope<F: Future>(self: Arc<Self>, connection: F) -> impl Future<Output = F::Output> {
-        ACCOUNT.scope(self, connection)
+        ACCOUNT.scope(self.clone(), with_upload_memory(self, connection))
     }
 
     /// Returns the memory account of the connection that this task serves.
@@ -168,7 +200,30 @@ impl Account {
         self.is_chunked.store(is_chunked, Relaxed);
         self.was_refused.store(false, Relaxed);
         self.has_begun_write.store(false, Relaxed);
+        self.user.store(0, Relaxed);
+        self.body_bytes.store(0, Relaxed);
+        self.offers_upload.store(false, Relaxed);
+        self.takes_turns.store(false, Relaxed);
+        self.is_throttled.store(false, Relaxed);
         self.activity.begin_request();
+    }
+
+    /// Notes whose share of the pool the request of this task uses.
+    pub(in crate::s3) fn note_user(name: &str) {
+        // FNV-1a. Two users with the same hash would only share their place in the queue.
+        let hash = name
+            .bytes()
+            .fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        _ = ACCOUNT.try_with(|account| account.user.store(hash, Relaxed));
+    }
+
+    pub(super) fn set_throttle(&self, throttle: Arc<Throttle>) {
+        *self.throttle.lock().unwrap_or_else(PoisonError::into_inner) = Some(throttle);
+        self.is_throttled.store(true, Relaxed);
+    }
+
+    pub(in crate::s3) fn throttle(&self) -> Option<Arc<Throttle>> {
+        self.is_throttled.load(Relaxed).then(|| self.throttle.lock().unwrap_or_else(PoisonError::into_inner).clone())?
     }
 
     /// Notes that the request of this task must run to its end, even if its client disconnects.
@@ -190,7 +245,7 @@ impl Account {
     }
 
     pub(super) fn has_reservation(&self) -> bool {
-        self.asked_bytes.load(Relaxed) > 0
+        self.asked_bytes.load(Relaxed) > 0 || self.has_turn.load(Relaxed)
     }
 
     /// Returns the memory needed to upload a request body of this size.
@@ -213,7 +268,16 @@ impl Account {
             return Ok(());
         }
         self.asked_bytes.store(need.bytes, Relaxed);
-        self.pool.reserve(&self, need).await.inspect_err(|_| self.was_refused.store(true, Relaxed))
+        self.pool.reserve(&self, need, false).await.inspect_err(|_| self.was_refused.store(true, Relaxed))
+    }
+
+    /// Reserves `need` if the pool can spare it even for a slow client, and returns whether it has.
+    pub fn reserve_spare(&self, need: Need) -> bool {
+        let is_reserved = self.pool.reserve_spare(self, need);
+        if is_reserved {
+            self.asked_bytes.store(need.bytes, Relaxed);
+        }
+        is_reserved
     }
 
     /// Changes the reservation to the size of a response that is already in memory. It does not wait, because waiting would
@@ -231,7 +295,12 @@ impl Account {
     }
 
     pub(super) fn release(&self) {
-        if self.has_reservation() {
+        self.release_turn();
+        self.release_all_but_turn();
+    }
+
+    pub(super) fn release_all_but_turn(&self) {
+        if self.asked_bytes.load(Relaxed) > 0 {
             self.asked_bytes.store(0, Relaxed);
             self.pool.release(self.id);
         }
@@ -260,6 +329,11 @@ pub async fn reserve_anew(need: Need) -> Result<(), NoMemory> {
         account.release();
     }
     reserve(need).await
+}
+
+/// Ready when the client of this task's connection can take more of a response that is passed on from another node.
+pub fn poll_client_ready(context: &mut Context<'_>) -> Poll<()> {
+    ACCOUNT.try_with(|account| account.output.poll_within(2 * SMALL_BYTES as usize, context)).unwrap_or(Poll::Ready(()))
 }
 
 /// Wraps the source body of a copy, so that it yields no data until the memory to read and write it is reserved.

@@ -6,6 +6,7 @@ use super::listener::LocalConnector;
 use super::pace::{PACE_LIMIT, PacedBody};
 use super::preflight;
 use super::proxy::TrustedProxies;
+use super::rates::RateLimiter;
 use crate::entropy;
 use crate::metrics::Metrics;
 use crate::object::bucket::name;
@@ -36,6 +37,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use s3s::service::S3Service;
 use s3s::{Body, HttpError, HttpResponse, S3Error, S3Result, s3_error};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,6 +61,9 @@ pub struct RequestGate {
     pub(in crate::s3) region: Arc<str>,
     pub(in crate::s3) domains: Domains,
     pub(in crate::s3) failures: Arc<Failures>,
+    pub(crate) rates: Arc<RateLimiter>,
+    /// The directories of this machine's drives, in which slow uploads are spooled.
+    pub(in crate::s3) drive_paths: Arc<[PathBuf]>,
     pub(in crate::s3) audit: Option<Arc<AuditLog>>,
     pub(in crate::s3) metrics: Arc<Metrics>,
     /// The object layer. It is used here only to read CORS configurations, and to check whether a failover drill has blocked

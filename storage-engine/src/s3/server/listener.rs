@@ -14,12 +14,14 @@ pub use routed::{RequestRouter, RoutedConnections};
 use super::budget::{Account, BudgetShares, MemoryPool};
 use super::gate::RequestGate;
 use crate::config::Limits;
+use crate::drive::descriptors;
 use crate::identity::ServerCertificate;
 use crate::listen::{
-    AbandonedRequest, Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, SlotLimits, Stream, TimeoutStream,
-    http1_server,
+    AbandonedRequest, Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream,
+    TimeoutStream, http1_server,
 };
 use crate::metrics::Metrics;
+use crate::object::SpoolDirectories;
 use crate::s3::security::access::{Connection, is_write};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -81,7 +83,10 @@ impl S3Listener {
         let shares = BudgetShares::of(limits);
         self.metrics.memory.budget_bytes.store(shares.total_bytes, Relaxed);
         self.metrics.memory.reservable_bytes.store(shares.pool_bytes, Relaxed);
-        let pool = MemoryPool::new(shares.pool_bytes, drives, STALL, self.metrics.clone());
+        let files_of_drives = descriptors::of_drives(self.gate.drive_paths.len());
+        let files_max = OpenFileLimit::of_process().for_spools(shares.connections_max as usize, files_of_drives);
+        let spools = SpoolDirectories::new(&self.gate.drive_paths, files_max);
+        let pool = MemoryPool::new(shares.pool_bytes, drives, spools, STALL, self.metrics.clone());
         self.gate.local.use_pool(pool.clone(), shares.pool_bytes);
         let large_buffers = Arc::new(Semaphore::new(shares.large_buffers));
         let slots = SlotLimits {
@@ -123,7 +128,7 @@ impl S3Listener {
             acceptor.drain().await;
         };
         let serve = async {
-            let mut acceptor = Acceptor::new("s3", listener, slots);
+            let mut acceptor = Acceptor::new("s3", listener, slots).exempting(self.gate.proxies.networks());
             while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
                 let Some(slot) = slot else {
                     self.refuse(&stream, client);

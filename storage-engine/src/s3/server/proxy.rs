@@ -23,6 +23,10 @@ impl TrustedProxies {
         TrustedProxies(entries.iter().filter_map(|entry| crate::config::parse_network(entry)).collect())
     }
 
+    pub(super) fn networks(&self) -> &[IpNet] {
+        &self.0
+    }
+
     /// Whether `address` is a trusted proxy.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(&address.to_canonical()))

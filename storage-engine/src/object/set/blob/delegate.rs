@@ -12,7 +12,7 @@ use crate::seal::CustomerKey;
 use crate::seal::block::sealed_bytes;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -94,17 +94,22 @@ impl From<StoredBody> for WrittenBody {
 
 tokio::task_local! {
     /// The delegate, and whether the operation stores the request's own body.
-    static DELEGATE: (Arc<dyn BodyDelegate>, Cell<bool>);
+    static DELEGATE: (RefCell<Option<Arc<dyn BodyDelegate>>>, Cell<bool>);
 }
 
 /// Runs a request whose large body `delegate` can transfer.
 pub fn with_delegate<F: Future>(delegate: Arc<dyn BodyDelegate>, request: F) -> impl Future<Output = F::Output> {
-    DELEGATE.scope((delegate, Cell::new(false)), request)
+    DELEGATE.scope((RefCell::new(Some(delegate)), Cell::new(false)), request)
 }
 
 /// Notes that the large body which this request stores is the one that the client sends, and not the source of a copy.
 pub(crate) fn note_upload() {
     _ = DELEGATE.try_with(|(_, is_upload)| is_upload.set(true));
+}
+
+/// Makes the primary transfer the body of this request itself, so that it can limit its bandwidth.
+pub(crate) fn keep_at_primary() {
+    _ = DELEGATE.try_with(|(delegate, _)| delegate.replace(None));
 }
 
 impl ErasureSet {
@@ -115,7 +120,7 @@ impl ErasureSet {
         range: Range<u64>,
         key: Option<&CustomerKey>,
     ) -> bool {
-        let Ok(delegate) = DELEGATE.try_with(|(delegate, _)| delegate.clone()) else { return false };
+        let Ok(Some(delegate)) = DELEGATE.try_with(|(delegate, _)| delegate.borrow().clone()) else { return false };
         let voters =
             self.drives.iter().fold(0, |slots, drive| slots | u64::from(drive.incarnation().is_some()) << drive.slot());
         let lease = ReadLease {
@@ -145,7 +150,9 @@ impl ErasureSet {
 
     /// Has the delegate store the request's body. Returns `None` if there is none, or if it declines.
     pub(super) async fn delegate_write(&self, order: WriteOrder) -> Option<Result<StoredBody, Error>> {
-        let delegate = DELEGATE.try_with(|(delegate, is_upload)| is_upload.take().then(|| delegate.clone())).ok()??;
+        let delegate = DELEGATE
+            .try_with(|(delegate, is_upload)| delegate.borrow().clone().filter(|_| is_upload.take()))
+            .ok()??;
         self.check_writable().ok()?;
         if let Err(error) = self.wait_for_space(order.size_bytes).await {
             return Some(Err(error));

@@ -1,12 +1,12 @@
 //! Reads a byte range of an object from its shards, and verifies each block before returning it.
 //!
 //! Normally only data shards are read. Where one is missing, unreachable, late or corrupt, the stripe is decoded from
-//! any k shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless the
-//! stripe must be decoded. On several nodes, local parity files are preferred to remote data.
+//! any k shards. One stripe is read ahead. A range that ends within a stripe reads only the blocks it needs, unless it
+//! spans shards that must be decoded. On several nodes, local parity files are preferred to remote data.
 use super::{INLINE_WORK_BYTES, needs_files};
 use crate::drive::interface::{RequestError, StoreDrive};
 use crate::drive::{self};
-use crate::erasure::block::ShardId;
+use crate::erasure::block::{BLOCK_BYTES, ShardId};
 use crate::erasure::code::Code;
 use crate::erasure::{self, Slice, piece_bytes};
 use crate::object::set::ErasureSet;
@@ -148,11 +148,20 @@ impl BlobReader {
             }
         }
         let wanted = slice.wanted.clone();
-        let data = Box::pin(self.clone().decode(slice, late.into_inner())).await;
+        let shard = wanted.start / piece;
+        let within = wanted.start - shard * piece..wanted.end - shard * piece;
+        // A range within one shard is decoded from the same blocks of the others.
+        let rows = if within.end <= piece {
+            within.start - within.start % BLOCK_BYTES..within.end.next_multiple_of(BLOCK_BYTES).min(piece)
+        } else {
+            0..piece
+        };
+        let skipped = shard * (piece - rows.len()) + rows.start;
+        let data = Box::pin(self.clone().decode(slice, rows, late.into_inner())).await;
         if let (Err(Error::Corrupt(_)), Some(faults)) = (&data, &self.faults) {
             faults.unreadable();
         }
-        let blocks = trimmed(data?, 0, wanted.clone());
+        let blocks = trimmed(data?, skipped, wanted.clone());
         // A small range is copied, so that a slow reader does not keep whole shards in memory.
         Ok(if wanted.len() <= INLINE_WORK_BYTES { vec![blocks.concat().into()] } else { blocks })
     }
@@ -197,20 +206,19 @@ impl BlobReader {
         }
     }
 
-    /// Decodes all data of a stripe from any k of its shards. Local shards and data shards are asked first. The avoided ones,
-    /// and those in the bitmask `late`, are asked last.
-    async fn decode(self: Arc<Self>, slice: Slice, late: u32) -> Result<Vec<Bytes>, Error> {
+    /// Decodes the bytes `rows` of each data shard of a stripe from any k shards. Local shards and data shards are asked
+    /// first. The avoided ones, and those in the bitmask `late`, are asked last.
+    async fn decode(self: Arc<Self>, slice: Slice, rows: Range<usize>, late: u32) -> Result<Vec<Bytes>, Error> {
         let invalid =
             |err: crate::erasure::code::Error| Error::Corrupt(format!("cannot decode blob {}: {err}", self.blob.id));
         let code = Code::new(self.blob.k.into(), self.blob.m.into()).map_err(invalid)?;
-        let piece = piece_bytes(slice.data_bytes, code.k());
         let mut order: Vec<usize> = (0..code.shards()).collect();
         order.sort_by_cached_key(|&shard| {
             (self.is_avoided(shard) || late & (1 << (shard & 31)) != 0, !self.is_preferred(shard))
         });
         let mut losses = ShardLosses::default();
-        let (reader, stripe) = (&*self, &slice);
-        let read = |shard: usize| async move { (shard, reader.read_piece(shard, stripe, 0..piece).await) };
+        let (reader, stripe, rows) = (&*self, &slice, &rows);
+        let read = |shard: usize| async move { (shard, reader.read_piece(shard, stripe, rows.clone()).await) };
         let found = first_answers(order.into_iter(), code.k(), read, |err| losses.count(&err)).await;
         if found.len() < code.k() {
             return Err(losses.error(&self.blob, found.len()));

@@ -5,6 +5,10 @@
 //! cancelled write leaves nothing behind: unfinished shards are deleted, and no record refers to the blob.
 //!
 //! A slow or hung drive is left out as long as a write quorum remains. The record marks its shard as missing.
+pub(super) mod spool;
+mod stripes;
+pub(super) mod turns;
+
 use super::digest::{self, Checksums};
 use super::read::joined;
 use super::{BlobSet, INLINE_SHARD_BYTES, INLINE_WORK_BYTES, needs_files, task_error};
@@ -21,18 +25,16 @@ use crate::record::Blob;
 use crate::seal::DataKey;
 use crate::seal::block::{PLAIN_BYTES, SEALED_BYTES, sealed_bytes};
 use crate::wire::Fields;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use fast_md5::Md5;
 use futures::future::OptionFuture;
-use futures::stream::{Fuse, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use stripes::StripeReader;
 use tokio::task::spawn_blocking;
+use turns::UploadTurns;
 use uuid::Uuid;
-
-/// Until a client has sent more than this, no more is allocated for it, whatever size it has announced.
-const UNPROVEN_BYTES: u64 = 32 << 10;
 
 /// Sealed blocks in a stripe.
 const BLOCKS: usize = STRIPE_BYTES as usize / SEALED_BYTES;
@@ -125,17 +127,23 @@ impl ErasureSet {
         self.check_writable()?;
         let key = cipher.map(|cipher| cipher.key.clone());
         let stripe_bytes = if key.is_some() { BLOCKS * PLAIN_BYTES } else { STRIPE_BYTES as usize };
-        let (body, size_bytes) = (body.fuse(), expect.size_bytes);
-        let mut reader = StripeReader { body, rest: Bytes::new(), received: 0, size_bytes, stripe_bytes };
-        let mut stripe = reader.gather().await?;
+        let size_bytes = expect.size_bytes;
+        let mut reader = StripeReader::new(body, size_bytes, stripe_bytes);
+        let mut turns = UploadTurns::of_request();
+        let mut stripe = match &mut turns {
+            Some(turns) => turns.first(&mut reader).await?,
+            None => reader.gather().await?,
+        };
         self.wait_for_space(stripe.len() as u64).await?;
         let mut writer = BlobWriter::new(self, id, size_bytes.unwrap_or(stripe.len() as u64), key, skips_cache).await?;
         let sealed = cipher.is_some_and(|cipher| cipher.needs_crc);
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut hashes = Hashes { md5: (!expect.is_replica).then(Md5::new), sums, sealed };
         while !stripe.is_empty() {
-            let (next, done) = tokio::try_join!(reader.gather(), writer.take(hashes, stripe))?;
-            (stripe, hashes) = (next, done);
+            (stripe, hashes) = match &mut turns {
+                Some(turns) => turns.next(&mut reader, &mut writer, hashes, stripe).await?,
+                None => tokio::try_join!(reader.gather(), writer.take(hashes, stripe))?,
+            };
         }
         let md5 = hashes.md5.map(Md5::finalize);
         let (crc64nvme, checksums) = hashes.sums.finish();
@@ -147,64 +155,6 @@ impl ErasureSet {
         let data = writer.finish(reader.received).await?;
         let etag = md5.map(hex::encode).unwrap_or_default();
         Ok(StoredBody { data, size_bytes: reader.received, etag, crc64nvme, checksums, sealed_crc })
-    }
-}
-
-/// The body, stripe by stripe.
-struct StripeReader {
-    /// Fused: after a stripe that ends exactly with the body, it is read once more.
-    body: Fuse<Body>,
-    /// Bytes received after the last stripe.
-    rest: Bytes,
-    received: u64,
-    size_bytes: Option<u64>,
-    /// Bytes of a full stripe.
-    stripe_bytes: usize,
-}
-
-impl StripeReader {
-    /// The next stripe; shorter only at the clean end, and empty after it.
-    async fn gather(&mut self) -> Result<Bytes, Error> {
-        let want = self.stripe_bytes;
-        let mut stripe = BytesMut::new();
-        loop {
-            let take = self.rest.len().min(want - stripe.len());
-            if stripe.is_empty() && take == want {
-                return Ok(self.rest.split_to(want));
-            }
-            if stripe.capacity() - stripe.len() < take {
-                stripe.reserve(self.expected(want - stripe.len()).max(take));
-            }
-            stripe.extend_from_slice(&self.rest.split_to(take));
-            if stripe.len() == want {
-                return Ok(stripe.freeze());
-            }
-            match self.body.next().await {
-                Some(chunk) => self.accept_chunk(chunk.map_err(Error::Body)?)?,
-                None => break,
-            }
-        }
-        match self.size_bytes {
-            Some(size) if self.received < size => {
-                let why = format!("the body ended after {} of {size} bytes", self.received);
-                Err(Error::Body(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, why)))
-            }
-            _ => Ok(stripe.freeze()),
-        }
-    }
-    fn accept_chunk(&mut self, chunk: Bytes) -> Result<(), Error> {
-        self.received += chunk.len() as u64;
-        if self.size_bytes.is_some_and(|size| self.received > size) {
-            return Err(Error::BadDigest("Content-Length".into()));
-        }
-        self.rest = chunk;
-        Ok(())
-    }
-    /// The space to allocate: the bytes that the client has announced, at most `want`.
-    fn expected(&self, want: usize) -> usize {
-        let left = self.size_bytes.map_or(u64::MAX, |size| size.saturating_sub(self.received) + self.rest.len() as u64);
-        let left = if self.received <= UNPROVEN_BYTES { left.min(UNPROVEN_BYTES) } else { left };
-        usize::try_from(left).unwrap_or(want).min(want)
     }
 }
 
@@ -319,6 +269,18 @@ impl<'a> BlobWriter<'a> {
         if shard_bytes > INLINE_SHARD_BYTES { self.open_files().await } else { Ok(()) }
     }
 
+    fn has_files(&self) -> bool {
+        matches!(self.output, ShardOutput::Files(_))
+    }
+
+    /// Writes out all shards that are still in memory, here or at the drives.
+    async fn flush(&mut self) -> Result<(), Error> {
+        if !self.has_files() {
+            self.open_files().await?;
+        }
+        self.write_files(vec![Bytes::new(); self.drives.len()]).await
+    }
+
     /// From now on the shards are files; what was collected in memory is written first.
     async fn open_files(&mut self) -> Result<(), Error> {
         let (drives, id) = (self.drives, self.blob.id);
@@ -370,7 +332,7 @@ impl<'a> BlobWriter<'a> {
         }
         let (mut shards, mut missing) = (vec![Vec::new(); n], 0u32);
         self.blob.size_bytes = if self.key.is_some() { sealed_bytes(size_bytes) } else { size_bytes };
-        let files_written_at = matches!(self.output, ShardOutput::Files(_)).then_some(self.resets);
+        let files_written_at = self.has_files().then_some(self.resets);
         match std::mem::replace(&mut self.output, ShardOutput::Inline(Vec::new())) {
             ShardOutput::Inline(mut stripes) => {
                 for i in 0..n {

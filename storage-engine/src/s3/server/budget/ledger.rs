@@ -4,19 +4,25 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The size class of a memory reservation. Each class has its own queue and leaves an eighth of the pool to the other, so
-/// that neither can starve the other.
+/// The size class of a memory reservation. Each class has its own queue. Brief and bulk reservations leave each other an
+/// eighth of the memory that they share, so that neither can starve the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     /// Listings and bodies up to 1 MiB, which are released soon.
     Brief,
     /// Larger transfers, which may take hours.
     Bulk,
+    /// The small buffer that a transfer keeps between its turns.
+    Lasting,
 }
 
 /// A memory reservation, granted or requested. `T` is data that the caller attaches to it.
 pub(super) struct Claim<T> {
+    /// A hash of the user's name.
+    pub(super) user: u64,
     pub(super) client: IpAddr,
+    /// Whether the holder gives the memory back by itself when its client is slow.
+    pub(super) is_turn: bool,
     pub(super) class: Class,
     pub(super) bytes: u64,
     pub(super) owner: T,
@@ -25,7 +31,10 @@ pub(super) struct Claim<T> {
 /// The granted and waiting memory reservations. Both are keyed by the ID of the connection's memory account.
 pub(super) struct Ledger<T> {
     capacity_bytes: u64,
-    used_by_class: [u64; 2],
+    lasting_bytes_max: u64,
+    used_by_class: [u64; 3],
+    used_by_turns: u64,
+    used_by_user: BTreeMap<u64, u64>,
     used_by_client: BTreeMap<IpAddr, u64>,
     held: BTreeMap<u64, Claim<T>>,
     /// In order of arrival. The bytes are the total that the account wants to hold.
@@ -33,9 +42,28 @@ pub(super) struct Ledger<T> {
 }
 
 impl<T> Ledger<T> {
-    pub(super) fn new(capacity_bytes: u64) -> Self {
-        let (used_by_class, used_by_client, held, waiting) = Default::default();
-        Ledger { capacity_bytes, used_by_class, used_by_client, held, waiting }
+    /// Creates a ledger whose lasting reservations always leave room for a turn of `turn_bytes_max`.
+    pub(super) fn new(capacity_bytes: u64, turn_bytes_max: u64) -> Self {
+        let (used_by_class, used_by_turns, used_by_user, used_by_client, held, waiting) = Default::default();
+        let lasting_bytes_max =
+            capacity_bytes.saturating_sub(turn_bytes_max).clamp(capacity_bytes / 8, capacity_bytes / 8 * 5);
+        Ledger {
+            capacity_bytes,
+            lasting_bytes_max,
+            used_by_class,
+            used_by_turns,
+            used_by_user,
+            used_by_client,
+            held,
+            waiting,
+        }
+    }
+
+    /// Whether `claim` fits, overtakes nobody, and leaves half of the pool for turns.
+    pub(super) fn can_spare(&self, id: u64, claim: &Claim<T>) -> bool {
+        self.waiting.iter().all(|(_, waiting)| waiting.class != claim.class)
+            && self.used_bytes() - self.used_by_turns + claim.bytes <= self.capacity_bytes / 2
+            && self.fits(id, claim)
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
@@ -61,7 +89,7 @@ impl<T> Ledger<T> {
         let mut claims: BTreeMap<u64, &Claim<T>> = self.held.iter().map(|(id, claim)| (*id, claim)).collect();
         claims.extend(wanted);
         claims.retain(|_, claim| !is_closing(&claim.owner));
-        let mut demand = [0; 2];
+        let mut demand = [0; 3];
         for claim in claims.values() {
             demand[claim.class as usize] += claim.bytes;
         }
@@ -72,10 +100,10 @@ impl<T> Ledger<T> {
         let mut others = Vec::new();
         // A class that is above its limit needs its own holders closed, which may also be enough for the total.
         for (_, claim) in stalled {
-            if demand[claim.class as usize] > self.class_bytes_max() {
+            if demand[claim.class as usize] > self.bytes_max(claim.class) {
                 demand[claim.class as usize] -= claim.bytes;
                 chosen.push(&claim.owner);
-            } else {
+            } else if claim.class != Class::Lasting {
                 others.push(claim);
             }
         }
@@ -89,8 +117,17 @@ impl<T> Ledger<T> {
         chosen
     }
 
-    fn class_bytes_max(&self) -> u64 {
+    fn claim_bytes_max(&self) -> u64 {
         self.capacity_bytes - self.capacity_bytes / 8
+    }
+
+    /// The memory that brief and bulk reservations share.
+    fn shared_bytes(&self) -> u64 {
+        self.capacity_bytes.saturating_sub(self.used_by_class[Class::Lasting as usize])
+    }
+
+    fn bytes_max(&self, class: Class) -> u64 {
+        if class == Class::Lasting { self.lasting_bytes_max } else { self.shared_bytes() - self.shared_bytes() / 8 }
     }
 
     /// Whether the pool has enough free memory for `claim` to replace the account's current reservation.
@@ -103,13 +140,16 @@ impl<T> Ledger<T> {
             used[held.class as usize] -= held.bytes;
         }
         used[claim.class as usize] += claim.bytes;
-        used[claim.class as usize] <= self.class_bytes_max() && used.iter().sum::<u64>() <= self.capacity_bytes
+        let bytes_max = self.bytes_max(claim.class).max(claim.bytes.min(self.claim_bytes_max()));
+        used[claim.class as usize] <= bytes_max && used.iter().sum::<u64>() <= self.capacity_bytes
     }
 
     /// Replaces the account's reservation, even if that overdraws the pool.
     pub(super) fn set(&mut self, id: u64, claim: Claim<T>) {
         self.release(id);
         self.used_by_class[claim.class as usize] += claim.bytes;
+        self.used_by_turns += if claim.is_turn { claim.bytes } else { 0 };
+        *self.used_by_user.entry(claim.user).or_default() += claim.bytes;
         *self.used_by_client.entry(claim.client).or_default() += claim.bytes;
         self.held.insert(id, claim);
     }
@@ -117,18 +157,15 @@ impl<T> Ledger<T> {
     pub(super) fn release(&mut self, id: u64) {
         let Some(claim) = self.held.remove(&id) else { return };
         self.used_by_class[claim.class as usize] -= claim.bytes;
-        if let Some(used) = self.used_by_client.get_mut(&claim.client) {
-            *used -= claim.bytes;
-            if *used == 0 {
-                self.used_by_client.remove(&claim.client);
-            }
-        }
+        self.used_by_turns -= if claim.is_turn { claim.bytes } else { 0 };
+        subtract(&mut self.used_by_user, &claim.user, claim.bytes);
+        subtract(&mut self.used_by_client, &claim.client, claim.bytes);
     }
 
     /// Queues a request for memory. A request above the limit of its size class is reduced to that limit, so that it can run
     /// alone.
     pub(super) fn enqueue(&mut self, id: u64, claim: Claim<T>) {
-        self.waiting.push((id, Claim { bytes: claim.bytes.min(self.class_bytes_max()), ..claim }));
+        self.waiting.push((id, Claim { bytes: claim.bytes.min(self.claim_bytes_max()), ..claim }));
     }
 
     /// Removes the waiting memory request of account `id` from the queue. Returns whether there was one.
@@ -139,14 +176,19 @@ impl<T> Ledger<T> {
 
     /// Grants the next waiting memory request of a size class if it fits, and returns the data attached to it.
     ///
-    /// A connection that already holds memory goes first, because it releases none until it is served. Next comes the client
-    /// that holds the least memory. Among that client's requests the oldest goes first, or the newest if `newest_first` is
-    /// set.
+    /// A connection that already holds memory goes first, because it releases none until it is served. Next comes the user
+    /// who holds the least memory, and then the address. Among those requests the oldest goes first, or the newest if
+    /// `newest_first` is set. A request that needs lasting reservations to end is skipped, because they need turns to do so.
     pub(super) fn grant_next(&mut self, class: Class, newest_first: bool) -> Option<&mut T> {
-        let queue = self.waiting.iter().enumerate().filter(|(_, (_, claim))| claim.class == class);
+        let queue = self
+            .waiting
+            .iter()
+            .enumerate()
+            .filter(|(_, (_, claim))| claim.class == class && claim.bytes <= self.shared_bytes());
         let (at, (id, claim)) = queue.min_by_key(|(at, (id, claim))| {
             let used = self.used_by_client.get(&claim.client).copied().unwrap_or(0);
-            (!self.held.contains_key(id), used, if newest_first { usize::MAX - at } else { *at })
+            let of_user = self.used_by_user.get(&claim.user).copied().unwrap_or(0);
+            (!self.held.contains_key(id), of_user, used, if newest_first { usize::MAX - at } else { *at })
         })?;
         if !self.fits(*id, claim) {
             return None;
@@ -157,12 +199,25 @@ impl<T> Ledger<T> {
     }
 }
 
+fn subtract<K: Ord>(used_by: &mut BTreeMap<K, u64>, key: &K, bytes: u64) {
+    if let Some(used) = used_by.get_mut(key) {
+        *used -= bytes;
+        if *used == 0 {
+            used_by.remove(key);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The hundreds of `id` are the user.
     fn ask(ledger: &mut Ledger<u64>, id: u64, client: u8, class: Class, bytes: u64) {
-        ledger.enqueue(id, Claim { client: [10, 0, 0, client].into(), class, bytes, owner: id });
+        ledger.enqueue(
+            id,
+            Claim { user: id / 100, is_turn: false, client: [10, 0, 0, client].into(), class, bytes, owner: id },
+        );
     }
 
     fn granted(ledger: &mut Ledger<u64>, class: Class, newest_first: bool) -> Vec<u64> {
@@ -170,8 +225,28 @@ mod tests {
     }
 
     #[test]
+    fn a_user_gains_nothing_from_more_requests_or_addresses() {
+        let mut ledger = Ledger::new(80, 10);
+        (0..50).for_each(|client| ask(&mut ledger, client.into(), client, Class::Bulk, 10));
+        (100..110).for_each(|id| ask(&mut ledger, id, 0, Class::Bulk, 10));
+        assert_eq!(granted(&mut ledger, Class::Bulk, false), [0, 100, 1, 101, 2, 102, 3]);
+    }
+
+    #[test]
+    fn the_largest_turn_is_granted_beside_all_lasting_reservations_and_closes_none() {
+        let mut ledger = Ledger::new(80, 40);
+        (0..80).for_each(|id| ask(&mut ledger, id, 1, Class::Lasting, 1));
+        assert_eq!(granted(&mut ledger, Class::Lasting, false).len(), 40);
+        ask(&mut ledger, 90, 1, Class::Bulk, 70);
+        ask(&mut ledger, 91, 1, Class::Bulk, 40);
+        let bulk = ledger.queue().filter(|(id, _)| *id >= 90);
+        assert!(ledger.holders_to_close(bulk, |_| false, |_| Some(Duration::MAX)).is_empty());
+        assert_eq!(granted(&mut ledger, Class::Bulk, false), [91]);
+    }
+
+    #[test]
     fn bulk_transfers_leave_room_for_brief_requests() {
-        let mut ledger = Ledger::new(80);
+        let mut ledger = Ledger::new(80, 10);
         (0..9).for_each(|id| ask(&mut ledger, id, 1, Class::Bulk, 10));
         assert_eq!(granted(&mut ledger, Class::Bulk, false), [0, 1, 2, 3, 4, 5, 6]);
         (10..13).for_each(|id| ask(&mut ledger, id, 1, Class::Brief, 5));
@@ -181,7 +256,7 @@ mod tests {
 
     #[test]
     fn the_client_that_holds_least_goes_first_and_then_the_order_of_arrival_decides() {
-        let mut ledger = Ledger::new(80);
+        let mut ledger = Ledger::new(80, 10);
         (0..10).for_each(|id| ask(&mut ledger, id, 1, Class::Bulk, 10));
         granted(&mut ledger, Class::Bulk, false);
         ask(&mut ledger, 20, 2, Class::Bulk, 10);
@@ -193,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_claim_larger_than_the_pool_runs_alone_and_everything_is_returned() {
-        let mut ledger = Ledger::new(80);
+        let mut ledger = Ledger::new(80, 10);
         ask(&mut ledger, 1, 1, Class::Bulk, 10);
         granted(&mut ledger, Class::Bulk, false);
         ask(&mut ledger, 2, 2, Class::Bulk, 10);
@@ -206,7 +281,7 @@ mod tests {
 
     #[test]
     fn only_the_longest_stalled_holders_whose_memory_is_needed_are_closed() {
-        let mut ledger = Ledger::new(80);
+        let mut ledger = Ledger::new(80, 10);
         (0..7).for_each(|id| ask(&mut ledger, id, 1, Class::Bulk, 10));
         granted(&mut ledger, Class::Bulk, false);
         ask(&mut ledger, 9, 1, Class::Brief, 5);

@@ -7,6 +7,7 @@ use super::ledger::{Claim, Class, Ledger};
 use super::{Account, Need, NoMemory};
 use crate::listen::Activity;
 use crate::metrics::Metrics;
+use crate::object::{Pressure, SpoolDirectories};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The longest wait for memory. Clients usually time out after 60 s, and they retry a 503.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The longest wait for a turn. A refusal would waste what has been transferred, so it comes as late as possible.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(55);
 /// How long a request waits before connections are closed for it. Memory usually becomes free sooner, and a client may have
 /// paused a download only because its own upload is waiting.
 const RECLAIM_AFTER: Duration = Duration::from_secs(5);
@@ -26,6 +29,7 @@ pub(in crate::s3) struct MemoryPool {
     pub(super) capacity_bytes: u64,
     /// The number of drives, which determines how much memory an upload needs.
     pub(super) drives: usize,
+    pub(super) spools: Arc<SpoolDirectories>,
     /// How long a connection must have stalled to be closed.
     stall: Duration,
     next_id: AtomicU64,
@@ -37,6 +41,8 @@ pub(in crate::s3) struct MemoryPool {
 struct State {
     ledger: Ledger<Owner>,
     newest_first_until: Option<Instant>,
+    /// When the queue of each class last moved.
+    granted_at: [Instant; 3],
 }
 
 struct Owner {
@@ -56,13 +62,24 @@ impl Drop for Queued<'_> {
 }
 
 impl MemoryPool {
-    pub(in crate::s3) fn new(capacity_bytes: u64, drives: usize, stall: Duration, metrics: Arc<Metrics>) -> Arc<Self> {
+    pub(in crate::s3) fn new(
+        capacity_bytes: u64,
+        drives: usize,
+        spools: Arc<SpoolDirectories>,
+        stall: Duration,
+        metrics: Arc<Metrics>,
+    ) -> Arc<Self> {
         Arc::new(MemoryPool {
             capacity_bytes,
             drives,
+            spools,
             stall,
             next_id: AtomicU64::new(0),
-            state: Mutex::new(State { ledger: Ledger::new(capacity_bytes), newest_first_until: None }),
+            state: Mutex::new(State {
+                ledger: Ledger::new(capacity_bytes, Need::upload(u64::MAX, drives).bytes),
+                granted_at: [Instant::now(); 3],
+                newest_first_until: None,
+            }),
             has_waiters: Notify::new(),
             metrics,
         })
@@ -81,11 +98,12 @@ impl MemoryPool {
         let mut state = self.lock();
         let result = change(&mut state.ledger);
         let newest_first = state.newest_first_until.is_some_and(|until| Instant::now() < until);
-        for class in [Class::Bulk, Class::Brief] {
+        for class in [Class::Lasting, Class::Bulk, Class::Brief] {
             while let Some(owner) = state.ledger.grant_next(class, newest_first) {
                 owner.activity.clear_stall();
                 // If the request is gone, its account releases the reservation.
                 let _ = owner.granted.take().map(|granted| granted.send(()));
+                state.granted_at[class as usize] = Instant::now();
             }
         }
         self.metrics.memory.reserved_bytes.store(state.ledger.used_bytes(), Relaxed);
@@ -93,25 +111,46 @@ impl MemoryPool {
         result
     }
 
-    pub(super) async fn reserve(&self, account: &Account, need: Need) -> Result<(), NoMemory> {
+    pub(super) fn pressure(&self) -> Pressure {
+        if self.metrics.memory.waiting_requests.load(Relaxed) > 0 {
+            Pressure::Exhausted
+        } else if self.metrics.memory.reserved_bytes.load(Relaxed) > self.capacity_bytes / 4 {
+            Pressure::Scarce
+        } else {
+            Pressure::Ample
+        }
+    }
+
+    /// Reserves `need` if the pool can spare it now, and returns whether it has.
+    pub(super) fn reserve_spare(&self, account: &Account, need: Need) -> bool {
+        let claim = claim_of(account, need, None);
+        self.update(|ledger| {
+            let can_spare = ledger.can_spare(account.id, &claim);
+            if can_spare {
+                ledger.set(account.id, claim);
+            }
+            can_spare
+        })
+    }
+
+    pub(super) async fn reserve(&self, account: &Account, need: Need, is_turn: bool) -> Result<(), NoMemory> {
         let (granted, mut grant) = oneshot::channel();
-        let owner = Owner { activity: account.activity.clone(), asked_at: Instant::now(), granted: Some(granted) };
-        let claim = Claim { client: account.client, class: need.class, bytes: need.bytes, owner };
-        account.activity.begin_wait();
-        self.update(|ledger| ledger.enqueue(account.id, claim));
+        let claim = Claim { is_turn, ..claim_of(account, need, Some(granted)) };
+        let (id, wait_max) = if is_turn { (account.turn_id(), TURN_WAIT_MAX) } else { (account.id, WAIT_MAX) };
+        if !is_turn {
+            account.activity.begin_wait();
+        }
+        self.update(|ledger| ledger.enqueue(id, claim));
         if grant.try_recv().is_ok() {
             return Ok(());
         }
         self.has_waiters.notify_one();
-        let _queued = Queued(self, account.id);
-        timeout(WAIT_MAX, grant).await.ok().and_then(Result::ok).ok_or_else(|| self.refuse())
+        let _queued = Queued(self, id);
+        timeout(wait_max, grant).await.ok().and_then(Result::ok).ok_or_else(|| self.refuse())
     }
 
     pub(super) fn resize(&self, account: &Account, bytes: u64, may_overdraw: bool) -> Result<(), NoMemory> {
-        let claim = || {
-            let owner = Owner { activity: account.activity.clone(), asked_at: Instant::now(), granted: None };
-            Claim { client: account.client, class: Class::Brief, bytes, owner }
-        };
+        let claim = || claim_of(account, Need { bytes, class: Class::Brief }, None);
         let is_set = self.update(|ledger| {
             let claim = claim();
             let is_allowed = may_overdraw || ledger.fits(account.id, &claim);
@@ -155,11 +194,22 @@ impl MemoryPool {
     fn make_room_for_overdue(&self) {
         let now = Instant::now();
         let mut state = self.lock();
-        let overdue = state.ledger.queue().filter(|(_, claim)| claim.owner.asked_at + RECLAIM_AFTER <= now);
+        let granted_at = state.granted_at;
+        // A long queue of turns that keeps moving means that the drives are busy, which closing connections would not change.
+        let overdue = state.ledger.queue().filter(|(_, claim)| {
+            let is_moving = claim.is_turn && now < granted_at[claim.class as usize] + RECLAIM_AFTER;
+            claim.owner.asked_at + RECLAIM_AFTER <= now && !is_moving
+        });
         if close_stalled(&state.ledger, overdue, self.stall) {
             state.newest_first_until = Some(now + 2 * self.stall);
         }
     }
+}
+
+fn claim_of(account: &Account, need: Need, granted: Option<oneshot::Sender<()>>) -> Claim<Owner> {
+    let owner = Owner { activity: account.activity.clone(), asked_at: Instant::now(), granted };
+    let user = account.user.load(Relaxed);
+    Claim { user, client: account.client, is_turn: false, class: need.class, bytes: need.bytes, owner }
 }
 
 /// Makes room for `wanted` by closing connections that have stalled for at least `stall`. Returns whether it closed any.
@@ -193,7 +243,7 @@ mod tests {
     /// it got them; `None` if its connection was closed.
     async fn outcomes(requests: &[&[u64]]) -> Vec<Option<bool>> {
         let metrics = Arc::new(Metrics::default());
-        let pool = MemoryPool::new(80, 4, STALL, metrics.clone());
+        let pool = MemoryPool::new(80, 4, SpoolDirectories::new(&[], 0), STALL, metrics.clone());
         let limits = SlotLimits { connections_max: 9, per_address_max: 9, stall: STALL, waits_when_full: true };
         let slots = ConnectionSlots::new(limits);
         let all = futures::future::join_all(requests.iter().map(async |amounts| {

@@ -1,6 +1,5 @@
 //! One request and its response on an S3 connection: the listener's work before and after `gate.rs` handles the request.
 use super::routed::Handler;
-use crate::listen::Activity;
 use crate::s3::security::access::Connection;
 use crate::s3::server::budget::{Account, NoMemory};
 use bytes::Bytes;
@@ -48,7 +47,7 @@ pub(super) async fn answer(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     account.activity.begin_response();
-    Ok(response.map(|body| ResponseBody { body, activity: account.activity.clone() }))
+    Ok(response.map(|body| ResponseBody { body, account }))
 }
 
 fn slow_down() -> Result<HttpResponse, HttpError> {
@@ -60,7 +59,7 @@ fn slow_down() -> Result<HttpResponse, HttpError> {
 /// A response body that reports when hyper has taken all of it.
 pub(super) struct ResponseBody {
     body: s3s::Body,
-    activity: Arc<Activity>,
+    account: Arc<Account>,
 }
 
 impl Body for ResponseBody {
@@ -68,7 +67,12 @@ impl Body for ResponseBody {
     type Error = <s3s::Body as Body>::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Pin::new(&mut self.get_mut().body).poll_frame(context)
+        let this = self.get_mut();
+        let polled = Pin::new(&mut this.body).poll_frame(context);
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            this.account.output.add(frame.data_ref().map_or(0, Bytes::len));
+        }
+        polled
     }
     fn is_end_stream(&self) -> bool {
         self.body.is_end_stream()
@@ -80,6 +84,6 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        self.activity.end_response();
+        self.account.activity.end_response();
     }
 }

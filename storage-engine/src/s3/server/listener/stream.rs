@@ -1,29 +1,43 @@
 //! [`BudgetedStream`]: keeps hyper's buffers for one connection within the memory budget.
 //!
 //! hyper doubles its read buffer whenever a read fills it, up to 400 KiB, and keeps it while the connection is open. Short
-//! reads therefore keep the buffer small. A connection that uploads may take one of a limited number of permits to read at
+//! reads therefore keep the buffer small. A connection that uploads fast may take one of a limited number of permits to read at
 //! full size, and keeps it until it closes.
 use crate::s3::server::budget::Account;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 /// The longest read without a permit. It never fills a buffer of 32 KiB.
 const READ_BYTES_MAX: u64 = (32 << 10) - 1;
+/// A connection is fast if it makes so many long reads within this time.
+const FAST: (u32, Duration) = (12, Duration::from_millis(50));
 
 pub(super) struct BudgetedStream<T> {
     io: T,
     account: Arc<Account>,
     large_buffers: Arc<Semaphore>,
     large_buffer: Option<OwnedSemaphorePermit>,
+    /// The number of recent long reads, and the time of the first.
+    long_reads: (u32, Instant),
 }
 
 impl<T> BudgetedStream<T> {
     pub(super) fn new(io: T, account: Arc<Account>, large_buffers: Arc<Semaphore>) -> Self {
-        BudgetedStream { io, account, large_buffers, large_buffer: None }
+        BudgetedStream { io, account, large_buffers, large_buffer: None, long_reads: (0, Instant::now()) }
+    }
+
+    fn note_long_read(&mut self) {
+        let (count, since) = self.long_reads;
+        self.long_reads = if since.elapsed() < FAST.1 { (count + 1, since) } else { (1, Instant::now()) };
+        if self.long_reads.0 >= FAST.0 {
+            self.large_buffer = self.large_buffers.clone().try_acquire_owned().ok();
+        }
     }
 }
 
@@ -37,7 +51,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for BudgetedStream<T> {
         ready!(Pin::new(&mut (&mut this.io).take(READ_BYTES_MAX)).poll_read(context, into))?;
         // TLS delivers at most one record of 16 KiB for each read.
         if (into.filled().len() - before) as u64 >= READ_BYTES_MAX / 2 && this.account.has_reservation() {
-            this.large_buffer = this.large_buffers.clone().try_acquire_owned().ok();
+            this.note_long_read();
         }
         Poll::Ready(Ok(()))
     }
@@ -62,6 +76,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for BudgetedStream<T> {
         let this = self.get_mut();
         let ends_response = this.account.activity.is_flushing();
         ready!(Pin::new(&mut this.io).poll_flush(context))?;
+        this.account.output.flushed();
         if ends_response {
             this.account.release();
         }

@@ -1,9 +1,10 @@
 //! [`BudgetedBody`]: holds a request body back until the memory budget covers it.
 //!
 //! The first [`SMALL_BYTES`] of a body need no memory reservation. This covers small bodies, and the fields of an upload
-//! form, which must be read before their signature can be checked.
-use super::chunks::ChunkSplitter;
-use crate::s3::server::budget::{Account, NoMemory, SMALL_BYTES};
+//! form, which must be read before their signature can be checked. Object data takes turns instead, so only the chunk that
+//! `s3s` buffers is reserved here.
+use super::chunks::{ChunkSplitter, PIECE_BYTES};
+use crate::s3::server::budget::{Account, Need, NoMemory, SMALL_BYTES};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io;
@@ -36,6 +37,7 @@ impl<B: Body> BudgetedBody<B> {
     pub(super) fn new(body: B, account: Option<&Arc<Account>>) -> Self {
         let size_bytes = body.size_hint().upper().unwrap_or(u64::MAX);
         let meter = account.filter(|_| size_bytes > SMALL_BYTES).map(|account| {
+            account.expect_body(size_bytes);
             let splitter = account.is_chunked().then(ChunkSplitter::new);
             Box::new(Meter { account: account.clone(), size_bytes, passed_bytes: 0, splitter, held_back: None })
         });
@@ -58,9 +60,19 @@ impl Meter {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         self.passed_bytes += bytes.len() as u64;
-        let need = self.account.upload(self.size_bytes).plus(chunk_bytes.saturating_sub(CHUNK_INCLUDED_BYTES));
+        let need = if !self.account.takes_turns() || chunk_bytes > CHUNK_INCLUDED_BYTES {
+            self.account.upload(self.size_bytes).plus(chunk_bytes.saturating_sub(CHUNK_INCLUDED_BYTES))
+        } else if self.splitter.is_some() {
+            Need::lasting(chunk_bytes.max(PIECE_BYTES))
+        } else {
+            return Ok(Some(bytes));
+        };
         if self.passed_bytes <= SMALL_BYTES || self.account.covers(need) {
             return Ok(Some(bytes));
+        }
+        // A larger chunk begins, so the previous one has been passed on.
+        if !self.account.covers(self.account.upload(self.size_bytes)) {
+            self.account.release_all_but_turn();
         }
         self.held_back = Some((bytes, Box::pin(self.account.clone().reserve(need))));
         Ok(None)

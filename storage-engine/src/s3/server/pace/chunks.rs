@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 
 /// The largest unsigned chunk that is passed on.
-const PIECE_BYTES: u64 = 256 << 10;
+pub(super) const PIECE_BYTES: u64 = 64 << 10;
 /// The longest chunk header, as in s3s.
 const HEADER_BYTES_MAX: usize = 1024;
 /// The line break after the data of a chunk.
@@ -134,12 +134,12 @@ mod tests {
     fn large_unsigned_chunks_are_split_and_signed_ones_are_measured() {
         let piece = "\n".repeat(PIECE_BYTES as usize);
         let end = "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n";
-        let unsigned = format!("80001\r\n{piece}{piece}z\r\n{end}");
-        let expected = format!("40000\r\n{piece}\r\n40000\r\n{piece}\r\n1\r\nz\r\n{end}");
-        let signed = format!("80000;chunk-signature=00\r\n{piece}{piece}\r\n0;chunk-signature=00\r\n\r\n");
+        let unsigned = format!("20001\r\n{piece}{piece}z\r\n{end}");
+        let expected = format!("10000\r\n{piece}\r\n10000\r\n{piece}\r\n1\r\nz\r\n{end}");
+        let signed = format!("20000;chunk-signature=00\r\n{piece}{piece}\r\n0;chunk-signature=00\r\n\r\n");
         for frame_bytes in [3, 4096, 1 << 20] {
             assert!(split(unsigned.as_bytes(), frame_bytes).unwrap() == (expected.clone().into_bytes(), 0));
-            assert!(split(signed.as_bytes(), frame_bytes).unwrap() == (signed.clone().into_bytes(), 0x80000));
+            assert!(split(signed.as_bytes(), frame_bytes).unwrap() == (signed.clone().into_bytes(), 0x20000));
         }
     }
 
