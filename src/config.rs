@@ -16,6 +16,7 @@ pub use crate::rule::watch_kube::cluster::Settings as Kubernetes;
 pub use replicator::Settings as Replicator;
 pub use site::Settings as Site;
 pub use store::Settings as Store;
+pub(crate) use store::rates::rate_limits_in;
 
 use crate::document::{self, Node, schema};
 use schemars::JsonSchema;

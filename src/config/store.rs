@@ -2,6 +2,7 @@
 mod cluster;
 mod console;
 pub(super) mod pools;
+pub(super) mod rates;
 mod services;
 
 use super::{Problems, admin_listen};
@@ -212,7 +213,7 @@ struct LimitsFile {
     /// Maximum number of concurrent S3 connections. Further clients wait. Default: 1024.
     connections_max: Option<u32>,
     /// Maximum number of concurrent S3 connections from one IPv4 address or IPv6 /64. Further ones get 503 `SlowDown`.
-    /// Default: 512.
+    /// The `trusted_proxies` are exempt. Default: 512.
     connections_per_address_max: Option<u32>,
     /// Maximum number of invalid signatures per minute for one access key from one address. Further invalid ones are
     /// delayed and get 503 `SlowDown`. Default: 30.
@@ -220,6 +221,10 @@ struct LimitsFile {
     /// Memory budget for S3 connections, request bodies and responses, such as `1Gi`; at least `64Mi`. Default: a quarter of
     /// the cgroup's memory limit, or 384 MiB without one.
     memory_bytes: Option<Bytes>,
+    /// Request and bandwidth limits of users. Changes apply without a restart. Default: none.
+    users: Vec<rates::RateLimitFile>,
+    /// Request and bandwidth limits of buckets. Changes apply without a restart. Default: none.
+    buckets: Vec<rates::RateLimitFile>,
 }
 
 /// A user in the configuration file.
@@ -527,6 +532,7 @@ fn millis(text: &str, user: usize, problems: &mut Problems<'_>) -> Option<u64> {
 
 impl LimitsFile {
     fn resolve(self, problems: &mut Problems<'_>) -> engine::Limits {
+        rates::resolve(&self, problems);
         let default = engine::Limits::default();
         let memory_bytes = self.memory_bytes.map(|stated| parse_bytes(&stated)).transpose().unwrap_or_else(|message| {
             problems.add("store.limits.memory_bytes", message);

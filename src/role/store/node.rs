@@ -49,6 +49,7 @@ pub(in crate::role) async fn start(
     let store = StoreNode::without_drives(&settings.store, Arc::new(SystemClock), origin, options).await;
     let store = store.context("cannot start the node").map_err(Configuration)?;
     let mut store = store.reading_again(file, Arc::new(config::node_again(file, cluster.clone())));
+    store.limit_rates(config::rate_limits_in(file)).await;
     attach_services(&mut store, &settings.store).await.map_err(Configuration)?;
     store.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
     if let Some(listener) = take_reserved(reserved, settings.store.s3_listen) {
