@@ -38,7 +38,7 @@ struct Sites {
 }
 
 fn grant(folder: &Folder, port: u16, buckets: usize) {
-    let grants: Vec<_> = (0..buckets).map(|n| format!("{{bucket: {}}}", bucket(n))).collect();
+    let grants: Vec<_> = (0..buckets).map(|n| format!("{{bucket: {}, documents: Enabled}}", bucket(n))).collect();
     folder.write_sites(port, &format!("[{}]", grants.join(", ")));
 }
 
