@@ -282,11 +282,14 @@ impl Descent {
         }
         for (span, theirs) in std::mem::take(&mut self.open).into_iter().zip(there) {
             let ours = &self.here[span.from..span.to];
-            if Digest::of(ours) == *theirs {
+            let digest = Digest::of(ours);
+            if digest == *theirs {
                 continue;
             }
+            // Each leaf takes a round trip. If the peer lacks so much that most would differ, one list is faster.
+            let missing = digest.count.saturating_sub(theirs.count) as usize;
             match self.split(&span) {
-                Some(parts) if ours.len() > LEAF_ITEMS => self.open.extend(parts),
+                Some(parts) if ours.len() > LEAF_ITEMS * missing.max(1) => self.open.extend(parts),
                 _ => self.leaves.push(span),
             }
         }
@@ -319,6 +322,14 @@ impl Descent {
             compare(here, &there, &mut self.differences);
             let deleted = here.iter().filter(|item| item.is_deleted_in(&there));
             self.deleted_there.extend(deleted.map(|item| (item.key.clone(), item.version_id)));
+        } else if leaf.to - leaf.from > LEAF_ITEMS
+            && self.there.len() > 2 * (leaf.to - leaf.from)
+            && let Some(parts) = self.split(leaf)
+        {
+            // The peer has many items that its digest did not count, and all items of a leaf are held in memory.
+            self.open = parts;
+            self.leaves.pop();
+            self.there.clear();
         }
         Ok(())
     }
@@ -530,9 +541,29 @@ mod tests {
         for (count, is_listed) in [(LEAF_ITEMS, true), (LEAF_ITEMS + 1, false)] {
             let here: Set = (0..count).map(|n| ((format!("key/{n:08}"), id(1)), Some(7))).collect();
             let mut descent = Descent::new(KeyRange::default(), items(&here, &KeyRange::default()));
-            descent.digests(&[Digest::default()]).unwrap();
+            descent.digests(&[Digest { count: count as u64, sum: 0 }]).unwrap();
             assert_eq!(matches!(descent.ask(), Some(RangeQuestion::Items { .. })), is_listed, "{count} items");
         }
+    }
+
+    #[test]
+    fn a_page_that_the_peer_lacks_takes_two_requests_unless_its_list_is_long() {
+        let all = KeyRange::default();
+        let here: Set = (0..2_048).map(|n| ((format!("key/{n:08}"), id(1)), Some(7))).collect();
+        let listing = || {
+            let mut descent = Descent::new(all.clone(), items(&here, &all));
+            descent.digests(&[Digest::default()]).unwrap();
+            descent
+        };
+        let mut descent = listing();
+        descent.items(Vec::new(), true).unwrap();
+        assert_eq!((descent.ask(), descent.differences().len()), (None, 2_048));
+
+        let uncounted: Set = (0..6_000).map(|n| ((format!("key/{n:08}"), id(2)), None)).collect();
+        let mut descent = listing();
+        descent.items(items(&uncounted, &all), false).unwrap();
+        assert!(matches!(descent.ask(), Some(RangeQuestion::Digests(_))));
+        assert_eq!(run(&here, &uncounted, 1_000).0, expected(&here, &uncounted));
     }
 
     #[test]

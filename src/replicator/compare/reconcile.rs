@@ -191,7 +191,10 @@ impl Sides {
         let mut descent = Descent::new(page.range, page.items);
         while let Some(ask) = descent.ask() {
             match (&ask, self.ask(&ask).await?) {
-                (RangeQuestion::Digests(_), Answer::Digests(digests)) => descent.digests(&digests)?,
+                (RangeQuestion::Digests(_), Answer::Digests(digests)) => {
+                    surplus = 0;
+                    descent.digests(&digests)?;
+                }
                 (RangeQuestion::Items { .. }, Answer::Items { items, is_last }) => {
                     surplus = if is_last { 0 } else { surplus + items.len() };
                     if surplus > SURPLUS_MAX {
