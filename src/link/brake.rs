@@ -46,9 +46,16 @@ pub struct BrakeState {
 
 /// Whether the mass-delete brake allows a delete to be sent or holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+enum Verdict {
     Goes,
     Held,
+}
+
+/// The reader that has found a change. Each has its own position in the change feed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reader {
+    Live,
+    Backfill,
 }
 
 /// The action that the mass-delete brake requires for a link's queued deletes.
@@ -90,11 +97,19 @@ pub(super) struct Brake {
     count_asked_at: Option<(u64, u64)>,
     held_versions: u64,
     held_oldest: Option<Millis>,
+    /// Whether each [`Reader`] has found a held delete.
+    is_holding: [bool; 2],
 }
 
 /// Whether this version is a delete that the brake counts.
 pub fn is_delete(version: &Version) -> bool {
     version.purged().is_some() || is_marker(version)
+}
+
+/// Returns when a delete was made. While any link has yet to pass a version, as during a backfill, its permanent delete
+/// is pending since the version was written.
+fn deleted_at(change: &Change) -> Millis {
+    change.pending_since.max(change.version.purged().map_or(0, |purge| purge.hlc.millis()))
 }
 
 fn is_marker(version: &Version) -> bool {
@@ -165,6 +180,7 @@ impl Brake {
             count_asked_at: None,
             held_versions: 0,
             held_oldest: None,
+            is_holding: [false; 2],
         }
     }
 
@@ -212,15 +228,23 @@ impl Brake {
         state.engaged_at.take().is_some()
     }
 
+    /// Judges the deletes of a batch, and removes the held ones. Returns whether they are the reader's first. That batch
+    /// must stay unfinished until a release, so that the reader's cursor does not pass it.
+    pub(super) fn filter(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
+        let before = changes.len();
+        changes.retain(|change| !is_delete(&change.version) || self.judge(terms, change) == Verdict::Goes);
+        changes.len() < before && !std::mem::replace(&mut self.is_holding[reader as usize], true)
+    }
+
     /// Counts a delete that the link has read, and decides whether it may be sent or must be held.
-    pub(super) fn judge(&mut self, terms: &Terms, change: &Change) -> Verdict {
-        let since = change.pending_since;
+    fn judge(&mut self, terms: &Terms, change: &Change) -> Verdict {
+        let since = deleted_at(change);
         if self.is_released(since) {
             return Verdict::Goes;
         }
         if self.engaged_at().is_some() {
             self.held_versions += 1;
-            self.held_oldest = earliest(self.held_oldest, Some(since));
+            self.held_oldest = earliest(self.held_oldest, Some(change.pending_since));
             return Verdict::Held;
         }
         let slot = slot(terms, since);
@@ -232,12 +256,12 @@ impl Brake {
 
     /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.
     pub(super) fn land(&mut self, terms: &Terms, change: &Change, counts: bool) {
-        if self.is_released(change.pending_since) {
+        if self.is_released(deleted_at(change)) {
             return;
         }
         self.waiting.remove(&change.version);
         if counts {
-            self.sent.add(slot(terms, change.pending_since), is_marker(&change.version));
+            self.sent.add(slot(terms, deleted_at(change)), is_marker(&change.version));
             // Slots older than two windows are dropped. Only a reader that far behind would still need them.
             let newest = self.sent.0.last_key_value().map_or(0, |(newest, _)| *newest);
             self.sent.0 = self.sent.0.split_off(&newest.saturating_sub(2 * SLOTS));
@@ -248,6 +272,7 @@ impl Brake {
     pub(super) fn forget_waiting(&mut self) {
         (self.waiting, self.peak) = (Waiting::default(), (0, 0));
         (self.held_versions, self.held_oldest) = (0, None);
+        self.is_holding = [false; 2];
     }
 
     /// Resets all delete counts after the brake's thresholds changed, because the old counts are no longer comparable.

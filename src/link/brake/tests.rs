@@ -2,8 +2,9 @@
 //! are not held back.
 use super::*;
 use crate::link::tests::{applied, changed, cursor, delete, place, pushes, record, settings, why};
-use crate::link::{Action, Event, Failure, Link, Settings};
+use crate::link::{Action, Checkpoint, Event, Failure, Link, Reach, Settings};
 use proptest::prelude::*;
+use storage_engine::version::{Guards, Hlc, Origin, Purges, Stamp};
 
 const TERMS: Terms = Terms { percent: 10, window_millis: 64_000, versions_min: 20 };
 const NOW: Millis = 1_000_000;
@@ -70,6 +71,38 @@ fn a_release_lets_go_what_is_held_and_the_next_mass_is_held_again() {
     let out = counted(&mut link, out, 200);
     assert!(pushes(&out).is_empty(), "{out:?}");
     assert!(link.shown(NOW).braked_since.is_some());
+}
+
+#[test]
+fn deletes_that_a_backfill_reads_are_held_and_read_again_after_a_release() {
+    let wide = Settings { brake: Some(TERMS), window_versions: 1000, ..settings() };
+    let at_head = Checkpoint { cursor: Some(cursor(99)), reach: Some(Reach::default()), ..Checkpoint::default() };
+    let mut link = Link::new(wide, Some(at_head), Vec::new(), 1);
+    link.step(0, Event::PeerUp);
+    let last = || Event::Existing { changes: (100..=140).map(delete).collect(), cursor: cursor(140), is_last: true };
+    let out = link.step(NOW, last());
+    assert!(pushes(&counted(&mut link, out, 200)).is_empty());
+    assert_eq!(link.shown(NOW).state, "braked");
+    assert!(pushes(&link.step(NOW, last())).is_empty());
+    assert!(pushes(&link.step(NOW, deletes(100..=140))).is_empty());
+    link.step(NOW, Event::Release);
+    assert_eq!((place(&link.place()), link.survey().map(|scan| scan.cursor)), (99, Some(None)));
+    assert_eq!(pushes(&link.step(NOW, last())).len(), KEYS);
+}
+
+#[test]
+fn permanent_deletes_of_versions_that_have_waited_since_before_the_rule_are_held() {
+    let purge = |place| {
+        let purges = Purges::one(Guards::default(), Stamp::new(Hlc::from_millis(NOW), Origin::new("here")));
+        let version = Version { purges, ..Version::clone(&delete(place).version) };
+        Change { version: version.into(), pending_since: 0, traceparent: None }
+    };
+    let purges = || Event::Changed { changes: (100..=140).map(purge).collect(), cursor: cursor(140) };
+    let mut link = link();
+    let out = link.step(NOW, purges());
+    assert!(pushes(&counted(&mut link, out, 200)).is_empty());
+    link.step(NOW, Event::Release);
+    assert_eq!(pushes(&link.step(NOW, purges())).len(), KEYS);
 }
 
 #[test]

@@ -207,7 +207,8 @@ impl Link {
 
     /// Tells the brake that a delete is no longer waiting; `counts`: it counts as sent.
     fn land_at_brake(&mut self, item: &Item, counts: bool) {
-        if let Some(terms) = self.settings.brake.as_ref().filter(|_| !item.is_existing())
+        if let Some(terms) =
+            self.settings.brake.as_ref().filter(|_| !(item.is_existing() && self.existing.is_comparing()))
             && is_delete(&item.change.version)
         {
             self.brake.land(terms, &item.change, counts);

@@ -1,6 +1,6 @@
 //! The reading half of the link's state machine. It queues changes from the change feed and from a backfill, and
 //! applies backpressure by deciding whether to read more. `machine/flight.rs` handles sending.
-use crate::link::brake::{Verdict, is_delete};
+use crate::link::brake::Reader;
 use crate::link::existing::FIRST_PLACE;
 use crate::link::planted::{self, Planted};
 use crate::link::retry::ROWS_MAX;
@@ -25,13 +25,7 @@ impl Link {
         let takes_all = planted::has(Planted::ReplicaResentAsOwn);
         let mut wanted: Vec<Change> =
             changes.into_iter().filter(|c| takes_all || scope::includes(&self.settings, &c.version)).collect();
-        let (held_before, _) = self.brake.held();
-        if let Some(terms) = &self.settings.brake {
-            wanted.retain(|c| !is_delete(&c.version) || self.brake.judge(terms, c) == Verdict::Goes);
-        }
-        // The first batch that contains a held delete stays unfinished until a release, so no cursor passes it.
-        let held_batch =
-            usize::from(held_before == 0 && self.brake.held().0 > 0 && !planted::has(Planted::CursorPastBraked));
+        let held_batch = usize::from(self.hold_deletes(Reader::Live, &mut wanted));
         let batch = self.progress.take_in(cursor, wanted.len() + held_batch, newest);
         for change in wanted {
             let item = Item { change, batch, ticket: self.next_ticket };
@@ -54,8 +48,10 @@ impl Link {
         let is_wanted = |c: &Change| {
             scope::includes(&self.settings, &c.version) && !was_sent(&c.version) && !is_too_old(&c.version)
         };
-        let wanted: Vec<Change> = changes.into_iter().filter(is_wanted).collect();
-        let batch = self.existing.progress.take_in(cursor, wanted.len(), newest);
+        let mut wanted: Vec<Change> = changes.into_iter().filter(is_wanted).collect();
+        // A comparison finds deletes in no order of time, so it pauses for the brake instead.
+        let held_batch = usize::from(!self.existing.is_comparing() && self.hold_deletes(Reader::Backfill, &mut wanted));
+        let batch = self.existing.progress.take_in(cursor, wanted.len() + held_batch, newest);
         for change in wanted {
             // Higher than every ticket of a live change, so it queues behind them.
             let item = Item { change, batch, ticket: FIRST_PLACE + self.next_ticket };
@@ -66,6 +62,12 @@ impl Link {
         if is_last {
             self.existing.end_of_reading();
         }
+    }
+
+    /// Removes the deletes that the brake holds, and returns whether their batch must stay unfinished.
+    fn hold_deletes(&mut self, reader: Reader, changes: &mut Vec<Change>) -> bool {
+        let Some(terms) = &self.settings.brake else { return false };
+        self.brake.filter(terms, reader, changes) && !planted::has(Planted::CursorPastBraked)
     }
 
     /// Pauses or resumes reading the change feed according to the queue's size. Reading resumes only below half of the
