@@ -234,8 +234,6 @@ impl Fleet {
             let alarms: Vec<_> = log
                 .lines()
                 .filter(|l| l.contains("panicked at") || l.contains("\"level\":\"ERROR\""))
-                // Background verification of a relaying rule wrongly reports versions that the peer has yet to send here.
-                .filter(|l| !(self.shape.relays && l.contains("\"kind\":\"missing here\"")))
                 .take(5)
                 .collect();
             assert!(alarms.is_empty(), "site {} said:\n{}", site.name, alarms.join("\n"));

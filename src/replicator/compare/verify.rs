@@ -13,7 +13,7 @@ mod import;
 use super::reconcile::{Error, Page, Sides};
 use crate::link::planted::{self, Planted};
 use crate::link::project::Projection;
-use crate::link::reconcile::Difference;
+use crate::link::reconcile::{Difference, KeyRange};
 use crate::link::{Failure, Outcome, Settings, is_delete, weight_of};
 use crate::replicator::refill::Refill;
 use crate::replicator::send::far_end::FarEnd;
@@ -25,7 +25,7 @@ use crate::report::{LinkReport, LinkVerify, VerifyReport};
 use crate::store::Store;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use futures::StreamExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -311,7 +311,7 @@ impl Comparison {
             return Ok(deleted(first.deleted_there).collect());
         }
         let has_caught_up = self.caught_up().await;
-        let second = sides.findings(sides.read(range).await?).await?;
+        let second = sides.findings(sides.read(range.clone()).await?).await?;
         let earlier: BTreeMap<_, _> = first.differences.iter().map(|d| (d.place(), d)).collect();
         let (both, changed): (Vec<_>, Vec<_>) = (second.differences.into_iter())
             .filter(|difference| earlier.contains_key(&difference.place()))
@@ -327,10 +327,39 @@ impl Comparison {
         };
         let pending = changed.into_iter().filter(is_pending).map(Fate::Pending);
         let others: Vec<_> = pending.chain(deleted(second.deleted_there)).collect();
+        let both = self.without_inbound(sides, range, both).await?;
         let judge = |difference| self.judge(difference, has_caught_up);
         let fates = futures::stream::iter(both).map(judge).buffered(REPAIRS_AT_ONCE);
         let fates: Vec<_> = fates.collect().await;
         fates.into_iter().chain(others.into_iter().map(Ok)).collect()
+    }
+
+    /// Removes the versions of third sites that only the peer has. A relaying rule compares them, but they may be on their
+    /// way here, or not meant for this site. If one was lost here, the link that brought it finds that and repairs it.
+    async fn without_inbound(
+        &self,
+        sides: &Sides,
+        range: KeyRange,
+        mut differences: Vec<Difference>,
+    ) -> Result<Vec<Difference>, Error> {
+        let is_only_there = |difference: &Difference| matches!(difference, Difference::OnlyThere { .. });
+        let is_external = matches!(*sides.line.borrow(), Some(FarEnd::S3(_)));
+        if !self.settings.forward_all || is_external || !differences.iter().any(is_only_there) {
+            return Ok(differences);
+        }
+        let projection = Arc::new(Projection { forward_all: false, ..Projection::clone(&sides.projection) });
+        let own = Sides { projection, ..self.sides() };
+        let of_own = own.compare(own.read(range).await?).await?;
+        sides.wire_bytes.fetch_add(own.wire_bytes.into_inner(), Ordering::Relaxed);
+        sides.questions.fetch_add(own.questions.into_inner(), Ordering::Relaxed);
+        let lost: BTreeSet<_> = of_own.iter().filter(|it| is_only_there(it)).map(Difference::place).collect();
+        differences.retain(|difference| !is_only_there(difference) || lost.contains(&difference.place()));
+        Ok(differences)
+    }
+
+    /// Whether this process holds the link's lease. Without it, it cannot know which versions are in flight.
+    fn is_owned(&self) -> bool {
+        self.watch.route.borrow().as_ref().is_some_and(|route| route.claim.is_held())
     }
 
     /// Waits while the job is paused.
@@ -373,7 +402,8 @@ impl Comparison {
         // For versions relayed from other sites the stamp does not tell when they arrived here.
         let stamped = version.max_hlc().millis().saturating_add(STAMPED_BEFORE_MS);
         let may_wait = self.settings.forward_all || oldest_pending.is_none_or(|at| stamped >= at);
-        if !has_caught_up && may_wait || is_braked && self.hold_reason().is_none() && is_delete(&version) {
+        let is_held_delete = is_braked && self.hold_reason().is_none() && is_delete(&version);
+        if !has_caught_up && may_wait || is_held_delete || !self.is_owned() {
             return Ok(Fate::Pending(difference));
         }
         if !self.repair {
@@ -389,6 +419,9 @@ impl Comparison {
             Ok(Outcome::AlreadyPresent | Outcome::Superseded) => Fate::Covered,
             // The peer may hold a newer state, from a third site. Only its answer would tell.
             Err(ResendError::PeerGone) if matches!(difference, Difference::Unlike { .. }) => Fate::Pending(difference),
+            // The link's next owner compares the version again.
+            Err(ResendError::NotOwned | ResendError::Fenced) => Fate::Pending(difference),
+            Err(_) if !self.is_owned() => Fate::Pending(difference),
             Err(error) => Fate::Stands(difference, Some(error.to_string())),
         })
     }
