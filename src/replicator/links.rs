@@ -2,7 +2,7 @@
 use super::activity::{Activity, BucketWatch};
 use super::compare::Comparer;
 use super::compare::buckets::BucketWatcher;
-use super::compare::proof::Proof;
+use super::compare::proof::{Proof, Turns};
 use super::compare::schedule::{PeerSchedule, Schedule};
 use super::compare::verify::Comparison;
 use super::connections::Connections;
@@ -129,6 +129,8 @@ pub(super) struct Links {
     pub activity: Arc<Activity>,
     /// The external stores that imports read.
     sources: Sources,
+    /// The pace of background verification, which the links share.
+    turns: Arc<Turns>,
     state: Mutex<State>,
 }
 
@@ -158,7 +160,20 @@ impl Links {
     ) -> Self {
         let (limits, activity, state) = Default::default();
         let sources = Sources::new(shared.clone(), refs.clone(), tasks.clone());
-        Links { sources, site, shared, refs, drills, refill, comparer, tasks, limits, activity, state }
+        Links {
+            sources,
+            site,
+            shared,
+            refs,
+            drills,
+            refill,
+            comparer,
+            tasks,
+            limits,
+            turns: Arc::default(),
+            activity,
+            state,
+        }
     }
 
     /// Returns the rule set that was applied last.
@@ -396,7 +411,7 @@ impl Links {
         let prover = Proof { labels: owner::labels(&view), pace, metrics, show: show_proof };
         // The periodic comparison of an import is the scan of its source.
         if importer.is_none() {
-            self.tasks.spawn_until(side_tasks.clone(), prover.run(comparison));
+            self.tasks.spawn_until(side_tasks.clone(), prover.run_in_turns(comparison, self.turns.clone()));
         }
         let bucket = if importer.is_some() { BucketWatch::polling() } else { self.activity.watch(&view.rule.bucket) };
         let owner = Owner {

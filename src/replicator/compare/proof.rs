@@ -4,7 +4,11 @@
 //! A difference that remains after the link has caught up indicates a bug or data loss at the peer. It is counted,
 //! logged as an error and resent. A restart begins a new pass, and only complete passes are counted. One cancel-safe
 //! task runs per link, while this process owns the link and the link has caught up.
-use super::verify::{Comparison, Fate};
+mod turns;
+
+pub(crate) use turns::Turns;
+
+use super::verify::{Comparison, Fate, is_live};
 use crate::link::reconcile::{Difference, Item};
 use crate::report::ProofReport;
 use crate::report::labels::LinkLabels;
@@ -34,12 +38,17 @@ pub struct Pace {
 /// than its size, and the proof must come to its end all the same.
 const REST_MAX: Duration = Duration::from_secs(60);
 
+/// What a page costs apart from reading its versions. By default, it limits a site to five pages per second.
+const PAGE_OVERHEAD: Duration = Duration::from_millis(4);
+
 /// How many versions that were deleted at the peer are checked again at the end of a pass. Usually the peer has replicated
 /// the delete to this site by then.
 const RECHECKED_MAX: usize = 256;
 
 /// Passes at a target that is paid by the request: each costs one or more for 1,000 versions.
 const PAID_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+
+const UNTIL_CAUGHT_UP: &str = "until the link has caught up";
 
 impl Pace {
     /// Returns slower verification rates, for an external S3 target that charges per request.
@@ -104,12 +113,25 @@ pub struct Proof {
 
 impl Proof {
     /// Verifies the link until the future is dropped. `links` provides its current settings.
-    pub async fn run(self, mut links: watch::Receiver<Arc<Comparison>>) {
+    pub async fn run(self, links: watch::Receiver<Arc<Comparison>>) {
+        self.run_in_turns(links, Arc::default()).await;
+    }
+
+    /// Verifies the link like [`Proof::run`], and shares its pace with the other users of `turns`.
+    pub(crate) async fn run_in_turns(self, mut links: watch::Receiver<Arc<Comparison>>, turns: Arc<Turns>) {
+        let mut report = links.borrow().watch.report.clone();
         let worker = Worker::start_temporary(format!("verify/{}/{}", self.labels.rule, self.labels.peer));
         let mut pass: Option<Pass> = None;
         let mut pause = self.pace.pause;
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, self.pace.pause)).await;
+            if !is_live(&report.borrow()) {
+                worker.wait(UNTIL_CAUGHT_UP);
+                if report.wait_for(is_live).await.is_err() {
+                    return;
+                }
+            }
+            let _turn = turns.take(&self.labels.peer, pass.is_some(), self.pace.rest_after(PAGE_OVERHEAD)).await;
             if links.has_changed().unwrap_or(true) {
                 // The pass so far was made under a rule that has changed.
                 pass = None;
@@ -117,13 +139,13 @@ impl Proof {
             let link = links.borrow_and_update().clone();
             if !link.is_settled() {
                 // A link that has not caught up differs without being wrong.
-                worker.wait("until the link has caught up");
+                worker.wait(UNTIL_CAUGHT_UP);
                 continue;
             }
             let started = Instant::now();
             let mut current = pass.take().unwrap_or_else(|| self.begin(&link));
             let page = async {
-                let compared = self.page(&link, &mut current).await;
+                let compared = self.page(&link, &mut current, &turns).await;
                 worker::progress(format_args!("{} versions compared", current.versions));
                 compared.inspect_err(|error| worker::fail_quietly(error))
             };
@@ -165,9 +187,12 @@ impl Proof {
     }
 
     /// Compares one page; returns whether it was the last.
-    async fn page(&self, link: &Comparison, pass: &mut Pass) -> Result<bool, super::reconcile::Error> {
+    async fn page(&self, link: &Comparison, pass: &mut Pass, turns: &Turns) -> Result<bool, super::reconcile::Error> {
         let sides = link.sides();
+        let started = Instant::now();
         let page = sides.page(pass.after.clone(), self.pace.page_items).await?;
+        // Only the local work delays other links, because waiting for a distant peer costs nothing.
+        turns.delay(self.pace.rest_after(started.elapsed()));
         let (versions, end) = (page.items.len() as u64, page.range.upto.clone());
         pass.tombstones.add(&page.items);
         let mut deleted_there = Vec::new();

@@ -183,6 +183,11 @@ pub(crate) async fn run_with_retries(links: Vec<Comparison>, show: watch::Sender
     }
 }
 
+/// Whether a link runs in this process, has read its whole change feed, and is not comparing all keys itself.
+pub(super) fn is_live(report: &LinkReport) -> bool {
+    report.state == "live" && !report.compares
+}
+
 fn count(report: &mut LinkVerify, sides: &Sides, millis: u64) {
     report.wire_bytes = sides.wire_bytes.load(Ordering::Relaxed);
     report.questions = sides.questions.load(Ordering::Relaxed);
@@ -221,7 +226,7 @@ impl Comparison {
     pub(crate) fn is_settled(&self) -> bool {
         let (report, is_up) = (self.watch.report.borrow(), self.watch.far_end.borrow().is_some());
         let is_refilled = self.refill.open_loss().is_some() || self.peer_loss().is_some();
-        is_up && report.state == "live" && !report.compares && !is_refilled
+        is_up && is_live(&report) && !is_refilled
     }
 
     /// What is shown of the peer's store while that is being filled again.
