@@ -14,6 +14,7 @@ mod patience;
 pub mod probe;
 pub mod rest;
 pub mod send;
+mod signing;
 pub mod tier;
 pub mod upload;
 
@@ -47,8 +48,7 @@ pub struct Target {
     has_lock: bool,
     /// Whether the ETag of an object is the MD5 of its bytes, also where the bucket encrypts.
     has_md5_etags: AtomicBool,
-    /// Whether the target has refused an upload whose body was not signed.
-    needs_signed_bodies: AtomicBool,
+    signing: signing::Signing,
     /// Whether so many uploads have been allowed at once that their bodies would not fit in memory.
     has_widened: AtomicBool,
     owner_acl: owner_acl::OwnerAcl,
@@ -65,7 +65,7 @@ impl Target {
             dialect,
             has_lock,
             has_md5_etags: false.into(),
-            needs_signed_bodies: false.into(),
+            signing: signing::Signing::default(),
             has_widened: false.into(),
             owner_acl: owner_acl::OwnerAcl::default(),
             requests: Semaphore::new(REQUESTS_MAX),
@@ -93,7 +93,7 @@ impl Target {
 
     /// Returns how many large uploads should run at once. Above the minimum, the target switches to streamed bodies.
     pub(crate) fn plan_uploads(&self) -> usize {
-        if self.needs_signed_bodies.load(Ordering::Relaxed) {
+        if self.signing.is_required() {
             return distance::CONNECTIONS_MIN;
         }
         let connections = self.rest.distance().connections();
@@ -103,7 +103,7 @@ impl Target {
 
     /// Whether all but small bodies are streamed, and therefore unsigned.
     pub(crate) fn streams_bodies(&self) -> bool {
-        self.has_widened.load(Ordering::Relaxed) && !self.needs_signed_bodies.load(Ordering::Relaxed)
+        self.has_widened.load(Ordering::Relaxed) && !self.signing.is_required()
     }
 
     /// Runs a request when one of the slots is free.

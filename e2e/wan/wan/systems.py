@@ -208,6 +208,14 @@ class Target(System):
         add_rule(self.source, self.destination, {"destinations": [{"peer": "external"}]})
 
 
+class MinioTarget(Target):
+    """A rule replicates to MinIO as an external S3 target."""
+
+    def start_servers(self) -> None:
+        self.start_site(self.source)
+        start_minio(self.destination)
+
+
 class Import(Target):
     """A rule imports a bucket from MinIO."""
 
@@ -274,6 +282,7 @@ OURS: dict[str, type[System]] = {
     "resync": Resync,
     "resync-own": ResyncOwn,
     "target": Target,
+    "target-minio": MinioTarget,
     "import": Import,
     "migration": Migration,
 }

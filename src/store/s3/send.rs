@@ -127,14 +127,18 @@ impl Target {
         size_bytes > HASHED_BYTES_MAX && self.streams_bodies()
     }
 
-    /// Takes the result of an upload with an unsigned body. A bucket policy can require signed bodies, so the link's next
-    /// attempt after a refusal has one.
-    pub(super) fn note_unsigned<T>(&self, size_bytes: u64, result: &Result<T, Error>) {
-        if let Err(error @ (Error::Denied(_) | Error::Refused(_))) = result
-            && size_bytes <= BUFFER_MAX
-            && !error.is_refused_with(412)
-        {
-            self.needs_signed_bodies.store(true, Ordering::Relaxed);
+    /// Takes the error of an upload with an unsigned body. A bucket policy can require signed bodies, so a refusal is not
+    /// final, and the next attempt has one.
+    pub(super) fn unsigned_failed(&self, size_bytes: u64, error: Error) -> Error {
+        if size_bytes > BUFFER_MAX || error.is_refused_with(412) {
+            return error;
+        }
+        if matches!(error, Error::Denied(_) | Error::Refused(_)) {
+            self.signing.record_refusal();
+        }
+        match error {
+            Error::Refused(said) => Error::Busy(format!("{said}; will retry with a signed body")),
+            error => error,
         }
     }
 
@@ -160,7 +164,7 @@ impl Target {
         let md5 = content_md5(md5);
         let skips_hash = md5.is_some()
             && (HASHED_BYTES_MAX + 1..=BUFFER_MAX).contains(&birth.size_bytes)
-            && !self.needs_signed_bodies.load(Ordering::Relaxed);
+            && !self.signing.is_required();
         extra.headers.extend(md5.map(|md5| ("content-md5".to_owned(), md5)));
         let request = |acl: Option<(String, String)>, bytes: SdkBody| {
             let request = self.rest.object(hyper::Method::PUT, &self.bucket, &version.key);
@@ -172,7 +176,7 @@ impl Target {
         let saves_memory = self.saves_memory(birth.size_bytes);
         let put = body.feed(birth.size_bytes, saves_memory, async |bytes| {
             let mut bytes = bytes.into_inner();
-            let response = loop {
+            let mut response = loop {
                 // A streamed body has no copy, so only the link's next attempt can repeat it.
                 let copy = bytes.try_clone();
                 let attempt = self.owner_acl.attempt(&version.key);
@@ -184,7 +188,7 @@ impl Target {
                 self.requests_sent.fetch_add(1, Ordering::Relaxed);
             };
             if skips_hash || saves_memory {
-                self.note_unsigned(birth.size_bytes, &response);
+                response = response.map_err(|error| self.unsigned_failed(birth.size_bytes, error));
             }
             Ok(response?.header("x-amz-version-id").map(str::to_owned))
         });

@@ -87,10 +87,7 @@ impl Target {
         let saves_memory = self.saves_memory(part.size_bytes);
         let sent = body.feed(part.size_bytes, saves_memory, async |bytes| {
             let sent = request.body(bytes).customize().with(extra).send().await.map_err(of);
-            if saves_memory {
-                self.note_unsigned(part.size_bytes, &sent);
-            }
-            sent
+            sent.map_err(|error| if saves_memory { self.unsigned_failed(part.size_bytes, error) } else { error })
         });
         let sent = self.limited(sent).await?;
         Ok(sent.e_tag().unwrap_or_default().trim_matches('"').to_string())

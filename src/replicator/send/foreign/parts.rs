@@ -3,10 +3,12 @@ use super::known::Known;
 use super::slices::read_in_slices;
 use super::{End, Failed};
 use crate::replicator::send::push::Route;
+use crate::store::s3::Error;
 use crate::store::s3::send::BodyReader;
 use crate::store::s3::upload::Parts;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use std::collections::VecDeque;
 use std::time::Duration;
 use storage_engine::object::Body;
 use storage_engine::version::{Part, Version};
@@ -49,38 +51,51 @@ impl PartSender<'_> {
         Ok(sent)
     }
 
-    /// Keeps one part in flight, and more while the link has idle connections. After a failure, the parts in flight are
-    /// finished, so that the next attempt does not send them again.
+    /// Keeps one part in flight, and more while the link has idle connections. A part that the target throttles or drops is
+    /// sent again, with fewer beside it. After any other failure, the parts in flight are finished, so that the next attempt
+    /// does not send them again.
     pub async fn in_parallel(&self, parts: &[Part], route: &Route) -> Result<Parts, Failed> {
         let window = &self.end.window;
-        let mut waiting = parts.iter();
-        let mut offset = 0;
-        let mut running = FuturesUnordered::new();
         let mut sent = Parts::new();
+        let mut waiting = VecDeque::new();
+        let mut offset = 0;
+        for part in parts {
+            match self.held(part) {
+                Some(held) => drop(sent.insert(part.number, held)),
+                None => waiting.push_back((part, offset)),
+            }
+            offset += part.size_bytes;
+        }
+        let mut running = FuturesUnordered::new();
+        // Each retry lowers this and only a finished part raises it, which bounds the retries.
+        let mut running_max = waiting.len();
         let mut failure = None;
         loop {
             while failure.is_none()
-                && (running.is_empty() || window.has_idle_connection())
-                && let Some(part) = waiting.next()
+                && (running.is_empty() || running.len() < running_max && window.has_idle_connection())
+                && let Some((part, offset)) = waiting.pop_front()
             {
-                let range = offset..offset + part.size_bytes;
-                offset = range.end;
-                if let Some(held) = self.held(part) {
-                    sent.insert(part.number, held);
-                    continue;
-                }
                 let upload = window.start_upload();
-                let mut body = BodyReader::new(read_in_slices(route, self.version, range));
+                let mut body = BodyReader::new(read_in_slices(route, self.version, offset..offset + part.size_bytes));
                 running.push(async move {
                     let _upload = upload;
-                    (part.number, self.send(part, &mut body).await)
+                    (part, offset, self.send(part, &mut body).await)
                 });
             }
-            match tokio::time::timeout(RECHECK, running.next()).await {
-                Ok(Some((number, Ok(part)))) => drop(sent.insert(number, part)),
-                Ok(Some((_, Err(error)))) => failure = failure.or(Some(error)),
-                Ok(None) => return failure.map_or(Ok(sent), Err),
-                Err(_) => {}
+            let Ok(next) = tokio::time::timeout(RECHECK, running.next()).await else { continue };
+            let Some((part, offset, result)) = next else { return failure.map_or(Ok(sent), Err) };
+            match result {
+                Ok(stored) => {
+                    sent.insert(part.number, stored);
+                    running_max += 1;
+                }
+                // A server that refuses a part before its end may reset the connection.
+                Err(Failed::S3(error @ (Error::Busy(_) | Error::Unreachable(_)))) if running_max > 1 => {
+                    tracing::debug!(key = self.version.key, part = part.number, %error, "A part failed; will send it again.");
+                    running_max = running.len().clamp(1, running_max - 1);
+                    waiting.push_front((part, offset));
+                }
+                Err(error) => failure = failure.or(Some(error)),
             }
         }
     }
