@@ -188,7 +188,7 @@ fn control() -> Vec<Route> {
         Route::new::<TransportReport>(Method::POST, "/transport", "MeasureTransport", CONTROL)
             .about("Measure the network path to a peer by filling it with test data.")
             .required::<String>("peer", "The peer.")
-            .required::<u64>("seconds", "How long to send, from 2 to 90."),
+            .required::<u64>("seconds", "How long to send, from 2 to 90. With 0, only stop a running measurement."),
         Route::new::<VerifyReport>(Method::POST, "/verify", "StartVerification", CONTROL)
             .about("Start comparing a rule's bucket with its peers.")
             .required::<String>("rule", "The rule.")

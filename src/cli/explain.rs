@@ -108,9 +108,29 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
 }
 
 async fn measure(args: &Args, name: &str, seconds: u64) -> Result<u8, socket::Error> {
-    let path = socket::with_query("/transport", &[("peer", name), ("seconds", &seconds.to_string())]);
-    let timeout = Duration::from_secs(seconds + 20);
-    let report: TransportReport = match socket::ask_within(&args.request.socket, Method::POST, &path, timeout).await {
+    let request = |seconds: u64| async move {
+        let path = socket::with_query("/transport", &[("peer", name), ("seconds", &seconds.to_string())]);
+        let timeout = Duration::from_secs(seconds + 20);
+        socket::ask_within::<TransportReport>(&args.request.socket, Method::POST, &path, timeout).await
+    };
+    let answer = tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => {
+            // A site finishes a command whose client has gone, so it must be told to stop.
+            request(0).await?;
+            return Err(socket::Error::Unknown(anyhow::anyhow!("the measurement was interrupted")));
+        }
+        answer = request(seconds) => answer,
+    };
+    if matches!(answer, Err(socket::Error::Unknown(_)))
+        && let Ok(site) = socket::get::<SiteReport>(&args.request.socket, "/status").await
+        && let Some(peer) = site.peers.iter().find(|peer| peer.peer == name && !peer.is_up)
+    {
+        let (headline, code) = peer_verdict(peer, &[]);
+        eprintln!("{headline}");
+        return Ok(code);
+    }
+    let report = match answer {
         // A socket that lacks the route gives no reason.
         Err(socket::Error::Refused(why)) if why.trim().is_empty() => {
             return Err(socket::Error::Refused("this site's release cannot measure links; upgrade it".into()));
@@ -155,11 +175,12 @@ pub fn peer_verdict(peer: &PeerReport, links: &[LinkReport]) -> (String, u8) {
         return (format!("UNKNOWN  cannot determine the backlog for {name}"), exit::UNKNOWN);
     }
     let waiting: u64 = links.iter().filter_map(|l| l.backlog_versions).sum();
+    let versions = if waiting == 1 { "version is" } else { "versions are" };
     match links.iter().filter(|l| l.is_held() || l.parked_versions > 0).count() {
         0 if waiting == 0 => (format!("CURRENT  {name} is up to date"), exit::OK),
-        0 => (format!("BEHIND  {waiting} versions are being replicated to {name}"), exit::DEGRADED),
+        0 => (format!("BEHIND  {waiting} {versions} being replicated to {name}"), exit::DEGRADED),
         n => (
-            format!("HELD  {n} of {} links to {name} need manual action; {waiting} versions are waiting", links.len()),
+            format!("HELD  {n} of {} links to {name} need manual action; {waiting} {versions} waiting", links.len()),
             1,
         ),
     }

@@ -1,13 +1,17 @@
 //! Reports on the network paths to the peers, names what limits each, and measures one on request.
+mod measure;
+
+pub(super) use measure::measure;
+
 use super::connections::Connections;
-use super::links::{ActiveLink, Links};
-use crate::admin_error::AdminError;
+use super::links::Links;
 use crate::peer::client::Connection;
 use crate::peer::client::meter::{Bottleneck, Totals, TransportStats};
 use crate::report::LinkReport;
-use crate::report::transport::{MEASURE_SECONDS_MAX, TransportLimit, TransportReport};
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use crate::report::transport::{TransportLimit, TransportReport};
+use crate::rule::RuleSet;
+use crate::rule::plan::LinkName;
+use std::collections::BTreeMap;
 
 /// About what the metadata of one version takes on the network.
 const VERSION_BYTES: u64 = 400;
@@ -15,8 +19,6 @@ const VERSION_BYTES: u64 = 400;
 const CURRENT_SECONDS: f64 = 2.0;
 /// With fewer packets, one retransmission would look like heavy loss.
 const PACKETS_PER_SECOND_MIN: f64 = 20.0;
-/// How much test data is sent at once.
-const PADDING_BYTES: usize = 64 << 10;
 
 /// Reports on every connected peer site, given the reports of all links.
 pub(super) fn reports(
@@ -24,64 +26,25 @@ pub(super) fn reports(
     links: &Links,
     reports: &[LinkReport],
 ) -> Vec<(TransportReport, Totals)> {
-    let active = links.active();
+    let mut by_peer: BTreeMap<&str, Vec<&LinkReport>> = BTreeMap::new();
+    for link in reports {
+        by_peer.entry(&link.peer).or_default().push(link);
+    }
+    let rules = links.applied();
     let mut all = Vec::new();
     for peer in connections.all() {
         let Some(connection) = peer.connection() else { continue };
         let name = &peer.doc.name;
         let stats = connection.transport();
-        let reports: Vec<_> = reports.iter().filter(|link| link.peer == *name).collect();
-        let mut of_peer = active.iter().filter(|link| link.view.peer.name() == name);
-        let configured = of_peer.find_map(|link| configured_limit(link, &reports, stats.bottleneck));
+        let reports = by_peer.remove(name.as_str()).unwrap_or_default();
+        let mut busy = reports.iter().filter(|link| link.backlog_versions != Some(0));
+        let configured = busy.find_map(|link| configured_limit(links, &rules, link, stats.bottleneck));
         let is_current = reports.iter().all(|link| link.lag_seconds.is_some_and(|lag| lag < CURRENT_SECONDS));
         let mut report = describe(name, &connection, stats, limit(stats.bottleneck, configured, is_current));
         report.backlog_seconds = backlog_seconds(&report, &reports);
         all.push((report, stats.totals));
     }
     all
-}
-
-/// Fills the link to a peer with test data for `seconds`, within the bandwidth limits of the Peer and the Site. The report covers
-/// the second half of that time, when the connections have reached their rate.
-pub(super) async fn measure(
-    connections: &Connections,
-    links: &Links,
-    name: &str,
-    seconds: u64,
-) -> Result<TransportReport, AdminError> {
-    if !(2..=MEASURE_SECONDS_MAX).contains(&seconds) {
-        return Err(AdminError::Invalid(format!(
-            "a measurement takes 2 to {MEASURE_SECONDS_MAX} seconds, not {seconds}"
-        )));
-    }
-    let unknown = || AdminError::NotFound(format!("{name} is not a peer site; run `isthmus status` to list the peers"));
-    let connection = connections.get(name).ok_or_else(unknown)?.connection();
-    let connection = connection.ok_or_else(|| AdminError::Unavailable(format!("peer {name} is not connected")))?;
-    if !connection.supports_pools() {
-        return Err(AdminError::Conflict(format!("peer {name} does not support measurements; upgrade it")));
-    }
-    let limits = links.limits.of_peer(name);
-    let fill = async {
-        loop {
-            limits.pass(PADDING_BYTES as u64).await;
-            if let Err(error) = connection.send_padding(PADDING_BYTES).await {
-                return AdminError::Unavailable(error.to_string());
-            }
-        }
-    };
-    let observe = async {
-        let half = Duration::from_secs(seconds) / 2;
-        sleep(half).await;
-        let (totals, since) = (connection.transport().totals, Instant::now());
-        sleep(half).await;
-        TransportStats { earlier: Some((totals, since.elapsed())), ..connection.transport() }
-    };
-    let stats = tokio::select! {
-        error = fill => return Err(error),
-        stats = observe => stats,
-    };
-    let is_full = stats.bottleneck == Some(Bottleneck::Network);
-    Ok(describe(name, &connection, stats, limits.reached().filter(|_| !is_full).unwrap_or(TransportLimit::Network)))
 }
 
 fn describe(peer: &str, connection: &Connection, stats: TransportStats, limit: TransportLimit) -> TransportReport {
@@ -109,17 +72,20 @@ fn describe(peer: &str, connection: &Connection, stats: TransportStats, limit: T
 
 /// Returns the configured limit that a link has recently reached.
 fn configured_limit(
-    link: &ActiveLink,
-    reports: &[&LinkReport],
+    links: &Links,
+    rules: &RuleSet,
+    report: &LinkReport,
     bottleneck: Option<Bottleneck>,
 ) -> Option<TransportLimit> {
-    let route = link.watch.route.borrow().clone()?;
+    let rule = rules.rules.get(&report.rule)?;
+    let watch = links.watch(&LinkName { rule: rule.uid.clone(), peer: report.peer.clone() })?;
+    let route = watch.route.borrow().clone()?;
     route.limits.reached().or_else(|| {
         // The link applies its destination's limit itself, by pausing between versions.
-        let allowed = link.view.destination.bandwidth?;
-        let report = reports.iter().find(|report| report.rule == link.view.rule.name && is_sending(report))?;
+        let allowed = rule.destinations.iter().find(|destination| destination.peer == report.peer)?.bandwidth?;
         let is_reached = bottleneck.is_none() || report.traffic?.bytes_per_second.current >= allowed / 2;
-        (is_reached && report.backlog_versions? > report.retry_versions).then_some(TransportLimit::RuleBandwidth)
+        let is_waiting = is_sending(report) && report.backlog_versions? > report.retry_versions;
+        (is_reached && is_waiting).then_some(TransportLimit::RuleBandwidth)
     })
 }
 

@@ -40,6 +40,7 @@ pub enum TransportLimit {
     Transfers,
     LocalStore,
     PeerStore,
+    Cpu,
     #[serde(other)]
     Unknown,
 }
@@ -57,6 +58,7 @@ impl TransportLimit {
             Self::Transfers => ("transfers", "maxConcurrentTransfers of the Site"),
             Self::LocalStore => ("local_store", "this site's store"),
             Self::PeerStore => ("peer_store", "the peer's store"),
+            Self::Cpu => ("cpu", "this site's CPU: the network may carry more"),
             Self::Unknown => {
                 ("unknown", "unknown: this replicator sends little or nothing; check the state of the links")
             }

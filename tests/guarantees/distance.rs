@@ -83,3 +83,55 @@ async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule() {
     ams.until("the backfill is complete", async || ams.keys("old/").await.len() == 60).await;
     fra.until_succeeds("explain --peer ams").await;
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_limits_of_the_peer_and_the_site_are_named() {
+    let sites = Sites::start(json!({})).await;
+    let [fra, _] = sites.pair();
+    let body = content("slow", 50_000);
+    for (file, setting, limit) in [
+        ("rules/Peer-ams.yaml", "bandwidthLimit: 100Ki", "peer_bandwidth"),
+        ("rules/site.yaml", "bandwidthLimit: 100Ki", "site_bandwidth"),
+        ("rules/site.yaml", "maxConcurrentTransfers: 1", "transfers"),
+    ] {
+        let limited = format!("spec:\n  {setting}\n");
+        fra.edit(file, "spec:\n", &limited);
+        fra.until(limit, async || {
+            futures::future::join_all(["a", "b", "c", "d"].map(|key| fra.write_object(key, &body))).await;
+            transport(fra).await["limit"] == limit
+        })
+        .await;
+        fra.edit(file, &limited, "spec:\n");
+    }
+    fra.run(&format!("suspend --rule {BUCKET}")).await.unwrap();
+    fra.until("a backlog that is not sent has no known limit", async || {
+        fra.write_object("waits", &body).await;
+        let report = transport(fra).await;
+        report["limit"] == "unknown" && report["backlog_seconds"].is_null()
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_measurement_stops_on_ctrl_c_and_says_when_the_peer_is_down() {
+    let sites = Sites::write(&[Layout::OneProcess; 2], json!({})).await;
+    let [fra, ams] = sites.pair();
+    fra.edit("rules/site.yaml", "spec:\n", "spec:\n  bandwidthLimit: 500Ki\n");
+    sites.all.iter().for_each(Site::start);
+    sites.until_ready().await;
+    let rate = async || transport(fra).await["sent_bytes_per_second"].as_f64();
+    let since = std::time::Instant::now();
+    let command = fra.command(&["explain", "--peer", "ams", "--measure", "90"]).spawn().unwrap();
+    fra.until("test data flows", async || rate().await > Some(1e5)).await;
+    tokio::process::Command::new("kill").args(["-INT", &command.id().unwrap().to_string()]).status().await.unwrap();
+    let output = command.wait_with_output().await.unwrap();
+    fra.until("the test data ends", async || rate().await.is_some_and(|rate| rate < 2e4)).await;
+    assert!(since.elapsed().as_secs() < 90);
+    assert!(process::text(&output).contains("interrupted"), "{output:?}");
+
+    ams.kill().await;
+    fra.until_status("the peer is down", |site| !site.peers[0].is_up).await;
+    assert!(fra.run("explain --peer ams --measure").await.unwrap_err().contains("UNREACHABLE  ams"));
+}

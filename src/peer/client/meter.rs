@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 /// Rates and the bottleneck describe about this much time.
@@ -76,6 +78,7 @@ pub(super) struct Meter {
     /// The moving average of the time in [`Stage::Ack`].
     ack_micros: AtomicU64,
     samples: Mutex<VecDeque<Sample>>,
+    measurement_began: Notify,
 }
 
 struct Sample {
@@ -172,6 +175,12 @@ impl Connection {
             earlier: earlier.filter(|(_, age)| *age >= IDLE_SAMPLE_EVERY),
             bottleneck: most_frequent.filter(|_| count(None) * 2 < samples.len()),
         }
+    }
+
+    /// Announces a measurement of the link. The result resolves when the next one is announced.
+    pub(crate) fn begin_measurement(&self) -> Notified<'_> {
+        self.shared.meter.measurement_began.notify_waiters();
+        self.shared.meter.measurement_began.notified()
     }
 
     /// Counts a transfer as waiting for the local store until the result is dropped.
