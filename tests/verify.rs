@@ -132,6 +132,7 @@ fn body_of(key: &str) -> Body {
 struct Setup {
     leaves_existing: bool,
     loses: bool,
+    relays: bool,
     /// Keys at `fra` before there is a rule.
     before: Vec<&'static str>,
     pace: Pace,
@@ -141,7 +142,7 @@ impl Default for Setup {
     /// The slow proof does not come to work.
     fn default() -> Self {
         let pace = Pace { pause: Duration::from_secs(3600), ..Pace::default() };
-        Setup { leaves_existing: false, loses: false, before: Vec::new(), pace }
+        Setup { leaves_existing: false, loses: false, relays: false, before: Vec::new(), pace }
     }
 }
 
@@ -177,10 +178,12 @@ impl World {
             fra.put(BUCKET, key, NewObject::default(), body_of(key)).await.unwrap();
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        folder.write_sites(listener.local_addr().unwrap().port(), INBOUND);
+        let (inbound, forward) =
+            if setup.relays { ("[{bucket: logs, origins: ['*']}]", "All") } else { (INBOUND, "Own") };
+        folder.write_sites(listener.local_addr().unwrap().port(), inbound);
         let existing = if setup.leaves_existing { ", existingObjects: Disabled" } else { "" };
         let rule = format!(
-            "  siteRef: {{name: fra}}\n  bucket: {BUCKET}\n  destinations: [{{peer: ams}}]\n  replicate: {{versionDeletes: Enabled{existing}}}"
+            "  siteRef: {{name: fra}}\n  bucket: {BUCKET}\n  forward: {forward}\n  destinations: [{{peer: ams}}]\n  replicate: {{versionDeletes: Enabled{existing}}}"
         );
         folder.write("fra", "rule.yaml", &document("ReplicationRule", "to-ams", &rule));
         let (at_fra, at_ams) = (folder.read("fra"), folder.read("ams"));

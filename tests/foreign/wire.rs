@@ -69,6 +69,8 @@ enum Ill {
     Denied,
     /// A bucket policy denies uploads whose body is not signed.
     NeedsSignedBodies,
+    /// It responds so late that it counts as distant.
+    Distant,
     /// Requests with an ACL get this status.
     RefusesAcls(StatusCode),
 }
@@ -119,6 +121,9 @@ impl StandIn {
         let said = Said { method: request.method().clone(), key, query, headers };
         let body = request.into_body().collect().await.map(|b| b.to_bytes()).unwrap_or_default();
         self.bucket.lock().unwrap().said.push(said.clone());
+        if *self.ill.lock().unwrap() == Some(Ill::Distant) {
+            tokio::time::sleep(std::time::Duration::from_millis(15)).await;
+        }
         self.carry_out(&said, body.len())
     }
 
@@ -517,4 +522,21 @@ async fn only_ceph_gets_an_acl_and_a_refused_write_is_repeated_without_it() {
         put("later", 10).await.unwrap();
         assert_eq!(acls("later", Method::PUT), [kind == Kind::Ceph]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_part_that_a_distant_target_throttles_is_sent_again_in_the_same_attempt() {
+    let dir = tempfile::tempdir().expect("make a directory");
+    let (stand_in, endpoint) = StandIn::start(Kind::MinIO).await;
+    *stand_in.ill.lock().unwrap() = Some(Ill::Distant);
+    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    fra.peer("far", &endpoint, "Auto");
+    fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
+    fra.start().await;
+    let id = put_parts(&fra.s3().client().await, "orders", "parts", &[5 << 20, 10]).await;
+    fra.shows("to-far", "the object", |_| stand_in.ids().contains(&uuid(&id))).await;
+    let count =
+        |method| stand_in.said("parts", method).iter().filter(|said| said.query.contains_key("uploadId")).count();
+    assert_eq!((count(Method::PUT), count(Method::GET)), (3, 0), "a second attempt would list the parts");
 }

@@ -1,10 +1,10 @@
 //! Tests the verdicts on versions that were delivered but are no longer at the peer.
-use super::{BUCKET, Pace, Setup, World};
+use super::{BUCKET, Pace, Setup, World, body_of, pair};
 use crate::wait;
 use isthmus::cli::{explain, lag};
 use isthmus::exit;
 use std::time::Duration;
-use storage_engine::object::{Conditions, Versioning};
+use storage_engine::object::{Conditions, NewObject, Versioning};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_deleted_at_the_peer_is_reported_and_not_counted_as_replicated() {
@@ -55,4 +55,18 @@ async fn the_lag_is_unknown_without_the_peers_bucket_and_a_new_bucket_is_resynce
     world.ams.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
     world.arrives(&version).await;
     world.shows("the lag is known again", |link| link.backlog_versions == Some(0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relaying_rule_misses_its_own_versions_but_not_those_of_a_third_site() {
+    let world = World::with(Setup { relays: true, ..Setup::default() }).await;
+    world.arrives(&world.put("key").await).await;
+    for (origin, verdict, missing) in [("waw", "equal", 0), ("fra", "different", 1)] {
+        let elsewhere = pair::objects(origin);
+        elsewhere.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        let version = elsewhere.put(BUCKET, origin, NewObject::default(), body_of(origin)).await.unwrap().version;
+        world.ams.apply(BUCKET, version, Some(body_of(origin)), None).await.unwrap();
+        let found = world.verify_settled().await;
+        assert_eq!((found.verdict.as_str(), found.missing_here), (verdict, missing), "{found:?}");
+    }
 }

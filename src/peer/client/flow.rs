@@ -93,3 +93,23 @@ pub(super) fn check_credit(window: &Semaphore, bytes: usize, size: u32) -> Resul
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sender_keeps_to_its_share_of_the_window_and_loses_no_credit() {
+        let flow = Flow::new(Windows { connection_bytes: 100, stream_bytes: 10, streams: 1 }, true);
+        flow.credit.try_acquire_many(70).unwrap().forget();
+        flow.limit_window(20);
+        for (returned, available) in [(0, 0), (50, 0), (5, 5), (15, 20)] {
+            flow.add_credit(returned).unwrap();
+            assert_eq!(flow.credit.available_permits(), available);
+        }
+        flow.limit_window(1_000);
+        assert_eq!(flow.credit.available_permits(), 100);
+        flow.limit_window(20);
+        assert!(flow.add_credit(1).is_err(), "withheld credit was never used");
+    }
+}

@@ -6,7 +6,7 @@ use crate::peer::client::meter::Bottleneck;
 use crate::peer::client::{Connection, Error, PeerClient, Priority};
 use crate::peer::connection::{Ended, read_first_frame, write_first_frame};
 use crate::peer::frame::{Hello, Message, PoolRole};
-use crate::peer::server::Refusal;
+use crate::peer::server::{Refusal, Settings};
 use crate::peer::{Ack, Outgoing};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -194,4 +194,21 @@ async fn only_its_own_peer_joins_a_pool_and_only_while_its_certificate_is_truste
     std::fs::write(ours, other_ca.pem()).unwrap();
     assert!(rig.identity.reload().await.unwrap());
     assert!(greet(&frankfurt, "fra", &member).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_connection_of_a_certificate_that_is_no_longer_trusted_outlasts_the_lifetime() {
+    let settings = Settings { lifetime: SECOND * 6, drain: SECOND, ..Settings::default() };
+    let rig = Rig::with(settings, accept_all()).await;
+    let network = Network::start(&rig, 1);
+    let connection = network.connect(&rig).await;
+    speedup(&connection, MIB).await;
+    assert!(network.open_connections() > 3);
+    std::fs::write(rig.certificates.path().join("ams/ca.crt"), certificate::authority("other").unwrap().pem()).unwrap();
+    assert!(rig.identity.reload().await.unwrap());
+    let unfinished = connection.push_with(super::rig::stalled("key", 4 * MIB, 0), Priority::Bulk);
+    let pushed = timeout(settings.lifetime + settings.drain, unfinished).await.unwrap();
+    assert!(matches!(pushed, Err(Error::PeerGone(_))), "{pushed:?}");
+    sleep(SECOND * 3).await;
+    assert_eq!(network.open_connections(), 0);
 }
