@@ -152,8 +152,8 @@ enum Waiter {
     Push { slot: OwnedSemaphorePermit, credit: Arc<Semaphore>, ack: oneshot::Sender<(Ack, OwnedSemaphorePermit)> },
     /// A request for link epochs.
     Hello(oneshot::Sender<Hello>),
-    /// A request that receives an [`Answer`] and the size of its frame in bytes.
-    Answer(oneshot::Sender<(Answer, u64)>),
+    /// A request that receives an [`Answer`] and the size of its frame in bytes. Its permit is released with the answer.
+    Answer(oneshot::Sender<(Answer, u64)>, OwnedSemaphorePermit),
     /// A read of a version that is not here yet. Its permit is released with the answer, even if the caller has given
     /// up.
     Found(oneshot::Sender<ReadAnswer>, OwnedSemaphorePermit),
@@ -349,7 +349,7 @@ impl Shared {
             },
             // The send fails if the caller has given up, which is fine.
             Message::Answer(answer) => match locked(&self.waiting).streams.remove(&frame.stream) {
-                Some(Waiter::Answer(tell)) => drop(tell.send((answer, frame_bytes(cost)))),
+                Some(Waiter::Answer(tell, _turn)) => drop(tell.send((answer, frame_bytes(cost)))),
                 _ => return Err(Ended::Protocol("Answer frame without a matching request")),
             },
             Message::Found(found) => match locked(&self.waiting).streams.remove(&frame.stream) {

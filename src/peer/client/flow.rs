@@ -10,6 +10,19 @@ const READ_AHEAD_BYTES: usize = 8 << 20;
 /// The most reads under way outside a pool: half a MiB each, and no more than the other end lets wait.
 const READS_AT_ONCE: usize = 16;
 
+/// The most unanswered requests of each [`Lane`]. A peer closes a connection that has more than 64 in all.
+const REQUESTS_AT_ONCE: [usize; 3] = [40, 8, 8];
+
+/// Requests of one kind wait only for each other.
+pub(super) enum Lane {
+    /// Comparisons and bucket checks, whose number grows with the links.
+    Link,
+    /// Scans of an external store, which can take hours.
+    Scan,
+    /// Drills and the terms of deciding sites.
+    Site,
+}
+
 pub(super) struct Flow {
     pub windows: Windows,
     /// Bytes that may still be sent before the receiver gives credit back.
@@ -27,6 +40,7 @@ pub(super) struct Flow {
     /// Only one bulk frame at a time waits for the outbox, so an urgent one is never far from it.
     pub bulk_turn: Arc<Semaphore>,
     pub reads: Arc<Semaphore>,
+    pub requests: [Arc<Semaphore>; 3],
 }
 
 /// The credit that is not used because the receiver needs its memory for other peers.
@@ -50,6 +64,7 @@ impl Flow {
             open_bodies: [open_bodies; 2].map(permits),
             bulk_turn: permits(1),
             reads: permits(if is_pooled { POOLED_READS_MAX / 2 } else { READS_AT_ONCE }),
+            requests: REQUESTS_AT_ONCE.map(permits),
         }
     }
 
@@ -82,7 +97,12 @@ impl Flow {
     /// Makes everything that waits fail.
     pub fn close(&self) {
         let single = [&self.credit, &self.slots, &self.body_bytes, &self.bulk_turn, &self.reads];
-        single.into_iter().chain(&self.read_ahead).chain(&self.open_bodies).for_each(|permits| permits.close());
+        single
+            .into_iter()
+            .chain(&self.read_ahead)
+            .chain(&self.open_bodies)
+            .chain(&self.requests)
+            .for_each(|permits| permits.close());
     }
 }
 

@@ -1,6 +1,7 @@
 //! Request-response calls to a peer: link epochs, key range digests, bucket settings, content hashes, drill steps and
 //! proxied reads. Each request uses its own stream.
 use super::dial::hello;
+use super::flow::Lane;
 use super::{Connection, Drilling, Error, Priority, Waiter};
 use crate::peer::frame::bucket::BucketAsk;
 use crate::peer::frame::content::ContentAsk;
@@ -92,11 +93,18 @@ impl Connection {
 
     /// Sends one question and waits for its answer; also returns the size of both frames in bytes.
     async fn exchange(&self, message: Message) -> Result<(Answer, u64), Error> {
+        let lane = match &message {
+            Message::Question(question) if question.wants_scan() => Lane::Scan,
+            Message::Drill(_) | Message::Roles(_) => Lane::Site,
+            _ => Lane::Link,
+        };
+        let turns = self.shared.flow.requests[lane as usize].clone();
+        let turn = turns.acquire_owned().await.map_err(|_| self.shared.gone())?;
         let frame = Frame { stream: 0, message }.encode().map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
         let question_bytes = frame.len() as u64;
         let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.gone())?;
         let (tell, answered) = oneshot::channel();
-        let stream = self.shared.register(Waiter::Answer(tell))?;
+        let stream = self.shared.register(Waiter::Answer(tell, turn))?;
         self.shared.outbox.data(on_stream(frame, stream), room);
         let (answer, answer_bytes) = answered.await.map_err(|_| self.shared.gone())?;
         Ok((answer, question_bytes + answer_bytes))

@@ -212,3 +212,11 @@ async fn no_connection_of_a_certificate_that_is_no_longer_trusted_outlasts_the_l
     sleep(SECOND * 3).await;
     assert_eq!(network.open_connections(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn more_requests_than_the_peer_allows_at_once_wait_for_their_turn() {
+    let (_rig, _network, connection) = start(1).await;
+    for answer in join_all((0..300).map(|_| connection.exchange_roles(Vec::new()))).await {
+        answer.unwrap();
+    }
+}
