@@ -25,7 +25,13 @@ impl Model {
                 let bytes: Vec<u8> = (self.written.len()..).take(amount).map(|at| (at / 251 + at) as u8).collect();
                 self.written.extend_from_slice(&bytes[..self.scheduler.write(&bytes)]);
             }
-            1 | 2 => segments.extend(self.scheduler.take(id, self.now)),
+            1 | 2 => {
+                // A member that is woken for a segment and gets none wakes no other.
+                let is_offered = self.scheduler.has_segment() && self.scheduler.has_room(id);
+                let segment = self.scheduler.take(id, self.now);
+                assert_eq!(segment.is_some(), is_offered);
+                segments.extend(segment);
+            }
             3 if !segments.is_empty() => {
                 assert!(self.reorder.insert(segments.pop_front().unwrap()));
                 *acks += 1;
@@ -72,6 +78,7 @@ proptest! {
         }
         prop_assert!(model.scheduler.is_drained());
         prop_assert!(model.read == model.written);
+        prop_assert_eq!(model.reorder.received_bytes, model.written.len() as u64);
         prop_assert_eq!(model.scheduler.delivered_bytes, model.written.len() as u64);
     }
 
