@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from failures.store import SECRET_KEY
-from harness.expect import wait
+from harness.expect import log, wait
 from harness.process import parallel, run
 from wan.client import request
 from wan.systems import wait_for_s3
@@ -72,6 +72,8 @@ class Isthmus(Site):
         if self.postgres:
             (self.first.data / "journal-url").write_text(self.postgres.url)
             replicator = {"journal": {"postgres": {"url_file": "journal-url", "tls": "off"}}, **replicator}
+        # A replicator within a node presents the node's certificate.
+        clients = [f"spiffe://{TRUST_DOMAIN}/site/{self.name}/store"]
         members = [{"name": node.name, "address": f"{node.address}:9002"} for node in self.nodes]
         for node in self.nodes:
             (node.data / "secret-key").touch(0o600)
@@ -82,7 +84,7 @@ class Isthmus(Site):
             else:
                 config |= {
                     "origin": self.name,
-                    "api": {"tls_dir": str(self._certificates / "store"), "clients": [self.identity]},
+                    "api": {"tls_dir": str(self._certificates / "store"), "clients": clients},
                     "cluster": {"node": node.name, "members": members},
                     "admin_listen": "127.0.0.1:9091",
                 }
@@ -129,7 +131,8 @@ class Isthmus(Site):
         for node in self.nodes:
             wait_for_s3(node)
         if len(self.nodes) > 1:
-            wait(f"the nodes of {self.name} are healthy", self.primary, 60, 0.2)
+            primary = wait(f"the nodes of {self.name} are healthy", self.primary, 60, 0.2)
+            log(f"  {primary} is the primary of {self.name}.")
 
     def primary(self) -> str:
         report = self.first.run(self.binary, "store", "nodes", "--config", self.first.data / self._config, "-o", "json")
