@@ -4,15 +4,17 @@
 //! JSON schema.
 pub mod file;
 pub mod schema;
+pub(crate) mod section;
 pub mod text;
 
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 use std::fmt;
 
-/// The maximum size of a YAML file. Rules for a thousand buckets are far smaller, so a larger file was probably given
-/// by mistake.
-pub const TEXT_BYTES_MAX: usize = 4 << 20;
+/// The maximum size of a YAML file. Rules for ten thousand buckets take about 3 MiB.
+pub const TEXT_BYTES_MAX: usize = 16 << 20;
+/// The number of values that a text may expand to through aliases, beyond one for every four bytes.
+const ALIASED_NODES_MAX: usize = 250_000;
 
 /// A YAML value and its line number, starting at 1.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +63,10 @@ pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
         });
     }
     let text = text::tidy(text);
-    let nodes: Vec<Node> = serde_saphyr::from_multiple(&text).map_err(|e| {
+    let nodes_max = ALIASED_NODES_MAX + text.len() / 4;
+    let budget = serde_saphyr::budget! { max_documents: nodes_max, max_nodes: nodes_max, max_events: 4 * nodes_max };
+    let options = serde_saphyr::options! { budget: budget };
+    let nodes: Vec<Node> = serde_saphyr::from_multiple_with_options(&text, options).map_err(|e| {
         let line = e.location().map_or(1, |l| l.line().max(1));
         let (line, message) = text::explain(&text, line, &e.without_snippet().to_string());
         Malformed { line, message }

@@ -6,6 +6,7 @@
 //! go through `peer/visit.rs`.
 pub mod access;
 mod audit;
+mod batch;
 mod by_file;
 mod cluster;
 mod consent;
@@ -181,6 +182,11 @@ impl Joining {
 impl Reception for Joining {
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
         if let Some(answer) = self.answer_about_users(&visitor, &question).await {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_buckets(&peer.peer, &question).await
+        {
             return answer;
         }
         let question = serde_json::from_slice(&question);

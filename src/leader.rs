@@ -6,6 +6,7 @@
 mod drill;
 pub mod lease;
 pub mod status;
+mod unsettled;
 
 use crate::replicator::Replicator;
 use crate::replicator::store_users::UserStates;
@@ -23,7 +24,7 @@ use futures::StreamExt;
 use status::job::{self, Stage};
 use status::replication::View;
 use status::{FINALIZER, WRITES_AT_ONCE, WantedStatus, Writer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::worker::{self, Worker};
@@ -33,6 +34,10 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the leader checks what to write; a changed condition is written within this time.
 const TICK: Duration = Duration::from_secs(1);
+/// A pass reads the report of every link. While no work is waiting, one tick is therefore skipped for this many links.
+const LINKS_PER_TICK: usize = 2_000;
+/// The maximum number of ticks that are skipped between two passes.
+const SKIPPED_TICKS_MAX: usize = 4;
 /// After this time a deleted rule loses its finalizer even if a link has not drained. Links get 30 s to drain and are
 /// then cut.
 const RELEASE_AFTER: Duration = Duration::from_secs(40);
@@ -62,6 +67,9 @@ pub(crate) struct Memory {
     others: (Option<Instant>, Vec<LinkReport>),
     /// Whether the backlog of such a link was unknown in the last pass.
     lacks_others: bool,
+    unsettled: unsettled::Unsettled,
+    /// The number of ticks to skip, unless the resources change.
+    idle_ticks: usize,
 }
 
 impl Leader {
@@ -79,6 +87,9 @@ impl Leader {
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let (leader, objects) = (self.leadership.borrow().clone(), self.objects.borrow().clone());
             match objects.filter(|_| leader.is_ours) {
+                Some(_) if memory.idle_ticks > 0 && !self.rules.has_changed().unwrap_or(false) => {
+                    memory.idle_ticks -= 1
+                }
                 Some(objects) => {
                     let tick = self.tick(&objects, &leader, users.as_ref(), &mut memory);
                     stop.run_until_cancelled(worker.pass(tick)).await;
@@ -104,9 +115,9 @@ impl Leader {
         memory: &mut Memory,
     ) {
         let now = self.replicator.now_millis();
-        let (rules, problems) = {
-            let snapshot = self.rules.borrow();
-            (snapshot.rules.clone(), snapshot.problems.clone())
+        let (rules, problems, has_changed) = {
+            let snapshot = self.rules.borrow_and_update();
+            (snapshot.rules.clone(), snapshot.problems.clone(), snapshot.has_changed())
         };
         let report = self.report(memory).await;
         let causes = self.replicator.causes();
@@ -136,10 +147,17 @@ impl Leader {
             worker::fail("Cannot remove finished jobs from the journal; will retry.", e);
         }
         memory.drills.retain(|uid, _| exists(uid));
+        let is_active = has_changed || wanted.iter().any(|status| status.id.0 != "Migration");
+        let unsettled = memory.unsettled.select(&view, &causes, objects, |id| self.writer.is_written(id));
+        for (object, links) in unsettled {
+            wanted.push(self::wanted(object, &view.status_with_links(object, links, &causes)));
+        }
         // Lazily, one after the other, so that only statuses that are due stay in memory.
         let described = objects.values().filter_map(|o| status_of(&view, &causes, users, o));
         self.writer.write(objects, described.chain(wanted)).await;
-        self.finalizers(objects, memory).await;
+        let has_finalizer_work = self.finalizers(objects, memory).await;
+        let is_busy = is_active || has_finalizer_work || memory.unsettled.has_more;
+        memory.idle_ticks = if is_busy { 0 } else { (report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) };
     }
 
     /// The report of this process, completed with what is known of links that others push.
@@ -149,18 +167,18 @@ impl Leader {
             memory.others = (Some(Instant::now()), self.replicator.others().await);
         }
         let mut report = self.replicator.report();
-        for link in &mut report.links {
-            link.complete_from(&memory.others.1);
-        }
+        LinkReport::complete_all(&mut report.links, &memory.others.1);
         memory.lacks_others = report.links.iter().any(|l| l.state == "standby" && l.backlog_versions.is_none());
         report
     }
 
     /// Adds finalizers to objects that need an orderly end and removes them once that has happened. Nothing is ever
-    /// deleted at a store.
-    async fn finalizers(&self, objects: &Objects, memory: &mut Memory) {
-        memory.deleting.retain(|uid, _| objects.values().any(|o| o.uid == *uid && o.is_deleting));
-        let mut without_finalizer = Vec::new();
+    /// deleted at a store. Returns whether any object was waiting for either.
+    async fn finalizers(&self, objects: &Objects, memory: &mut Memory) -> bool {
+        let deleting: BTreeSet<&String> = objects.values().filter(|o| o.is_deleting).map(|o| &o.uid).collect();
+        memory.deleting.retain(|uid, _| deleting.contains(uid));
+        // Each object, with the time of its deletion if it has been deleted.
+        let mut waiting = Vec::new();
         for object in objects.values() {
             let is_held = object.finalizers.iter().any(|f| f == FINALIZER);
             let is_ours = match object.kind {
@@ -170,20 +188,22 @@ impl Leader {
                 _ => false,
             };
             match (is_held, object.is_deleting) {
-                (false, false) if is_ours => without_finalizer.push(object.clone()),
+                (false, false) if is_ours => waiting.push((object.clone(), None)),
                 (true, true) => {
                     let since = *memory.deleting.entry(object.uid.clone()).or_insert_with(Instant::now);
-                    if self.has_ended(object).await || since.elapsed() >= RELEASE_AFTER {
-                        self.writer.set_finalizer(object, false).await;
-                    }
+                    waiting.push((object.clone(), Some(since)));
                 }
                 _ => {}
             }
         }
-        let writer = &self.writer;
-        let hold = |object: Arc<Object>| async move { writer.set_finalizer(&object, true).await };
-        let holds = status::in_time(Instant::now(), without_finalizer).map(hold);
-        holds.buffer_unordered(WRITES_AT_ONCE).collect::<Vec<_>>().await;
+        let has_work = !waiting.is_empty();
+        let update = |(object, deleted): (Arc<Object>, Option<Instant>)| async move {
+            if deleted.is_none_or(|since| since.elapsed() >= RELEASE_AFTER) || self.has_ended(&object).await {
+                self.writer.set_finalizer(&object, deleted.is_none()).await;
+            }
+        };
+        status::in_time(Instant::now(), waiting).map(update).buffer_unordered(WRITES_AT_ONCE).collect::<()>().await;
+        has_work
     }
 
     /// Whether nothing runs for an object any longer. If the journal does not answer, that is not known, and so
@@ -250,7 +270,7 @@ impl Leader {
     }
 }
 
-/// The status of a Site, Peer, ReplicationRule or StoreUser.
+/// The status of a Site, Peer or StoreUser.
 fn status_of(
     view: &View<'_>,
     causes: &Causes,
@@ -263,7 +283,6 @@ fn status_of(
     match object.kind {
         "Site" if object.name == view.site => Some(wanted(object, &view.site_status(object, causes))),
         "Peer" => Some(wanted(object, &view.peer_status(object, causes))),
-        "ReplicationRule" if view.is_ours(object) => Some(wanted(object, &view.rule_status(object, causes))),
         "StoreUser" => Some(wanted(object, &status::user::status(view, object, &users?.borrow()))),
         _ => None,
     }

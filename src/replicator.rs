@@ -26,6 +26,7 @@ mod drill_registry;
 pub mod elsewhere;
 pub mod event_settings;
 pub(crate) mod external_site;
+mod grants;
 pub mod health;
 pub mod import;
 mod jobs;

@@ -5,13 +5,16 @@
 //! `rule/validate.rs` checks them against each other. `rule/plan.rs` computes link changes, `rule/allow.rs` authorizes
 //! peers, and `rule/check.rs` validates offline. A [`RuleSet`] is always a complete snapshot, never a delta.
 pub mod accept;
+mod active;
 pub mod allow;
 pub mod changes;
 pub mod check;
 mod guarantees;
 mod import;
+pub(crate) mod index;
 pub mod judge;
 pub mod migration;
+mod pattern;
 pub mod plan;
 pub mod refs;
 pub mod request;
@@ -42,6 +45,11 @@ pub const WINDOW_VERSIONS: usize = 4096;
 pub const WINDOW_BYTES: u64 = 32 << 20;
 /// The same for a link to a peer site. On a lossy link, a version takes several round trips.
 const SITE_WINDOW_BYTES: u64 = 128 << 20;
+
+/// The maximum number of ReplicationRules in a directory or namespace. `isthmus replicate` writes one per bucket and peer.
+pub const RULES_MAX: usize = 32_000;
+/// The maximum number of entries in a Peer's `inbound` list.
+pub const GRANTS_MAX: usize = 16_000;
 
 /// All valid resources of one namespace, by name.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -237,9 +245,10 @@ pub struct FileRef {
     pub key: String,
 }
 
-/// An inbound grant: a peer's write permissions for one local bucket.
+/// An inbound grant: a peer's write permissions for one local bucket, or for all that match a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
+    /// A bucket name, or the beginning of one followed by `*`.
     pub bucket: String,
     /// The key prefix that the peer may write to. Empty allows all keys.
     pub prefix: String,
@@ -377,14 +386,7 @@ impl RuleSet {
     /// If several rules cover an object, only the one with the highest priority applies, even where it replicates less.
     /// Overlapping rules never have the same priority (`rule/validate.rs`).
     pub fn higher(&self, rule: &Rule, peer: &str) -> Vec<Filter> {
-        let is_higher = |other: &&Rule| {
-            (&other.site, &other.bucket) == (&rule.site, &rule.bucket)
-                && other.direction == rule.direction
-                && other.priority > rule.priority
-                && other.destinations.iter().any(|d| d.peer == peer)
-                && other.filter.meets(&rule.filter)
-        };
-        self.rules.values().filter(is_higher).map(|other| other.filter.clone()).collect()
+        higher_among(self.rules.values(), rule, peer)
     }
 
     /// The links of a Site: each rule with each of its destinations.
@@ -392,6 +394,18 @@ impl RuleSet {
         let rules = self.rules.values().filter(move |rule| rule.site == site);
         rules.flat_map(|rule| rule.destinations.iter().map(move |d| (rule, d)))
     }
+}
+
+/// Computes [`RuleSet::higher`] from `others`, which must include all rules of the bucket.
+fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &str) -> Vec<Filter> {
+    let is_higher = |other: &&Rule| {
+        (&other.site, &other.bucket) == (&rule.site, &rule.bucket)
+            && other.direction == rule.direction
+            && other.priority > rule.priority
+            && other.destinations.iter().any(|d| d.peer == peer)
+            && other.filter.meets(&rule.filter)
+    };
+    others.filter(is_higher).map(|other| other.filter.clone()).collect()
 }
 
 /// Returns the settings of the link from `rule` to `destination`.

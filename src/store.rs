@@ -1,5 +1,6 @@
 //! The [`Store`] trait: the replicator's interface to its local store. It hides drives, quorums and S3 requests.
 pub(crate) mod audit;
+pub(crate) mod audit_bucket;
 pub mod bundled;
 pub mod commands;
 #[cfg(test)]

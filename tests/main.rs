@@ -13,6 +13,7 @@ mod kube;
 mod local;
 mod manifests;
 mod many_links;
+mod many_rules;
 mod mc;
 mod monitoring;
 mod own_site;

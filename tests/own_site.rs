@@ -14,6 +14,7 @@ use std::time::Duration;
 mod namesakes;
 mod nodes;
 pub mod pair;
+mod patterns;
 mod policies;
 mod private_files;
 mod replicate;

@@ -123,7 +123,7 @@ fn check_text(schema: &Json, text: &str) -> Vec<String> {
 }
 
 /// A plain-language description of each pattern in the schemas, for error messages.
-const PATTERN_HINTS: [(&str, &str); 10] = [
+const PATTERN_HINTS: [(&str, &str); 11] = [
     ("^([0-9]{1,5}(h|m|s|ms)){1,4}$", "a duration such as 30s, 15m or 1h30m"),
     ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "a quantity such as 100Mi (quote it if it has no unit)"),
     ("^[a-z0-9][a-z0-9.-]*[a-z0-9]$", "a bucket name: lower-case letters, digits, dots and hyphens"),
@@ -131,6 +131,10 @@ const PATTERN_HINTS: [(&str, &str); 10] = [
     ("^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", "lower-case letters, digits and hyphens"),
     ("^[a-z0-9]([a-z0-9-]*[a-z0-9])?$", "lower-case letters, digits and hyphens"),
     (r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$", "a site ID, or \"*\" for all sites"),
+    (
+        r"^([a-z0-9][a-z0-9.-]+[a-z0-9]|([a-z0-9][a-z0-9.-]*)?\*)$",
+        "a bucket name of at least 3 lower-case letters, digits, dots and hyphens, or the beginning of one followed by *",
+    ),
     ("^[a-z0-9._-]+$", "lower-case letters, digits, dots, hyphens and underscores"),
     ("^https?://[^/?#@ ]+/[^?# ]+$", "a queue URL such as https://sqs.REGION.amazonaws.com/ACCOUNT/NAME"),
     ("^https?://[^?#@&= ]+/events(/[a-z0-9.-]+)?$", "a URL that ends in /events, or in /events/NAME for a Peer"),
@@ -140,8 +144,8 @@ const PATTERN_HINTS: [(&str, &str); 10] = [
 fn matches(pattern: &str, text: &str) -> bool {
     static COMPILED: Mutex<BTreeMap<String, Regex>> = Mutex::new(BTreeMap::new());
     let compile = || Regex::new(pattern).expect("the patterns are our own");
-    let regex = COMPILED.lock().expect("no panic while held").entry(pattern.into()).or_insert_with(compile).clone();
-    regex.is_match(text)
+    // A clone of the expression would build its search cache again.
+    COMPILED.lock().expect("no panic while held").entry(pattern.into()).or_insert_with(compile).is_match(text)
 }
 
 fn check_number(schema: &Json, number: &serde_json::Number) -> Vec<String> {

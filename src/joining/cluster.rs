@@ -51,12 +51,18 @@ impl Documents for Objects {
 
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
         const KIND: &str = "ReplicationRule";
-        let all = self.cluster.specs(KIND).await?;
-        let name = match rule.existing {
-            Some(name) => name.to_owned(),
-            None => rule.free_name(|name| all.iter().any(|(taken, _)| taken == name)),
+        let mut taken: Vec<String> = Vec::new();
+        let (name, spec) = loop {
+            let name = match rule.existing {
+                Some(name) => name.to_owned(),
+                None => rule.free_name(|name| taken.iter().any(|other| other == name)),
+            };
+            match self.cluster.spec(KIND, &name).await? {
+                Some(_) if rule.existing.is_none() => taken.push(name),
+                spec => break (name, spec),
+            }
         };
-        let destinations = all.iter().find(|(it, _)| *it == name).and_then(|(_, spec)| spec["destinations"].as_array());
+        let destinations = spec.as_ref().and_then(|spec| spec["destinations"].as_array());
         if destinations.is_some_and(|all| all.len() > 1) {
             return Err(format!(
                 "{KIND}/{name} also sends to other peers; set {} there, then try again",

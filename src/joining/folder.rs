@@ -7,7 +7,7 @@ mod inventory;
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE};
-use crate::document::{self, Node, Value};
+use crate::document::{self, Node, Value, section};
 use crate::rule::watch_directory::{list, read_text};
 use crate::rule::watch_kube::secrets;
 use crate::setup::documents;
@@ -18,6 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_engine::durable;
 use tokio::sync::Notify;
+
+/// The size above which only those documents of a file are parsed that may hold the wanted resource.
+const LARGE_FILE_BYTES: usize = 64 << 10;
 
 /// Writes a site's resources as files.
 #[derive(Clone)]
@@ -98,7 +101,7 @@ impl Documents for Folder {
         let in_site = |place: &Place| place.node.get("metadata")?.text("namespace").map(Json::from);
         if let Some(mut old) = old {
             resource["metadata"] = old["metadata"].take();
-        } else if let Some(namespace) = self.places()?.iter().find_map(in_site) {
+        } else if let Some(namespace) = self.places_with(&["Site"])?.iter().find_map(in_site) {
             resource["metadata"]["namespace"] = namespace;
         }
         self.told(write(&file, &serde_saphyr::to_string(&resource).map_err(|e| e.to_string())?))
@@ -120,7 +123,7 @@ impl Folder {
     /// Returns the file for a Migration, and the resource if it exists. Rewriting the file loses nothing.
     fn migration_file(&self, name: &str) -> Result<(PathBuf, Option<Json>), String> {
         let is_it = |place: &Place| place.node.text("kind") == Some("Migration") && name_of(&place.node) == Some(name);
-        let Some(place) = self.places()?.into_iter().find(is_it) else {
+        let Some(place) = self.places_with(&["Migration"])?.into_iter().find(is_it) else {
             let file = self.file(&format!("migration-{name}"));
             return if file.exists() {
                 Err(self.not_found(&format!("the Migration {name}")))
@@ -206,7 +209,7 @@ impl Folder {
 
     /// The name and file of a new rule.
     fn new_rule(&self, rule: &RuleChange<'_>) -> Result<(String, PathBuf), String> {
-        let all = self.places()?;
+        let all = self.places_with(&[rule.bucket, &rule.free_name(|_| false)])?;
         let rules = || all.iter().filter(|place| place.node.text("kind") == Some("ReplicationRule"));
         let is_same = |place: &&Place| {
             sends_elsewhere(&place.node, rule.peer).is_some()
@@ -244,12 +247,11 @@ impl Folder {
     fn check_removal(&self, peer: &str) -> Result<(), String> {
         self.peer(peer)?;
         let naming = self.naming(peer)?;
-        let is_alone = |place: &&Place| {
-            let removed = naming
-                .iter()
-                .filter(|other| other.file == place.file && sends_elsewhere(&other.node, peer) == Some(false));
-            removed.count() == place.among
-        };
+        let mut removed: BTreeMap<&Path, usize> = BTreeMap::new();
+        for place in naming.iter().filter(|place| sends_elsewhere(&place.node, peer) == Some(false)) {
+            *removed.entry(place.file.as_path()).or_default() += 1;
+        }
+        let is_alone = |place: &&Place| removed.get(place.file.as_path()) == Some(&place.among);
         match naming.iter().find(|place| !is_alone(place)) {
             None => Ok(()),
             Some(place) => Err(format!(
@@ -280,14 +282,16 @@ impl Folder {
     /// Finds the rule with this name.
     fn rule(&self, name: &str) -> Result<Place, String> {
         let is_rule = |place: &Place| place.node.text("kind") == Some(RULE) && name_of(&place.node) == Some(name);
-        self.places()?.into_iter().find(is_rule).ok_or_else(|| self.not_found(&format!("the rule {name}")))
+        self.places_with(&[name])?.into_iter().find(is_rule).ok_or_else(|| self.not_found(&format!("the rule {name}")))
     }
 
     /// Finds the Peer resource with this name.
     fn peer(&self, peer: &str) -> Result<Place, String> {
-        let places = self.naming(peer)?.into_iter();
-        let mut peers = places.filter(|place| place.node.text("kind") == Some("Peer"));
-        peers.next().ok_or_else(|| self.not_found(&format!("the Peer {peer}")))
+        let is_peer = |place: &Place| place.node.text("kind") == Some("Peer") && name_of(&place.node) == Some(peer);
+        self.places_with(&["Peer"])?
+            .into_iter()
+            .find(is_peer)
+            .ok_or_else(|| self.not_found(&format!("the Peer {peer}")))
     }
 
     /// The error for a resource that was not found. It names a file that cannot be parsed, which may hold the resource.
@@ -309,16 +313,34 @@ impl Folder {
 
     /// Reads all resources in the directory.
     fn places(&self) -> Result<Vec<Place>, String> {
+        self.read_places(|_| true)
+    }
+
+    /// Reads at least the resources whose text has one of these words, which is much faster than parsing all of them.
+    fn places_with(&self, words: &[&str]) -> Result<Vec<Place>, String> {
+        self.read_places(|text| words.iter().any(|word| has_word(text, word)))
+    }
+
+    fn read_places(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Place>, String> {
         let files = list(&self.rules).map_err(|e| format!("cannot read {}: {e}", self.rules.display()))?;
         let mut found = Vec::new();
         for file in files {
-            // Skip files with invalid YAML; `isthmus status` reports them.
-            let nodes = read_text(&file).ok().and_then(|text| document::parse(&text).ok()).unwrap_or_default();
-            let among = nodes.len();
+            // Skip files that are unreadable or have invalid YAML; `isthmus status` reports them.
+            let Some(text) = read_text(&file).ok().filter(|text| is_wanted(text)) else { continue };
+            let (wanted, others): (Vec<_>, Vec<_>) =
+                section::split(&text).into_iter().partition(|it| text.len() <= LARGE_FILE_BYTES || is_wanted(it.text));
+            let Ok(nodes) = wanted.iter().map(|it| it.parse()).collect::<Result<Vec<_>, _>>() else { continue };
+            let nodes: Vec<Node> = nodes.into_iter().flatten().collect();
+            let among = nodes.len() + others.len();
             found.extend(nodes.into_iter().map(|node| Place { file: file.clone(), line: node.line, among, node }));
         }
         Ok(found)
     }
+}
+
+/// Whether `word` occurs in `text` without a letter or digit after it.
+fn has_word(text: &str, word: &str) -> bool {
+    text.split(word).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_alphanumeric()))
 }
 
 fn name_of(node: &Node) -> Option<&str> {

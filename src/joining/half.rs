@@ -8,7 +8,8 @@ use super::error::Error;
 use super::side::{self, Side};
 use super::terms::Terms;
 use crate::drill::is_canary;
-use crate::rule::PeerDoc;
+use crate::rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
+use crate::store::audit_bucket::AuditBucket;
 use crate::store::{self, ProvisionAnswer, ProvisionRequest};
 use storage_engine::object::bucket::name;
 use storage_engine::s3::provision::settings::{BucketChange, BucketSettings};
@@ -41,6 +42,10 @@ impl Joining {
         Ok(store.provision(request).await?)
     }
 
+    pub(super) async fn audit_bucket(&self) -> Result<AuditBucket, Error> {
+        Ok(AuditBucket::of(&*self.store, self.provisioning.as_deref()).await?)
+    }
+
     /// Returns the settings of a local bucket, or `None` if the bucket does not exist.
     pub(super) async fn settings(&self, bucket: &str) -> Result<Option<BucketSettings>, Error> {
         if let Some(answer) = self.provision(ProvisionRequest::Describe { bucket: bucket.into() }).await? {
@@ -67,6 +72,9 @@ impl Half<'_> {
         let read_millis = joining.clock.now_millis();
         let bucket = joining.settings(name).await?;
         let (peer, site) = (joining.peer(&self.peer.name)?, joining.own()?);
+        let is_excluded = peer.grant(name).is_some_and(Grant::is_pattern)
+            && joining.audit_bucket().await?.may_be(&*joining.store, name).await?;
+        let grant = side::grant(&peer, name).filter(|_| !is_excluded);
         let applies = |consent: &Consent| {
             consent.peer == peer.name && bucket.as_ref().is_some_and(|bucket| bucket.id == consent.bucket_id)
         };
@@ -75,7 +83,7 @@ impl Half<'_> {
         let has_lock = bucket.as_ref().is_some_and(|bucket| bucket.object_lock);
         let rules = side::rules(&joining.rules.borrow().rules, (&site.name, &peer.name), (name, has_lock), &links);
         let is_suspended = site.suspend || peer.suspend;
-        Ok(Side { bucket, grant: side::grant(&peer, name), rules, consent, is_suspended, read_millis })
+        Ok(Side { bucket, grant, rules, consent, is_suspended, read_millis })
     }
 
     /// Checks that replication with the peer is not suspended.
@@ -185,6 +193,7 @@ impl Half<'_> {
             return Ok(Vec::new());
         }
         let Half { joining, peer, bucket } = self;
+        self.check_new_grant()?;
         let written = joining
             .documents
             .put_grant(&peer.name, bucket, terms.version_deletes, mode)
@@ -199,12 +208,35 @@ impl Half<'_> {
         Ok(vec![written])
     }
 
+    /// Checks that the Peer has an entry with the bucket's name, or that one can be added.
+    pub fn check_new_grant(&self) -> Result<(), Error> {
+        let (peer, bucket) = (&self.peer.name, self.bucket);
+        match self.peer.grant(bucket) {
+            Some(grant) if !grant.is_pattern() => Ok(()),
+            Some(grant)
+                if !grant.prefix.is_empty() || !grant.origins.is_empty() || !grant.deletes || grant.documents =>
+            {
+                Err(Error::Conflict(format!(
+                    "a new inbound entry for bucket {bucket} would override the options of the entry {:?} in Peer {peer}; add one with versionDeletes: Enabled by hand",
+                    grant.bucket
+                )))
+            }
+            _ if self.peer.inbound.len() >= GRANTS_MAX => Err(Error::Conflict(format!(
+                "Peer {peer} has reached the limit of {GRANTS_MAX} inbound entries; replace some with a pattern such as \"team-*\""
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Adds or extends the replication rule if `terms` requires it, and waits until it is active. Returns the names of
     /// the files or objects written.
     pub async fn change_rules(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, Error> {
         let wanted = self.wanted_rule(here, terms);
         let mut written = Vec::new();
         if terms.send && here.rules.is_empty() {
+            if self.joining.rules.borrow().rules.rules.len() >= RULES_MAX {
+                return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
+            }
             written.push(self.put_rule(&wanted, mode).await?);
         }
         for rule in &here.rules {

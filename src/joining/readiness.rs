@@ -9,8 +9,8 @@ use super::side::{self, Remote};
 use super::verdict::{Difference, differences};
 use crate::drill::is_canary;
 use crate::rule::PeerDoc;
+use crate::rule::index::Index;
 use crate::store::{ProvisionAnswer, ProvisionRequest};
-use futures::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +22,6 @@ use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint, Finge
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of fingerprints in one request, which keeps it within the message size limit.
 const FINGERPRINTS_MAX: usize = 1500;
-/// Buckets that are compared at the same time.
-const BUCKETS_AT_ONCE: usize = 4;
 /// The timeout for the peer's responses during a readiness check.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -63,8 +61,9 @@ impl Joining {
             found.unknown.push("the local store runs an older version".into());
             return Ok(found);
         };
+        let index = Index::of(&rules);
         for bucket in list.buckets.iter().filter(|name| !list.reserved.contains_key(*name) && !is_canary(name)) {
-            let sending = side::rules(&rules, (&self.site, peer), (bucket, false), &[]);
+            let sending = side::rules(&index.subset(&rules, bucket), (&self.site, peer), (bucket, false), &[]);
             if sending.is_empty() {
                 found.unreplicated_buckets.push(bucket.clone());
             }
@@ -85,28 +84,42 @@ impl Joining {
     }
 
     async fn find_gaps(&self, peer: &PeerDoc, sent: BTreeSet<(String, String)>, found: &mut Readiness) {
-        let buckets = stream::iter(sent).map(|(here, there)| self.bucket_gaps(peer, here, there));
-        let mut results = buckets.buffered(BUCKETS_AT_ONCE).chain(stream::once(self.account_gaps(peer))).boxed();
-        while let Some(result) = results.next().await {
-            match result.map_err(|error| error.to_string()) {
-                Ok(gaps) => found.gaps.extend(gaps),
-                Err(why) if !found.unknown.contains(&why) => found.unknown.push(why),
-                Err(_) => {}
+        let mut reported = BTreeSet::new();
+        let mut add = |result: Result<Vec<Gap>, Error>| match result.map_err(|error| error.to_string()) {
+            Ok(gaps) => found.gaps.extend(gaps),
+            Err(why) => found.unknown.extend(reported.insert(why.clone()).then_some(why)),
+        };
+        let sent = Vec::from_iter(sent);
+        for pairs in sent.chunks(super::batch::BUCKETS_MAX) {
+            let (here, there): (Vec<String>, Vec<String>) = pairs.iter().cloned().unzip();
+            match tokio::try_join!(self.all_settings(here), self.remote_settings(peer, there)) {
+                Ok((own, theirs)) => {
+                    for ((pair, own), theirs) in pairs.iter().zip(own).zip(theirs) {
+                        add(Self::pair_gaps(&peer.name, pair, own, theirs));
+                    }
+                }
+                Err(error) => add(Err(error)),
             }
         }
+        add(self.account_gaps(peer).await);
     }
 
-    async fn bucket_gaps(&self, peer: &PeerDoc, bucket: String, there: String) -> Result<Vec<Gap>, Error> {
-        let Some(own) = self.settings(&bucket).await? else { return Ok(Vec::new()) };
-        let name = &peer.name;
-        match self.remote_side(peer, &there).await {
+    /// Compares a local bucket with its destination at the peer `name`.
+    fn pair_gaps(
+        name: &str,
+        (bucket, there): &(String, String),
+        own: Option<BucketSettings>,
+        theirs: Remote,
+    ) -> Result<Vec<Gap>, Error> {
+        let Some(own) = own else { return Ok(Vec::new()) };
+        match theirs {
             Remote::Shared(side) if side.bucket.as_ref().is_some_and(|theirs| theirs.owner.is_none()) => {
                 Err(Error::Unsupported(format!("the store of {name} is external or runs an older version")))
             }
-            Remote::Shared(side) => Ok(bucket_gaps(&bucket, &own, side.bucket.as_ref())),
+            Remote::Shared(side) => Ok(bucket_gaps(bucket, &own, side.bucket.as_ref())),
             Remote::Unshared => Err(Error::Denied(format!("{name} has no grant for bucket {there}"))),
             Remote::Older => Err(Error::Unsupported(format!("{name} runs an older version"))),
-            Remote::Unreachable(why) => Err(Error::Unreachable(why)),
+            Remote::Unreachable(why) => Err(Error::Unreachable(crate::words::printable(&why))),
         }
     }
 

@@ -147,6 +147,7 @@ async fn plan(half: &Half<'_>, here: &Side, terms: &Terms) -> Result<RuleOutcome
         documents.push(rule.yaml());
     }
     if needs_grant(here, terms) {
+        half.check_new_grant()?;
         let mut peer = find("Peer", &half.peer.name)?;
         let mut inbound = peer.spec["replicator"]["inbound"].as_array().cloned().unwrap_or_default();
         add_grant(&mut inbound, half.bucket, terms.version_deletes);

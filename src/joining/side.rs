@@ -125,7 +125,7 @@ impl Side {
 
 /// Returns the peer's permission to write to a bucket, or `None` if its Peer resource has no `inbound` entry for it.
 pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
-    let grant = peer.inbound.iter().find(|grant| grant.bucket == bucket)?;
+    let grant = peer.grant(bucket)?;
     let admits_peer = grant.origins.is_empty() || grant.origins.iter().any(|site| *site == peer.site_id || site == "*");
     let limits = [
         (!grant.prefix.is_empty(), format!("has prefix {:?}", grant.prefix)),

@@ -22,7 +22,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_engine::worker;
 use tokio::time::Instant;
@@ -72,19 +72,29 @@ pub struct Writer {
     /// The name of this process in Events.
     process: String,
     written: BTreeMap<ObjectId, WrittenStatus>,
+    /// The objects whose last wanted status differs from the written one.
+    outdated: BTreeSet<ObjectId>,
 }
 
 impl Writer {
     /// Creates a status writer. `process` identifies this process in Events.
     pub fn new(cluster: Cluster, process: &str) -> Writer {
-        Writer { process: process.into(), cluster, written: BTreeMap::new() }
+        Writer { process: process.into(), cluster, written: BTreeMap::new(), outdated: BTreeSet::new() }
     }
 
     /// Writes the statuses that are due and publishes Events, for about [`ROUND`]. Failed and remaining writes are
     /// retried on the next call.
     pub async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
         let now = Instant::now();
-        self.written.retain(|id, written| objects.get(id).is_some_and(|o| o.uid == written.uid));
+        self.written.retain(|id, written| {
+            let Some(object) = objects.get(id).filter(|object| object.uid == written.uid) else { return false };
+            // Once the write has come back through the watch, one copy of the text is enough.
+            if written.status == object.status {
+                written.status = object.status.clone();
+            }
+            true
+        });
+        self.outdated.retain(|id| objects.get(id).is_some_and(|object| !object.is_deleting));
         let due = wanted.into_iter().filter_map(|wanted| {
             let object = objects.get(&wanted.id)?;
             let last = self.written.entry(wanted.id.clone()).or_insert_with(|| WrittenStatus {
@@ -92,7 +102,13 @@ impl Writer {
                 status: object.status.clone(),
                 at: None,
             });
-            let due = due(&wanted.status, &last.status.json(), last.at, now)?;
+            let written = last.status.json();
+            if without_times(&wanted.status) == without_times(&written) {
+                self.outdated.remove(&wanted.id);
+                return None;
+            }
+            self.outdated.insert(wanted.id.clone());
+            let due = due(&wanted.status, &written, last.at, now)?;
             Some(((due, last.at), wanted, last.status.clone()))
         });
         let mut due: Vec<_> = due.collect();
@@ -113,8 +129,14 @@ impl Writer {
         let written: Vec<_> =
             writes.buffer_unordered(WRITES_AT_ONCE).filter_map(futures::future::ready).collect().await;
         for WantedStatus { id, uid, status } in written {
+            self.outdated.remove(&id);
             self.written.insert(id, WrittenStatus { uid, status: Packed::of(&status), at: Some(now) });
         }
+    }
+
+    /// Whether the last status that was passed to [`Writer::write`] for an object is at the API server.
+    pub(super) fn is_written(&self, id: &ObjectId) -> bool {
+        !self.outdated.contains(id)
     }
 
     /// Whether this process may write the status of an optional kind.
@@ -125,6 +147,7 @@ impl Writer {
     /// Clears the cache of written statuses, because another leader may overwrite them.
     pub fn forget(&mut self) {
         self.written.clear();
+        self.outdated.clear();
     }
 
     /// Adds or removes the isthmus finalizer. Returns false if the caller should retry.

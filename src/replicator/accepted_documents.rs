@@ -4,7 +4,12 @@
 //! The saved resources are restored before the rules directory is first read. `rule/watch_directory.rs` validates them.
 use crate::journal::{Error, Journal};
 use crate::rule::watch_directory::AcceptedSpec;
+use futures::future::join_all;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// The number of concurrent writes, which the journal can commit together.
+const WRITES_AT_ONCE: usize = 64;
 
 /// Loads the generation and spec of each resource that was active before the restart.
 ///
@@ -17,7 +22,16 @@ pub async fn restore(journal: &dyn Journal) -> Result<Vec<(u64, String)>, Error>
 
 /// The accepted resources that this process last saved in the journal.
 #[derive(Debug, Default)]
-pub struct AcceptedDocuments(BTreeMap<String, AcceptedSpec>);
+pub struct AcceptedDocuments {
+    /// The hash of each saved resource, by name.
+    saved: BTreeMap<String, u64>,
+}
+
+fn hash(generation: u64, spec: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (generation, spec).hash(&mut hasher);
+    hasher.finish()
+}
 
 impl AcceptedDocuments {
     /// Saves the `accepted` resources in the journal and removes those that are no longer accepted. Journal entries that this
@@ -30,16 +44,35 @@ impl AcceptedDocuments {
         journal: &dyn Journal,
         accepted: &BTreeMap<String, AcceptedSpec>,
     ) -> Result<(), Error> {
-        for (name, document) in accepted {
-            if self.0.get(name) != Some(document) {
-                journal.accept_spec(name, document.generation, &document.spec).await?;
-                self.0.insert(name.clone(), document.clone());
+        if self.saved.is_empty() {
+            for (name, generation, spec) in journal.accepted_specs().await? {
+                if accepted.contains_key(&name) {
+                    self.saved.insert(name, hash(generation, &spec));
+                }
             }
         }
-        let gone: Vec<String> = self.0.keys().filter(|name| !accepted.contains_key(*name)).cloned().collect();
-        for name in gone {
-            journal.forget_spec(&name).await?;
-            self.0.remove(&name);
+        let changed =
+            accepted.iter().filter(|(name, it)| self.saved.get(*name) != Some(&hash(it.generation, &it.spec)));
+        let gone = self.saved.keys().filter(|name| !accepted.contains_key(*name));
+        let names: Vec<String> = changed.map(|(name, _)| name).chain(gone).cloned().collect();
+        for batch in names.chunks(WRITES_AT_ONCE) {
+            let mut writes = Vec::new();
+            for name in batch {
+                writes.push(match accepted.get(name) {
+                    Some(document) => journal.accept_spec(name, document.generation, &document.spec),
+                    None => journal.forget_spec(name),
+                });
+                // A failed write may have taken effect, so the saved version is unknown until it succeeds.
+                self.saved.insert(name.clone(), 0);
+            }
+            let results = join_all(writes).await;
+            for (name, result) in batch.iter().zip(results) {
+                result?;
+                match accepted.get(name) {
+                    Some(document) => self.saved.insert(name.clone(), hash(document.generation, &document.spec)),
+                    None => self.saved.remove(name),
+                };
+            }
         }
         Ok(())
     }

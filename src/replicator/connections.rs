@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// A handle to the task that maintains the connection to one peer.
+#[derive(Clone)]
 pub(super) struct PeerHandle {
     pub doc: PeerDoc,
     state: Arc<ConnectionState>,
@@ -98,6 +99,12 @@ impl Connections {
         for (name, peer) in &set.peers {
             let state = match self.get(name) {
                 Some(current) if current.doc == *peer => continue,
+                // Grants do not concern the outgoing connection, and replacing it would interrupt every link.
+                Some(current) if current.doc.without_grants() == peer.without_grants() => {
+                    let handle = PeerHandle { doc: peer.clone(), ..PeerHandle::clone(&current) };
+                    self.peers().insert(name.clone(), Arc::new(handle));
+                    continue;
+                }
                 // Links keep watching the same channel, where the new connection will appear.
                 Some(current) => current.state.clone(),
                 None => Arc::new(watch::channel(None).0),

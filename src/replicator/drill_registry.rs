@@ -109,6 +109,8 @@ pub(super) trait StepHandler: Send + Sync {
 /// Tracks all failover drills in which this site takes part.
 #[derive(Default)]
 pub struct Drills {
+    /// The lookup of configured grants, to which [`Drills::granting`] adds the temporary ones.
+    pub(super) grants: super::grants::Grants,
     /// This site's participation in each drill, by drill ID. No other lock is taken while this one is held.
     parts: Mutex<BTreeMap<String, Part>>,
     /// Notified when a fault begins or ends.

@@ -2,11 +2,12 @@
 use super::import;
 use crate::drill::is_canary;
 use crate::journal::Journal;
+use crate::rule::index::Index;
 use crate::rule::refs::Refs;
 use crate::rule::watch_directory::Snapshot;
 use crate::rule::{ForeignDoc, RuleSet};
-use crate::store::Store;
 use crate::store::external::{ExternalStore, Settings, retain_catalogs};
+use crate::store::{ProvisionRequest, Provisioning, Store};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use tokio::time::{Instant, timeout};
 pub(crate) const CATALOG: &str = "site";
 /// How often the files with the credentials and the CA are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the store's buckets are listed while a grant names a pattern.
+const LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a bucket's catalog outlives its last rule or grant, at least. A rule that is replaced keeps its tombstones.
 const CATALOG_GRACE: Duration = Duration::from_secs(3600);
 
@@ -53,11 +56,26 @@ impl ExternalSite {
         let mut watched = BTreeSet::new();
         // When the watched buckets last changed, or were in doubt.
         let mut stable_since = Instant::now();
+        let mut existing = Vec::new();
+        let mut next_listing = Instant::now();
+        let mut lister = None;
         loop {
+            let has_patterns = self.rules.borrow().rules.peers.values().any(|peer| peer.has_patterns());
+            if !has_patterns {
+                lister = None;
+            } else if Instant::now() >= next_listing {
+                let lister = lister.get_or_insert_with(|| Worker::start_temporary("external-store-buckets".to_owned()));
+                let warning = "Cannot list the buckets of the external store to match them with patterns; will retry.";
+                match lister.try_pass(warning, store.provision(ProvisionRequest::List)).await.flatten() {
+                    Some(list) => existing = list.buckets,
+                    None => stable_since = Instant::now(),
+                }
+                next_listing = Instant::now() + LIST_INTERVAL;
+            }
             let (buckets, doc, is_complete) = {
                 let snapshot = self.rules.borrow_and_update();
                 let doc = snapshot.rules.sites.get(&self.site).and_then(|site| site.external.clone());
-                (replicated_buckets(&snapshot.rules, &self.site), doc, snapshot.is_complete())
+                (replicated_buckets(&snapshot.rules, &self.site, &existing), doc, snapshot.is_complete())
             };
             if buckets != watched || !is_complete || doc.is_none() {
                 stable_since = Instant::now();
@@ -91,9 +109,16 @@ impl ExternalSite {
     }
 }
 
-/// Returns the local buckets that a rule of the site names, or that a peer may write to.
-fn replicated_buckets(set: &RuleSet, site: &str) -> BTreeSet<String> {
+/// Returns the local buckets that a rule of the site names, or that a peer may write to. Patterns select from `existing`.
+fn replicated_buckets(set: &RuleSet, site: &str, existing: &[String]) -> BTreeSet<String> {
     let of_rules = set.rules.values().filter(|rule| rule.site == site).map(|rule| &rule.bucket);
-    let of_grants = set.peers.values().flat_map(|peer| &peer.inbound).map(|grant| &grant.bucket);
-    of_rules.chain(of_grants).cloned().collect()
+    let of_grants = set
+        .peers
+        .values()
+        .flat_map(|peer| &peer.inbound)
+        .filter(|grant| !grant.is_pattern())
+        .map(|grant| &grant.bucket);
+    let index = Index::of(set);
+    let of_patterns = existing.iter().filter(|bucket| index.is_granted(set, bucket));
+    of_rules.chain(of_grants).chain(of_patterns).cloned().collect()
 }

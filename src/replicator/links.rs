@@ -327,9 +327,9 @@ impl Links {
         self.state().ending.retain(|_, task| !task.is_finished());
         self.state().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
         self.limits.set(&set, &self.site);
-        let views = plan::links(&set, &self.site);
-        self.sources.apply(views.values());
-        for change in plan::plan(&old, &set, &self.site) {
+        self.sources.apply(plan::imports(&set, &self.site).values());
+        let (changes, views) = plan::changes(&old, &set, &self.site);
+        for change in changes {
             match change {
                 Change::Stop(name) => {
                     let gone = self.state().links.remove(&name);

@@ -9,7 +9,7 @@ use super::drill_registry::Drills;
 use super::links::Links;
 use super::refill::Refill;
 use crate::rule::plan::LinkName;
-use crate::rule::{Destination, Grant, PeerDoc, Rule, RuleSet};
+use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
 use neighbour::Lender;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ impl ReadSources {
     /// it.
     fn lenders(&self, bucket: &str, key: &str) -> Vec<Lender> {
         let applied = self.links.applied();
-        let covers = |r: &Rule| r.bucket == bucket && key.starts_with(&r.filter.prefix);
+        let applied = self.drills.grants.index_of(&applied).subset(&applied, bucket);
+        let covers = |r: &Rule| key.starts_with(&r.filter.prefix);
         // A link that is cut by a drill cannot be read over either.
         let link = |r: &Rule, d: &Destination| LinkName { rule: r.uid.clone(), peer: d.peer.clone() };
         let is_cut = |r: &Rule, d: &Destination| self.drills.cut_by(&link(r, d)).is_some();
@@ -50,17 +51,18 @@ impl ReadSources {
     /// The siteIDs of the peers that may hold a key of this site: a rule sends it there, or they may write it here.
     fn holders(&self, bucket: &str, key: &str) -> BTreeSet<String> {
         let applied = self.links.applied();
-        let covers = |grant: &Grant| grant.bucket == bucket && key.starts_with(&grant.prefix);
-        let is_sent = |peer: &PeerDoc| {
-            let mut links = applied.links_of(&self.site).filter(|(_, d)| d.peer == peer.name);
-            links.any(|(rule, _)| rule.bucket == bucket && key.starts_with(&rule.filter.prefix))
+        let index = self.drills.grants.index_of(&applied);
+        let rules = index.subset(&applied, bucket);
+        let may_hold = |peer: &&PeerDoc| {
+            let mut links = rules.links_of(&self.site).filter(|(_, d)| d.peer == peer.name);
+            links.any(|(rule, _)| key.starts_with(&rule.filter.prefix))
+                || index.grant(peer, bucket).is_some_and(|grant| key.starts_with(&grant.prefix))
         };
-        let handles = self.connections.all();
-        let peers = handles.iter().map(|peer| &peer.doc);
-        peers.filter(|p| p.inbound.iter().any(covers) || is_sent(p)).map(|p| p.site_id.clone()).collect()
+        applied.peers.values().filter(may_hold).map(|peer| peer.site_id.clone()).collect()
     }
 
-    /// The buckets of which versions may be read from peers, or may be missing after a loss of data.
+    /// The buckets of which versions may be read from peers, or may be missing after a loss of data. The list can
+    /// contain the patterns of grants.
     fn readable_buckets(&self) -> Vec<String> {
         let applied = self.links.applied();
         let lent = self.lending(&applied).map(|(rule, _)| &rule.bucket);

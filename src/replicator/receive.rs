@@ -11,7 +11,6 @@ pub mod stale_pieces;
 use super::drill_registry::Drills;
 use super::read::lend::{PeerReader, lend};
 use super::refill::Refill;
-use crate::drill::is_canary;
 use crate::journal::{Conflict, Journal};
 use crate::link::{Reason, Why};
 use crate::peer::frame::bucket::{BucketAsk, ChangedBuckets};
@@ -23,7 +22,8 @@ use crate::peer::frame::roles::RoleNews;
 use crate::peer::{Ack, Incoming, Portion, Receiver};
 use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::watch_directory::Snapshot;
-use crate::store::{Applied, Body, Error, PieceLayout, Pieces, Store};
+use crate::rule::{PeerDoc, RuleSet};
+use crate::store::{Applied, Body, Error, PieceLayout, Pieces, Provisioning, Store};
 use crate::telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, Metrics, RefusedLabels};
 use crate::telemetry::trace::span::{self, Work};
 use async_trait::async_trait;
@@ -90,13 +90,17 @@ impl Receiver for SiteReceiver {
     }
 
     async fn lend(&self, peer: &str, read: ReadRequest) -> ReadAnswer {
-        let reader = PeerReader::of(&self.site_id, &self.rules.borrow().rules, peer);
-        lend(&*self.store, reader, peer, read).await
+        match self.reader(peer, &read).await {
+            Ok(reader) => lend(&*self.store, reader, peer, read).await,
+            Err(error) => ReadAnswer::Unavailable(error.to_string()),
+        }
     }
 
     async fn answer(&self, _site: &str, peer: &str, question: Question) -> Answer {
-        let peer = self.rules.borrow().rules.peers.get(peer).cloned();
-        let peer = peer.map(|peer| self.drills.granting(peer, &question.bucket));
+        let peer = match self.peer_for(peer, &question.bucket).await {
+            Ok(peer) => peer,
+            Err(error) => return Answer::Unavailable(error.to_string()),
+        };
         super::compare::answer::answer(self.store.clone(), &self.site_id, peer, question).await
     }
 
@@ -108,7 +112,10 @@ impl Receiver for SiteReceiver {
     }
 
     async fn contents(&self, _site: &str, peer: &str, ask: ContentAsk) -> Answer {
-        let peer = self.rules.borrow().rules.peers.get(peer).cloned();
+        let peer = match self.peer_for(peer, &ask.bucket).await {
+            Ok(peer) => peer,
+            Err(error) => return Answer::Unavailable(error.to_string()),
+        };
         super::compare::content::answer(&*self.store, &self.site_id, peer, ask).await
     }
 
@@ -126,10 +133,39 @@ impl Receiver for SiteReceiver {
 }
 
 impl SiteReceiver {
+    /// Lets the receiver ask the store for its audit bucket. Without this, patterns match no bucket with Object Lock.
+    pub(crate) fn set_provisioning(&self, provisioning: Arc<dyn Provisioning>) {
+        self.drills.grants.provisioning.get_or_init(|| provisioning);
+    }
+
+    /// Returns a Peer with only its grant for `bucket`, which may come from a pattern or a drill. After an error, the peer
+    /// should try again.
+    async fn peer_for(&self, peer: &str, bucket: &str) -> Result<Option<PeerDoc>, Error> {
+        let peer = self.drills.grants.peer_for(&self.rules, &*self.store, peer, bucket).await?;
+        Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
+    }
+
+    /// Returns a peer's read permissions for the buckets that a request can refer to.
+    async fn reader(&self, peer: &str, read: &ReadRequest) -> Result<Option<PeerReader>, Error> {
+        let (mut subset, buckets) = self.drills.grants.read(&self.rules, |set, index| {
+            let mut buckets = vec![read.bucket.clone()];
+            if read.names_destination() {
+                buckets.extend_from_slice(index.renamed_to(&read.bucket));
+            }
+            let rules = buckets.iter().flat_map(|bucket| index.subset(set, bucket).rules).collect();
+            (RuleSet { sites: set.sites.clone(), rules, ..RuleSet::default() }, buckets)
+        });
+        for bucket in &buckets {
+            let Some(doc) = self.peer_for(peer, bucket).await? else { return Ok(None) };
+            subset.peers.entry(peer.into()).or_insert_with(|| doc.without_grants()).inbound.extend(doc.inbound);
+        }
+        Ok(PeerReader::of(&self.site_id, &subset, peer))
+    }
+
     /// Checks a version and applies it.
     async fn receive_version(&self, incoming: Incoming) -> Ack {
         let Incoming { site, peer, link, epoch, bucket, version, body, portion, traceparent, relayed } = incoming;
-        let mut checked = match self.check(&peer, &link, &bucket, &version, relayed) {
+        let mut checked = match self.check(&peer, &link, &bucket, &version, relayed).await {
             Ok(Permission::IfMarker) => self.check_is_marker(&bucket, &version).await,
             checked => checked.map(drop),
         };
@@ -253,21 +289,20 @@ impl SiteReceiver {
         tracing::warn!(peer, bucket, reason = why, detail, "Rejected a version sent by a peer.");
     }
 
-    fn check(&self, peer: &str, link: &str, bucket: &str, version: &Version, relayed: bool) -> Result<Permission, Ack> {
-        let may = {
-            let snapshot = self.rules.borrow();
-            match snapshot.rules.peers.get(peer) {
-                Some(peer) if is_canary(bucket) => {
-                    may_apply(&self.drills.granting(peer.clone(), bucket), bucket, version, relayed)
-                }
-                Some(peer) => may_apply(peer, bucket, version, relayed),
-                None => {
-                    let message = format!("Peer {peer} no longer exists at the receiving site");
-                    return Err(Ack::Refused(Why::new(Reason::Grant, message)));
-                }
-            }
+    async fn check(
+        &self,
+        peer: &str,
+        link: &str,
+        bucket: &str,
+        version: &Version,
+        relayed: bool,
+    ) -> Result<Permission, Ack> {
+        let doc = self.peer_for(peer, bucket).await.map_err(|e| retry(Why::new(Reason::Unavailable, e.to_string())))?;
+        let Some(doc) = doc else {
+            let message = format!("Peer {peer} no longer exists at the receiving site");
+            return Err(Ack::Refused(Why::new(Reason::Grant, message)));
         };
-        let permission = may.map_err(refused)?;
+        let permission = may_apply(&doc, bucket, version, relayed).map_err(refused)?;
         if self.drills.is_refused(peer, link, bucket) {
             return Err(retry(Why::new(Reason::Drill, "disconnected by a failover drill")));
         }

@@ -285,6 +285,9 @@ impl Bound {
         let replicator = Replicator::new(&site, shared, refs.clone(), identity.clone(), rules.clone());
         let had_peers = matches!(&source, Source::Kubernetes(watching) if watching.has_seen_peers());
         let replicator = Arc::new(replicator.also_showing(other_certificates).having_had_peers(had_peers));
+        if let Some(provisioning) = &provisioning {
+            replicator.receiver().set_provisioning(provisioning.clone());
+        }
         if let Some(end) = store_end {
             replicator.store_ended_at(end);
         }

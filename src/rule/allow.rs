@@ -1,5 +1,5 @@
 //! Authorizes a peer's requests against its grants: the entries in the `inbound` list of its Peer resource, each of which
-//! allows writes to one local bucket. Anything not granted is denied.
+//! allows writes to one local bucket, or to those that match a pattern. Anything not granted is denied.
 //!
 //! These pure functions are called for every incoming write, comparison and read. A denial is reported to the peer and
 //! counted, and the connection stays open. Site suspension, Object Lock and clock skew are checked elsewhere.
@@ -79,7 +79,7 @@ pub fn may(peer: &PeerDoc, facts: &Facts<'_>) -> Result<(), Refusal> {
         return Err(Refusal::Suspended);
     }
     let bucket = || facts.bucket.to_string();
-    let grant = peer.inbound.iter().find(|g| g.bucket == facts.bucket);
+    let grant = peer.grant(facts.bucket);
     let grant = grant.ok_or_else(|| Refusal::Bucket { bucket: bucket() })?;
     if !facts.key.starts_with(&grant.prefix) && !planted::has(Planted::PrefixOfGrantIgnored) {
         return Err(Refusal::Prefix { bucket: bucket(), prefix: grant.prefix.clone() });
@@ -167,7 +167,7 @@ pub fn may_document(peer: &PeerDoc, bucket: &str, travels: bool, origin: &str, r
         return Err(Refusal::Suspended);
     }
     let named = || bucket.to_string();
-    let grant = peer.inbound.iter().find(|g| g.bucket == bucket).ok_or_else(|| Refusal::Bucket { bucket: named() })?;
+    let grant = peer.grant(bucket).ok_or_else(|| Refusal::Bucket { bucket: named() })?;
     if !travels {
         return Err(Refusal::Policy { bucket: named() });
     }

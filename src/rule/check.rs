@@ -8,6 +8,7 @@
 pub mod no_effect;
 
 use super::accept::Doc;
+use super::index::Index;
 use super::judge::{Finding, judge, judge_request};
 use super::refs::Refs;
 use super::request::{Obstacle, drill, job};
@@ -214,12 +215,12 @@ impl Checked {
         let namespace = source.namespace().unwrap_or_else(|| common_namespace(named)).to_string();
         let (rules, mismatches) = validate_in(&drafts, &namespace, None);
         for Mismatch { draft, field, reason, message } in mismatches {
-            let index =
-                drafts.iter().position(|d| std::ptr::eq(d, draft)).expect("every mismatch refers to one of the drafts");
+            let index = drafts.partition_point(|other| std::ptr::from_ref(other) < std::ptr::from_ref(draft));
             self.report(indices[index], field, reason, message);
         }
+        let index = Index::of(&rules);
         for (at, draft) in indices.into_iter().zip(&drafts) {
-            self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules));
+            self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules, &index));
         }
         for (at, named, request) in requests {
             if let Some(message) = check_namespace(named.as_deref(), &namespace) {

@@ -15,9 +15,9 @@ impl Rule {
     }
 }
 
-/// Returns the field, the reason code and the message if the options cannot work with the rest of `rule` or with the rules
-/// in `set`.
-pub(super) fn objection(rule: &Rule, set: &RuleSet) -> Option<(&'static str, &'static str, String)> {
+/// Returns the field, the reason code and the message if the options cannot work with the rest of `rule` or with the `related`
+/// rules of `set`.
+pub(super) fn objection(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Option<(&'static str, &'static str, String)> {
     let field = if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.synchronous" };
     let site = set.sites.get(&rule.site)?;
     if rule.has_guarantees() && (site.external.is_some() || rule.is_import()) {
@@ -38,7 +38,7 @@ pub(super) fn objection(rule: &Rule, set: &RuleSet) -> Option<(&'static str, &'s
             return Some(("spec.conditionalWrites.decidingSite", "DecidingSiteNotFound", message));
         }
     }
-    let other = set.rules.values().find(|other| other.name != rule.name && contradict(rule, other))?;
+    let other = related.iter().find(|other| other.name != rule.name && contradict(rule, other))?;
     let message = format!(
         "overlaps rule {}; where a deciding site applies, each peer needs exactly one rule, and all rules with \
          conditionalWrites need the same prefix and decidingSite",

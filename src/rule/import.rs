@@ -70,10 +70,10 @@ impl Rule {
 /// A field, a reason code and a message.
 type Objection = (&'static str, &'static str, String);
 
-/// Returns why `rule` cannot join `set`: it is an invalid import, or it conflicts with one.
-pub(super) fn objection(rule: &Rule, set: &RuleSet) -> Option<Objection> {
+/// Returns why `rule` cannot join `set`: it is an invalid import, or it conflicts with one of the `related` rules.
+pub(super) fn objection(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Option<Objection> {
     let of_source = rule.source().and_then(|source| unsupported(rule).or_else(|| unusable_source(source, set)));
-    let mut others = set.rules.values().filter(|other| other.name != rule.name && other.site == rule.site);
+    let mut others = related.iter().filter(|other| other.name != rule.name && other.site == rule.site);
     of_source.or_else(|| others.find_map(|other| conflict(rule, other, set)))
 }
 

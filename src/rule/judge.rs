@@ -9,6 +9,7 @@ use super::validate::Draft;
 use crate::document::{Node, Value, schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -43,12 +44,35 @@ pub struct StoredDocument {
     place: String,
     kind: String,
     document: serde_json::Value,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    input: Option<Input>,
+}
+
+/// Identifies the text that a resource was read from, so that the same text is not parsed and validated again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Input {
+    pub digest: String,
+    /// The line of the text on which the resource begins.
+    pub line: u64,
+}
+
+impl Input {
+    /// Returns the digest of a text. It includes the release, because another one may read the text differently.
+    pub fn digest_of(text: &str) -> String {
+        let digest = Sha256::new().chain_update(storage_engine::release::name()).chain_update(text).finalize();
+        hex::encode(&digest[..16])
+    }
 }
 
 impl StoredDocument {
     /// Writes a resource that came from `file` as JSON.
     pub fn encode(file: PathBuf, document: &ValidDocument) -> String {
+        Self::encode_with(file, document, None)
+    }
+
+    pub(super) fn encode_with(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
         let stored = StoredDocument {
+            input,
             file,
             place: document.place.clone(),
             kind: document.resource.kind().into(),
@@ -60,10 +84,14 @@ impl StoredDocument {
     /// Parses the JSON written by [`StoredDocument::encode`]. Returns `None` if this release cannot read it, in which case
     /// the resource is treated as never accepted.
     pub fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument)> {
-        let StoredDocument { file, place, kind, document } = serde_json::from_str(json).ok()?;
+        Self::decode_with(generation, json).map(|(file, document, _)| (file, document))
+    }
+
+    pub(super) fn decode_with(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
+        let StoredDocument { file, place, kind, document, input } = serde_json::from_str(json).ok()?;
         let resource = Resource::from_json(&kind, document).ok()?;
         let value = accept::accept(&resource, generation).ok()?;
-        Some((file, ValidDocument { place, resource, generation, value }))
+        Some((file, ValidDocument { place, resource, generation, value }, input))
     }
 }
 

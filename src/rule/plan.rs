@@ -3,9 +3,10 @@
 //!
 //! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill
 //! (`link/existing.rs`), because rules can also change while no process is running.
-use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, link_settings};
+use super::index::Index;
+use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, higher_among, link_settings};
 use crate::link;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a link within a site by its rule and peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +34,7 @@ pub struct LinkView {
     pub rule: Rule,
     pub destination: Destination,
     pub site: SiteDoc,
+    /// The destination's Peer. Of its grants it has only the one that applies to the rule's bucket, under that name.
     pub peer: FarDoc,
     /// Filters of rules with a higher priority that send to the same peer.
     pub yields_to: Vec<Filter>,
@@ -60,20 +62,56 @@ impl LinkView {
 
 /// The links of a Site that should run.
 pub fn links(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
+    views(set, &Index::of(set), site, |_| true)
+}
+
+/// Returns at least those links of a Site that import a bucket.
+pub(crate) fn imports(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
+    let buckets: BTreeSet<&String> =
+        set.rules.values().filter(|rule| rule.is_import()).map(|rule| &rule.bucket).collect();
+    if buckets.is_empty() {
+        BTreeMap::new()
+    } else {
+        views(set, &Index::of(set), site, |bucket| buckets.contains(bucket))
+    }
+}
+
+/// Returns the links of the local buckets that `selects` accepts.
+fn views(set: &RuleSet, index: &Index, site: &str, selects: impl Fn(&String) -> bool) -> BTreeMap<LinkName, LinkView> {
     let Some(own) = set.sites.get(site) else { return BTreeMap::new() };
     let view = |(rule, destination): (&Rule, &Destination)| {
-        let peer = set.far(&destination.peer)?;
+        let peer = match set.peers.get(&destination.peer) {
+            Some(peer) => FarDoc::Site(peer.narrowed(&rule.bucket, index.grant(peer, &rule.bucket))),
+            None => set.far(&destination.peer)?,
+        };
         let name = LinkName { rule: rule.uid.clone(), peer: peer.name().into() };
-        let yields_to = set.higher(rule, peer.name());
+        let yields_to = higher_among(index.rules(set, &rule.bucket), rule, peer.name());
         let (rule, destination) = (rule.clone(), destination.clone());
         Some((name, LinkView { rule, destination, site: own.clone(), peer, yields_to }))
     };
-    set.links_of(site).filter_map(view).collect()
+    set.links_of(site).filter(|(rule, _)| selects(&rule.bucket)).filter_map(view).collect()
 }
 
 /// Computes the links of a Site to start, update and stop when the rule set changes from `old` to `new`.
 pub fn plan(old: &RuleSet, new: &RuleSet, site: &str) -> Vec<Change> {
-    let (before, after) = (links(old, site), links(new, site));
+    changes(old, new, site).0
+}
+
+/// Computes the same as [`plan`], and also returns the new views of at least the links that start or are updated.
+pub(crate) fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>, BTreeMap<LinkName, LinkView>) {
+    let (old_index, new_index) = (Index::of(old), Index::of(new));
+    let peers = |set: &RuleSet| set.peers.values().map(|peer| peer.without_grants()).collect::<Vec<_>>();
+    let affects_all = old.sites != new.sites || old.foreign != new.foreign || peers(old) != peers(new);
+    let regranted: Vec<_> =
+        old.peers.values().zip(new.peers.values()).filter(|(a, b)| a.inbound != b.inbound).collect();
+    let is_affected = |bucket: &&String| {
+        affects_all
+            || old_index.rules(old, bucket).ne(new_index.rules(new, bucket))
+            || regranted.iter().any(|(a, b)| old_index.grant(a, bucket) != new_index.grant(b, bucket))
+    };
+    let affected: BTreeSet<&String> = old_index.buckets().chain(new_index.buckets()).filter(is_affected).collect();
+    let before = views(old, &old_index, site, |bucket| affected.contains(bucket));
+    let after = views(new, &new_index, site, |bucket| affected.contains(bucket));
     let mut changes = Vec::new();
     for (name, view) in &before {
         if after.get(name).is_none_or(|next| next.is_elsewhere(view)) {
@@ -87,7 +125,7 @@ pub fn plan(old: &RuleSet, new: &RuleSet, site: &str) -> Vec<Change> {
             Some(_) => changes.push(Change::Alter(name.clone())),
         }
     }
-    changes
+    (changes, after)
 }
 
 #[cfg(test)]

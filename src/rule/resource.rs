@@ -108,11 +108,16 @@ fn cel_rules(kind: &str) -> Option<&'static CompiledSchema> {
     all.get(kind)
 }
 
+thread_local! {
+    /// A new validator registers every CEL function, which is too slow to repeat for each resource.
+    static VALIDATOR: Validator = Validator::new();
+}
+
 /// Returns the CEL rules that a resource violates, as (field, message). Its defaults must already be applied.
 fn check_cel(kind: &str, document: &Json, old: Option<&Json>) -> Vec<(String, String)> {
     let rules = cel_rules(kind).expect("it is one of the kinds");
     let pairs = |e: ValidationErrors| e.into_vec().into_iter().map(|e| (e.field_path, e.message)).collect();
-    Validator::new().validate_compiled(rules, document, old).err().map(pairs).unwrap_or_default()
+    VALIDATOR.with(|validator| validator.validate_compiled(rules, document, old)).err().map(pairs).unwrap_or_default()
 }
 
 impl Resource {

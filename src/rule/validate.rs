@@ -4,7 +4,7 @@
 //! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
 use super::accept::Doc;
-use super::{Problem, Rule, RuleSet, guarantees, import};
+use super::{Problem, RULES_MAX, Rule, RuleSet, guarantees, import};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,8 +34,13 @@ pub struct Mismatch<'a> {
 /// Returns the rule set of mutually consistent resources, and the problems of the rest. `previous` is the currently
 /// active set.
 pub fn validate(drafts: &[Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
+    validate_borrowed(&drafts.iter().collect::<Vec<_>>(), previous)
+}
+
+/// Does the same as [`validate`] for drafts that are not stored next to each other.
+pub(super) fn validate_borrowed(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
     let namespace = common_namespace(drafts.iter().map(|d| d.namespace.as_deref()));
-    let (set, mismatches) = validate_in(drafts, namespace, previous);
+    let (set, mismatches) = check_together(drafts, namespace, previous);
     let problem = |Mismatch { draft, field, reason, message }: Mismatch<'_>| {
         let (kind, name) = draft.value.id();
         let place = match draft.place.as_str() {
@@ -60,7 +65,16 @@ pub fn validate_in<'a>(
     namespace: &str,
     previous: Option<&RuleSet>,
 ) -> (RuleSet, Vec<Mismatch<'a>>) {
-    let mut checker = Checker { namespace, set: RuleSet::default(), mismatches: Vec::new() };
+    check_together(&drafts.iter().collect::<Vec<_>>(), namespace, previous)
+}
+
+fn check_together<'a>(
+    drafts: &[&'a Draft],
+    namespace: &str,
+    previous: Option<&RuleSet>,
+) -> (RuleSet, Vec<Mismatch<'a>>) {
+    let mut checker =
+        Checker { namespace, set: RuleSet::default(), by_bucket: BTreeMap::new(), mismatches: Vec::new() };
     let candidates = checker.select_candidates(drafts);
     for draft in &candidates {
         match &draft.value {
@@ -110,7 +124,17 @@ fn list_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
 struct Checker<'a, 'n> {
     namespace: &'n str,
     set: RuleSet,
+    /// The names of the rules in `set`, by each bucket that they use.
+    by_bucket: BTreeMap<(Usage, String), Vec<String>>,
     mismatches: Vec<Mismatch<'a>>,
+}
+
+/// How a rule uses a bucket.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    Local,
+    ExternalSource,
+    ExternalTarget,
 }
 
 /// What is wrong with a document, before it is assigned to its draft.
@@ -130,10 +154,10 @@ impl<'a> Checker<'a, '_> {
     }
 
     /// Leaves out documents of another namespace, and all but the first of those with the same name.
-    fn select_candidates(&mut self, drafts: &'a [Draft]) -> Vec<&'a Draft> {
+    fn select_candidates(&mut self, drafts: &[&'a Draft]) -> Vec<&'a Draft> {
         let mut first: BTreeMap<(&str, &str), &Draft> = BTreeMap::new();
         let mut candidates = Vec::new();
-        for draft in drafts {
+        for &draft in drafts {
             if let Some(message) = check_namespace(draft.namespace.as_deref(), self.namespace) {
                 self.report(draft, objection("metadata.namespace", "InvalidSpec", message));
                 continue;
@@ -195,8 +219,15 @@ impl<'a> Checker<'a, '_> {
         // If two rules exclude each other, the one in force wins, then the first by name. The order of files does not
         // matter.
         let is_new = |rule: &Rule| previous.is_none_or(|set| !set.rules.contains_key(&rule.name));
-        drafts.sort_by_key(|(rule, _)| (is_new(rule), rule.name.clone()));
+        drafts.sort_by_cached_key(|(rule, _)| (is_new(rule), rule.name.clone()));
         for (rule, draft) in drafts {
+            if self.set.rules.len() >= RULES_MAX {
+                let message = format!(
+                    "the limit of {RULES_MAX} rules is reached; remove a rule, or merge the rules of a bucket into one with several destinations"
+                );
+                self.report(draft, objection("metadata.name", "TooManyRules", message));
+                continue;
+            }
             let resolved = match self.resolve(rule, draft) {
                 Ok(rule) => Some(rule),
                 Err(why) => {
@@ -206,14 +237,35 @@ impl<'a> Checker<'a, '_> {
                 }
             };
             if let Some(rule) = resolved {
+                let usage = if rule.is_import() { Usage::ExternalSource } else { Usage::ExternalTarget };
+                for bucket in self.buckets_of(&rule, usage) {
+                    self.by_bucket.entry(bucket).or_default().push(rule.name.clone());
+                }
                 self.set.rules.insert(rule.name.clone(), rule);
             }
         }
     }
 
+    /// Returns a rule's local bucket, and its buckets at external stores with the given usage.
+    fn buckets_of(&self, rule: &Rule, usage: Usage) -> Vec<(Usage, String)> {
+        let external = rule.destinations.iter().filter(|end| self.set.foreign.contains_key(&end.peer));
+        external.map(|end| (usage, end.bucket.clone())).chain([(Usage::Local, rule.bucket.clone())]).collect()
+    }
+
+    /// Returns the rules that can conflict with `rule`, ordered by name: those of the same local bucket, and those that use
+    /// one of its external buckets in the opposite direction.
+    fn related(&self, rule: &Rule) -> Vec<&Rule> {
+        let opposite = if rule.is_import() { Usage::ExternalTarget } else { Usage::ExternalSource };
+        let buckets = self.buckets_of(rule, opposite);
+        let names: BTreeSet<&String> =
+            buckets.iter().filter_map(|bucket| self.by_bucket.get(bucket)).flatten().collect();
+        names.into_iter().filter_map(|name| self.set.rules.get(name)).collect()
+    }
+
     /// Adds the Migrations. Accounts are imported per old store, so of two with the same one, only the active one is kept.
     fn add_migrations(&mut self, candidates: &[&'a Draft], previous: Option<&RuleSet>) {
         let mut drafts = candidates.to_vec();
+        drafts.retain(|draft| matches!(draft.value, Doc::Migration(_)));
         drafts.sort_by_key(|draft| previous.is_none_or(|set| !set.migrations.contains_key(draft.value.id().1)));
         for draft in drafts {
             let Doc::Migration(migration) = &draft.value else { continue };
@@ -242,11 +294,12 @@ impl<'a> Checker<'a, '_> {
         if resolved.uid.is_empty() {
             resolved.uid = derive_uid(&site.site_id, "ReplicationRule", self.namespace, &rule.name);
         }
-        if let Some((field, reason, message)) = import::objection(&resolved, &self.set) {
+        let related = self.related(&resolved);
+        if let Some((field, reason, message)) = import::objection(&resolved, &self.set, &related) {
             return Err(objection(field, reason, message));
         }
         self.check_contradictions(&resolved)?;
-        if let Some((field, reason, message)) = guarantees::objection(&resolved, &self.set) {
+        if let Some((field, reason, message)) = guarantees::objection(&resolved, &self.set, &related) {
             return Err(objection(field, reason, message));
         }
         if resolved.is_import() {
@@ -321,7 +374,7 @@ impl<'a> Checker<'a, '_> {
         let common = |other: &Rule| {
             rule.destinations.iter().find(|d| other.destinations.iter().any(|o| o.peer == d.peer)).cloned()
         };
-        for other in self.set.rules.values().filter(|o| o.name != rule.name && !o.is_import()) {
+        for other in self.related(rule).into_iter().filter(|o| o.name != rule.name && !o.is_import()) {
             let same = (&other.site, &other.bucket, other.priority) == (&rule.site, &rule.bucket, rule.priority);
             let Some(d) = common(other).filter(|_| same && rule.filter.meets(&other.filter)) else { continue };
             let message = format!(

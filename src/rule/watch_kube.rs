@@ -1,4 +1,4 @@
-//! Watches the isthmus resources in one Kubernetes namespace and publishes a complete [`RuleSet`] after each change.
+//! Watches the isthmus resources in one Kubernetes namespace and publishes a complete [`Snapshot`] after each change.
 //!
 //! Nothing is published until every kind has been listed once. If the API server later becomes unavailable, the last
 //! rule set stays active and replication continues. Objects are received untyped and validated individually, so an
@@ -13,12 +13,12 @@ pub mod secrets;
 pub mod site_file;
 pub mod written;
 
-use super::judge::{Finding, StoredDocument, ValidDocument, judge};
+use super::Problem;
+use super::active::{self, Active, update_missing};
+use super::judge::{Finding, Input, judge};
 use super::refs::Refs;
 use super::resource::RULE_SET_KINDS;
-use super::validate::validate;
-use super::watch_directory::{AcceptedSpec, Snapshot};
-use super::{Problem, RuleSet};
+use super::watch_directory::Snapshot;
 use crate::document::Node;
 use cluster::Cluster;
 use futures::StreamExt;
@@ -28,6 +28,7 @@ use kube::runtime::watcher::{self, Event, watcher};
 use secrets::Secrets;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::worker::{self, Worker};
@@ -112,9 +113,8 @@ impl Object {
 #[derive(Debug, Default)]
 pub struct Judge {
     verdicts: BTreeMap<ObjectId, Verdict>,
-    set: RuleSet,
-    /// The active version of each resource, as the last snapshot had it.
-    accepted: BTreeMap<String, AcceptedSpec>,
+    /// The last snapshot, unless it was handed to a channel.
+    last: Option<Snapshot>,
 }
 
 #[derive(Debug)]
@@ -122,59 +122,76 @@ struct Verdict {
     /// Uid and generation that were judged; `None`: the document comes from the journal.
     judged: Option<(String, u64)>,
     /// The last valid form.
-    in_force: Option<ValidDocument>,
+    in_force: Option<Box<Active>>,
     problems: Vec<Problem>,
 }
 
 impl Judge {
     /// Restores the resources that were active before a restart from the journal's rows.
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> Judge {
-        let documents = rows.into_iter().filter_map(|(generation, spec)| StoredDocument::decode(generation, &spec));
-        let verdicts: BTreeMap<ObjectId, Verdict> = documents
-            .map(|(_, document)| {
-                let id = (document.resource.kind(), document.resource.name().to_string());
-                (id, Verdict { judged: None, in_force: Some(document), problems: Vec::new() })
-            })
-            .collect();
-        let drafts: Vec<_> = verdicts.values().filter_map(|v| v.in_force.as_ref()).map(ValidDocument::draft).collect();
-        let (set, _) = validate(&drafts, None);
-        let accepted = encode_accepted(verdicts.values().filter_map(|v| v.in_force.as_ref()));
-        Judge { verdicts, set, accepted }
+        let mut judge = Judge::default();
+        for (_, document) in rows.into_iter().filter_map(Active::restore) {
+            let (kind, name) = document.draft.value.id();
+            let id = (kind, name.to_owned());
+            judge
+                .verdicts
+                .insert(id, Verdict { judged: None, in_force: Some(Box::new(document)), problems: Vec::new() });
+        }
+        judge.last = Some(judge.combine(&Snapshot::default()));
+        judge
     }
 
     /// Returns the last valid version of every object, with the problems of any that have since become invalid.
     pub fn snapshot(&mut self, objects: &Objects, namespace: &str) -> Snapshot {
-        let is_there = |id: &ObjectId| objects.get(id).is_some_and(|o| !o.is_deleting);
-        self.verdicts.retain(|id, _| is_there(id));
-        for (id, object) in objects.iter().filter(|(id, o)| RULE_SET_KINDS.contains(&id.0) && !o.is_deleting) {
-            let current = (object.uid.clone(), object.generation);
-            let last = self.verdicts.remove(id);
-            let verdict = match last {
-                Some(last) if last.judged.as_ref() == Some(&current) => last,
-                last => {
-                    // An object that was deleted and created again under the same name is a new one.
-                    let is_same = |document: &ValidDocument| document.resource.uid() == Some(&object.uid);
-                    self.judge(object, namespace, last.and_then(|l| l.in_force).filter(is_same))
-                }
-            };
-            self.verdicts.insert(id.clone(), verdict);
-        }
-        let documents: Vec<&ValidDocument> = self.verdicts.values().filter_map(|v| v.in_force.as_ref()).collect();
-        let drafts: Vec<_> = documents.iter().map(|document| document.draft()).collect();
-        let (rules, mismatches) = validate(&drafts, Some(&self.set));
-        let mut accepted = encode_accepted(documents.into_iter());
-        super::watch_directory::keep_active_rules(&mut accepted, &self.accepted, &rules);
-        (self.set, self.accepted) = (rules.clone(), accepted.clone());
-        let mut problems: Vec<Problem> = self.verdicts.values().flat_map(|v| v.problems.clone()).collect();
-        problems.extend(mismatches);
-        Snapshot { rules, problems, accepted }
+        self.update(objects, namespace);
+        let previous = self.last.take().unwrap_or_default();
+        let snapshot = self.combine(&previous);
+        self.last = Some(snapshot.clone());
+        snapshot
     }
 
-    fn judge(&self, object: &Object, namespace: &str, last: Option<ValidDocument>) -> Verdict {
-        let node = Node::from_json(&object.document(namespace));
+    /// Publishes what [`Judge::snapshot`] would return, without keeping a second copy of it.
+    fn publish(&mut self, objects: &Objects, namespace: &str, sender: &Sender<Snapshot>, refs: &Refs) {
+        self.update(objects, namespace);
+        let snapshot = match self.last.take() {
+            Some(restored) => self.combine(&restored),
+            None => self.combine(&sender.borrow()),
+        };
+        active::publish(sender, snapshot, Some(refs));
+    }
+
+    /// Validates each object that has changed by itself, and forgets those that are gone.
+    fn update(&mut self, objects: &Objects, namespace: &str) {
+        self.verdicts.retain(|id, _| objects.get(id).is_some_and(|o| !o.is_deleting));
+        for (id, object) in objects.iter().filter(|(id, o)| RULE_SET_KINDS.contains(&id.0) && !o.is_deleting) {
+            let judged = self.verdicts.get(id).and_then(|verdict| verdict.judged.as_ref());
+            if judged.is_none_or(|(uid, generation)| *uid != object.uid || *generation != object.generation) {
+                let last = self.verdicts.remove(id).and_then(|verdict| verdict.in_force);
+                self.verdicts.insert(id.clone(), Self::verdict(object, namespace, last));
+            }
+        }
+    }
+
+    fn combine(&self, previous: &Snapshot) -> Snapshot {
+        let documents: Vec<&Active> = self.verdicts.values().filter_map(|v| v.in_force.as_deref()).collect();
+        active::snapshot(&documents, self.verdicts.values().flat_map(|v| v.problems.clone()).collect(), previous)
+    }
+
+    fn verdict(object: &Object, namespace: &str, active: Option<Box<Active>>) -> Verdict {
         let judged = Some((object.uid.clone(), object.generation));
+        let text = format!("{namespace} {} {} {}", object.uid, object.generation, object.spec);
+        let input = Some(Input { digest: Input::digest_of(&text), line: 0 });
+        if active.as_ref().is_some_and(|restored| restored.input == input) {
+            return Verdict { judged, in_force: active, problems: Vec::new() };
+        }
+        // An object that was deleted and created again under the same name is a new one.
+        let last = active.as_deref().and_then(Active::document).filter(|last| last.resource.uid() == Some(&object.uid));
+        let node = Node::from_json(&object.document(namespace));
         match judge(&node, String::new(), last.as_ref(), Some(object.generation)) {
-            Ok(document) => Verdict { judged, in_force: Some(document), problems: Vec::new() },
+            Ok(document) => {
+                let in_force = Some(Box::new(Active::new(Path::new(""), &document, input)));
+                Verdict { judged, in_force, problems: Vec::new() }
+            }
             Err(findings) => {
                 let document = format!("{}/{namespace}/{}", object.kind, object.name);
                 let stays =
@@ -185,19 +202,10 @@ impl Judge {
                     reason: f.reason,
                     message: format!("{}{stays}", f.message),
                 };
-                Verdict { judged, in_force: last, problems: findings.into_iter().map(problem).collect() }
+                Verdict { judged, in_force: last.and(active), problems: findings.into_iter().map(problem).collect() }
             }
         }
     }
-}
-
-/// Encodes resources for the journal, by name.
-fn encode_accepted<'a>(documents: impl Iterator<Item = &'a ValidDocument>) -> BTreeMap<String, AcceptedSpec> {
-    let encode = |document: &ValidDocument| {
-        let spec = StoredDocument::encode(Default::default(), document);
-        (document.name(), AcceptedSpec { generation: document.generation, spec })
-    };
-    documents.map(encode).collect()
 }
 
 /// The channels on which the watcher publishes its results.
@@ -252,22 +260,22 @@ pub async fn watch(
                     continue;
                 }
                 let (of, namespace) = (objects.clone(), cluster.namespace.clone());
+                let (sender, refs) = (outputs.rules.clone(), refs.clone());
                 // A thousand CEL rules take too long for the async threads.
                 let work = tokio::task::spawn_blocking(move || {
-                    let snapshot = judge.snapshot(&of, &namespace);
-                    (judge, snapshot)
+                    judge.publish(&of, &namespace, &sender, &refs);
+                    judge
                 });
                 // This fails only when the runtime ends, or by a panic.
                 let validate = async {
                     report_watches(&cluster, &cache);
                     work.await
                 };
-                let Ok((back, snapshot)) = worker.pass(validate).await else { return };
+                let Ok(back) = worker.pass(validate).await else { return };
                 judge = back;
                 if let Some(secrets) = &mut secrets {
-                    secrets.want(&cluster, &snapshot.rules);
+                    secrets.want(&cluster, &outputs.rules.borrow().rules);
                 }
-                send(&outputs.rules, snapshot, &refs);
                 outputs.objects.send_replace(Some(objects));
             }
             () = next_written(&mut secrets) => update_missing(&outputs.rules, &refs),
@@ -296,25 +304,6 @@ async fn next_written(secrets: &mut Option<Secrets>) {
         Some(secrets) => secrets.next().await,
         None => std::future::pending().await,
     }
-}
-
-/// Adds the references that are missing, and sends the snapshot if it differs from the last one.
-fn send(rules: &Sender<Snapshot>, mut snapshot: Snapshot, refs: &Refs) {
-    snapshot.problems.extend(refs.missing(&snapshot.rules));
-    rules.send_if_modified(|last| {
-        let has_changed = *last != snapshot;
-        if has_changed {
-            *last = snapshot;
-        }
-        has_changed
-    });
-}
-
-/// Looks again for missing references, and sends the last snapshot with the new result.
-fn update_missing(rules: &Sender<Snapshot>, refs: &Refs) {
-    let mut snapshot = rules.borrow().clone();
-    snapshot.problems.retain(|p| !super::refs::MISSING_REASONS.contains(&p.reason));
-    send(rules, snapshot, refs);
 }
 
 fn pauses() -> watcher::ExponentialBackoff {

@@ -2,6 +2,7 @@
 //! which test covers which field.
 mod brokers;
 pub mod kubernetes;
+mod many_rules;
 mod peers;
 mod policy_warnings;
 mod postgres;

@@ -2,7 +2,8 @@
 use crate::sources::{code_lines, read_all_sources};
 
 /// What `bin/release-check` provides, each in one of its steps.
-const RELEASE_NEEDS: [&str; 4] = ["Ceph", "Kubernetes", "OpenTofu's AWS provider", "an older binary"];
+const RELEASE_NEEDS: [&str; 5] =
+    ["Ceph", "Kubernetes", "OpenTofu's AWS provider", "an older binary", "etcd and kube-apiserver"];
 /// Calls that need a program which the README does not ask for.
 const TOOL_CALLS: [&str; 7] =
     ["Minio::start", "Mc::new(", ".mc()", "moto()", " ceph(", " tool(\"", "postgres::Server::start"];

@@ -1,6 +1,6 @@
 //! Lets a peer write to a bucket by adding an entry (a grant) to `inbound` in its Peer manifest. The manifest is edited
 //! as text, which preserves its comments and field order.
-use crate::document::{self, Node, Value};
+use crate::document::{self, Node, Value, section};
 use crate::setup::documents::scalar;
 use serde_json::Value as Json;
 
@@ -13,6 +13,18 @@ pub fn entry(bucket: &str, version_deletes: bool) -> String {
 /// Returns the Peer manifest with an `inbound` entry for `bucket`, which replaces an entry generated earlier for that
 /// bucket. Returns `None` if the text cannot be edited safely.
 pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
+    let mut sections: Vec<&str> = section::split(text).iter().map(|section| section.text).collect();
+    let has_peer = |text: &&str| {
+        super::has_word(text, "Peer")
+            && document::parse(text).is_ok_and(|nodes| nodes.iter().any(|it| is_peer(it, peer)))
+    };
+    let index = sections.iter().position(has_peer)?;
+    let edited = put_in_section(sections[index], peer, bucket, version_deletes)?;
+    sections[index] = &edited;
+    Some(sections.concat())
+}
+
+fn put_in_section(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
     let before = document::parse(text).ok()?;
     let index = before.iter().position(|node| is_peer(node, peer))?;
     let replicator = before[index].get("spec")?.get("replicator")?;

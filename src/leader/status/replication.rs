@@ -249,8 +249,17 @@ impl View<'_> {
 
     /// The status of a rule.
     pub(crate) fn rule_status(&self, object: &Object, causes: &Causes) -> ReplicationRuleStatus {
+        self.status_with_links(object, self.report.links.iter().filter(|l| l.rule == object.name).collect(), causes)
+    }
+
+    /// The status of a rule with these links. `leader/unsettled.rs` must hash everything that it depends on.
+    pub(crate) fn status_with_links(
+        &self,
+        object: &Object,
+        mut links: Vec<&LinkReport>,
+        causes: &Causes,
+    ) -> ReplicationRuleStatus {
         let rule = self.rules.rules.get(&object.name);
-        let mut links: Vec<&LinkReport> = self.report.links.iter().filter(|l| l.rule == object.name).collect();
         links.sort_by(|a, b| a.peer.cmp(&b.peer));
         let mut all = self.documents(object);
         if let Some((link, word)) = links.iter().find_map(|l| Some((l, l.blocked_reason.as_ref()?)))

@@ -129,8 +129,8 @@ impl LiveLinks {
     /// this check, this site would reject them and they would stay parked at the peer until an operator retries them.
     pub(super) async fn accepts(&self, peer: &PeerDoc, id: &str, link: &LiveLink) -> Result<(), String> {
         let (site, bucket) = (&self.site_id, &link.to);
-        let grant = peer.inbound.iter().find(|grant| grant.bucket == *bucket);
-        let grant = grant
+        let grant = peer
+            .grant(bucket)
             .ok_or_else(|| format!("Peer {} at site {site} has no inbound grant for bucket {bucket}", peer.name))?;
         if !place(&link.prefix, id).starts_with(&grant.prefix) {
             let (peer, granted) = (&peer.name, &grant.prefix);

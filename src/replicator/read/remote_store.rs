@@ -1,6 +1,7 @@
 //! Proxies reads for a store that runs in another process: long-polls the store for read requests, forwards them to
 //! peers and returns the results. It keeps no state, so it selects a peer again for each byte range.
 use super::neighbour::Neighbours;
+use crate::replicator::grants::local_buckets;
 use crate::store::{Error, RemoteAnswer, RemoteRead, Store};
 use futures::StreamExt;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use storage_engine::object::Neighbour;
 use storage_engine::worker::{self, Worker};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Questions answered at once; further ones wait at the store.
 const AT_ONCE: usize = 64;
@@ -29,6 +30,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
     // The store may still remember what an earlier process told it, and may forget it between sessions.
     let mut told_incomplete = None;
     let worker = Worker::start("proxied-reads");
+    let mut patterns = PatternExpander::default();
     neighbours.attached().await;
     loop {
         while let Some(answered) = under_way.try_join_next() {
@@ -37,6 +39,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
             }
         }
         let (buckets, is_incomplete) = (neighbours.buckets(), neighbours.is_incomplete());
+        let buckets = patterns.expand(&*store, buckets).await;
         if buckets.is_empty() && told_incomplete == Some((store.session(), is_incomplete)) {
             worker.wait("no rule reads from peers");
             sleep(PAUSE).await;
@@ -57,6 +60,32 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
             Some(None) => told_incomplete = Some((store.session(), is_incomplete)),
             None => sleep(RETRY_PAUSE).await,
         }
+    }
+}
+
+/// Replaces patterns with bucket names, because the store knows no patterns.
+#[derive(Default)]
+struct PatternExpander {
+    local: Vec<String>,
+    listed_at: Option<Instant>,
+}
+
+impl PatternExpander {
+    /// Adds all local buckets if there is a pattern. The grant is checked for each read.
+    async fn expand(&mut self, store: &dyn Store, mut buckets: Vec<String>) -> Vec<String> {
+        if buckets.extract_if(.., |bucket| bucket.ends_with('*')).count() == 0 {
+            return buckets;
+        }
+        // If the store does not answer, the request for reads fails too, and reports it.
+        if self.listed_at.is_none_or(|at| at.elapsed() >= WAIT)
+            && let Ok(local) = local_buckets(store).await
+        {
+            *self = PatternExpander { local, listed_at: Some(Instant::now()) };
+        }
+        buckets.extend_from_slice(&self.local);
+        buckets.sort_unstable();
+        buckets.dedup();
+        buckets
     }
 }
 

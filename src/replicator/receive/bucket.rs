@@ -13,10 +13,11 @@ use storage_engine::s3::check_document;
 
 /// Merges any bucket configuration that `peer` sent, and returns the bucket's settings.
 pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: BucketAsk) -> Answer {
-    let Some(doc) = receive.rules.borrow().rules.peers.get(peer).cloned() else {
-        return Answer::Refused(format!("Peer {peer} no longer exists at the receiving site"));
+    let doc = match receive.peer_for(peer, &ask.bucket).await {
+        Ok(Some(doc)) => doc,
+        Ok(None) => return Answer::Refused(format!("Peer {peer} no longer exists at the receiving site")),
+        Err(error) => return Answer::Unavailable(error.to_string()),
     };
-    let doc = receive.drills.granting(doc, &ask.bucket);
     if doc.suspend {
         return Answer::Unavailable(Refusal::Suspended.to_string());
     }

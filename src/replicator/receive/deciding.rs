@@ -4,7 +4,6 @@ use crate::link::{Reason, Why};
 use crate::peer::frame::reconcile::Answer;
 use crate::peer::frame::roles::RoleNews;
 use crate::peer::{Ack, Incoming};
-use crate::rule::Grant;
 use crate::store::Error;
 use storage_engine::object::coordination::{Outcome, Reply, Request, RoleView, Terms};
 use storage_engine::version::Version;
@@ -12,20 +11,18 @@ use storage_engine::version::Version;
 impl SiteReceiver {
     /// Passes a peer's views to the store, and returns this site's. A peer learns only of prefixes that it may write.
     pub(super) async fn exchange_roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
-        let doc = self.rules.borrow().rules.peers.get(peer).cloned();
-        let Some(doc) = doc.filter(|doc| !doc.suspend) else {
+        if self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend) {
             return Answer::Unavailable("the receiving site has suspended this peer".into());
-        };
+        }
         let mut views = Vec::new();
         for RoleNews { link, bucket, prefix, view } in news {
             if self.drills.is_refused(peer, &link, &bucket) {
                 return Answer::Unavailable("disconnected by a failover drill".into());
             }
-            let covers = |grant: &Grant| grant.bucket == bucket && prefix.starts_with(&grant.prefix);
-            let heard = match doc.inbound.iter().any(covers) {
-                true => self.hear(site, (bucket, prefix), view).await,
-                false => Ok(None),
-            };
+            // A bucket whose grant is unknown gets no view, so that it does not hold up the others.
+            let doc = self.peer_for(peer, &bucket).await.ok().flatten();
+            let is_granted = doc.is_some_and(|doc| doc.inbound.iter().any(|grant| prefix.starts_with(&grant.prefix)));
+            let heard = if is_granted { self.hear(site, (bucket, prefix), view).await } else { Ok(None) };
             match heard {
                 Ok(view) => views.push(view),
                 Err(error) => return Answer::Unavailable(error.to_string()),
@@ -48,7 +45,7 @@ impl SiteReceiver {
     /// Has the store decide a write that a peer forwards. It needs the same grant as a replicated version.
     pub(super) async fn decide_forwarded(&self, incoming: Incoming, terms: Terms) -> Ack {
         let Incoming { site, peer, link, bucket, version, body, traceparent, .. } = incoming;
-        if let Err(ack) = self.check(&peer, &link, &bucket, &version, false) {
+        if let Err(ack) = self.check(&peer, &link, &bucket, &version, false).await {
             if let Ack::Refused(why) = &ack {
                 self.count_refused(&peer, &bucket, "grant", &why.message);
             }
@@ -69,8 +66,11 @@ impl SiteReceiver {
     /// Holds back the conditional writes of a site that has not learned of a forced takeover yet. An acknowledgement could
     /// make that site confirm a write to its client.
     pub(super) async fn check_not_deposed(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
-        let has_deciding_site =
-            || self.rules.borrow().rules.rules.values().any(|it| it.deciding_site.is_some() && it.bucket == bucket);
+        let has_deciding_site = || {
+            self.drills
+                .grants
+                .read(&self.rules, |set, index| index.rules(set, bucket).any(|it| it.deciding_site.is_some()))
+        };
         if !version.birth.as_ref().is_some_and(|birth| birth.is_conditional()) || !has_deciding_site() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! Checks that a peer may run failover drills with this site, and passes its steps on to `replicator/drill/answer.rs`.
 use super::SiteReceiver;
-use crate::peer::frame::drill::{DrillAsk, DrillState};
+use crate::peer::frame::drill::{Act, DrillAsk, DrillState};
 use crate::peer::frame::reconcile::Answer;
 use crate::rule::allow::Refusal;
 use crate::telemetry::metrics::RefusedLabels;
@@ -13,8 +13,8 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
         tracing::warn!(peer, drill = ask.id, why, "Rejected a drill step requested by a peer.");
         Answer::Refused(why)
     };
-    let doc = receive.rules.borrow().rules.peers.get(peer).cloned();
-    let doc = match doc {
+    let doc = receive.rules.borrow().rules.peers.get(peer).map(|doc| doc.without_grants());
+    let mut doc = match doc {
         Some(doc) if doc.suspend => return Answer::Unavailable(Refusal::Suspended.to_string()),
         Some(doc) if doc.drills => doc,
         Some(_) => {
@@ -22,6 +22,14 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
         }
         None => return refused(format!("Peer {peer} no longer exists at the remote site")),
     };
+    if let Act::Stage { links, .. } = &ask.act {
+        for link in links {
+            match receive.peer_for(peer, &link.to).await {
+                Ok(granted) => doc.inbound.extend(granted.into_iter().flat_map(|granted| granted.inbound)),
+                Err(error) => return Answer::Unavailable(error.to_string()),
+            }
+        }
+    }
     let Some(handler) = receive.drills.handler() else {
         return refused("drills are not enabled in the remote replicator process".into());
     };

@@ -1,5 +1,6 @@
 //! A cancel-safe background task that removes the chunks of abandoned large transfers. An interrupted transfer normally
 //! resumes within minutes; one that is interrupted for days starts again from the beginning.
+use crate::replicator::grants::local_buckets;
 use crate::rule::watch_directory::Snapshot;
 use crate::store::{Error, Store};
 use std::collections::BTreeSet;
@@ -21,13 +22,21 @@ pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clo
         tokio::time::sleep(EVERY).await;
         let Some(pieces) = store.pieces() else { return worker.finish() };
         let inbound = |snapshot: &Snapshot| -> BTreeSet<String> {
-            let grants = snapshot.rules.peers.values().flat_map(|peer| &peer.inbound);
+            let grants =
+                snapshot.rules.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
             let imports = snapshot.rules.rules.values().filter(|rule| rule.is_import()).map(|rule| rule.bucket.clone());
             let migrated = snapshot.rules.migrations.values().flat_map(|migration| migration.buckets.keys().cloned());
             grants.map(|grant| grant.bucket.clone()).chain(imports).chain(migrated).collect()
         };
-        let buckets = inbound(&rules.borrow());
+        let mut buckets = inbound(&rules.borrow());
+        let has_patterns = rules.borrow().rules.peers.values().any(|peer| peer.has_patterns());
         let remove = async {
+            if has_patterns {
+                match local_buckets(&*store).await {
+                    Ok(all) => buckets.extend(all),
+                    Err(e) => worker::fail("Cannot list the buckets to remove stale chunks; will retry.", e),
+                }
+            }
             for bucket in buckets {
                 let before = clock.now_millis().saturating_sub(AGE_MAX_MS);
                 match pieces.forget_pieces(&bucket, before).await {

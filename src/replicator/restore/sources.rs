@@ -35,8 +35,8 @@ pub(super) fn of(
             sources.push(source);
         }
     }
-    let covers = |grant: &Grant| grant.bucket == bucket && key.starts_with(&grant.prefix);
-    for peer in rules.peers.values().filter(|peer| peer.inbound.iter().any(covers)) {
+    let covers = |grant: &Grant| key.starts_with(&grant.prefix);
+    for peer in rules.peers.values().filter(|peer| peer.grant(bucket).is_some_and(covers)) {
         if sources.iter().all(|source| source.peer != peer.name) {
             let is_paused = is_site_suspended || peer.suspend;
             sources.push(Source { peer: peer.name.clone(), bucket: bucket.into(), is_sender: true, is_paused });

@@ -5,6 +5,7 @@
 use crate::document::Node;
 use crate::drill::Plan;
 use crate::rule::accept::{Doc, has_ip_host, parse_duration};
+use crate::rule::index::Index;
 use crate::rule::resource::drill::{DrillScope, FailoverDrillSpec};
 use crate::rule::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::rule::resource::replication_rule::Brake;
@@ -26,7 +27,7 @@ fn select<const N: usize>(rows: [(bool, &'static str, &str); N]) -> Vec<Warning>
 
 /// Returns warnings for the fields of a Site, Peer, ReplicationRule or StoreUser that have no effect. `node` is the resource
 /// as it was written.
-pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet) -> Vec<Warning> {
+pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Index) -> Vec<Warning> {
     match value {
         Doc::Site(SiteDoc { external: Some(store), .. }) => select([(
             !store.path_style && has_ip_host(&store.endpoint),
@@ -53,7 +54,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet) -> Vec<Warn
                 "no rule names this Peer as its source; remove the field",
             ),
         ]),
-        Doc::Rule(rule) => in_rule(rule, rules),
+        Doc::Rule(rule) => in_rule(rule, rules, index),
         Doc::User(user) => {
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
         }
@@ -66,10 +67,9 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet) -> Vec<Warn
     }
 }
 
-fn in_rule(rule: &Rule, rules: &RuleSet) -> Vec<Warning> {
+fn in_rule(rule: &Rule, rules: &RuleSet, index: &Index) -> Vec<Warning> {
     let is_only_to_s3 = rule.destinations.iter().all(|destination| rules.foreign.contains_key(&destination.peer));
-    let is_writable_by_peer =
-        rules.peers.values().flat_map(|peer| &peer.inbound).any(|grant| grant.bucket == rule.bucket);
+    let is_writable_by_peer = index.is_granted(rules, &rule.bucket);
     select([
         (
             rule.active_active && !is_writable_by_peer,

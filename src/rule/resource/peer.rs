@@ -35,12 +35,16 @@ pub struct PeerTls {
     #[x_kube(validation = Rule::new("self.all(i, i.startsWith('spiffe://'))").message("identities must be spiffe:// URIs"))]
     pub identities: Vec<String>,
 }
-/// A grant that lets the peer write to one local bucket. Writes to buckets without a grant are refused.
+/// A grant that lets the peer write to local buckets. Writes to buckets without a grant are refused.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Inbound {
-    /// Local bucket that the peer may write to, unique in this list.
-    #[schemars(length(min = 3, max = 63), regex(pattern = r"^[a-z0-9][a-z0-9.-]*[a-z0-9]$"))]
+    /// Local bucket that the peer may write to, or a pattern that ends in `*`, such as `team-*`. Unique in this list. The
+    /// entry with a bucket's name applies, or else the longest pattern. Patterns skip the audit bucket and those of drills.
+    #[schemars(
+        length(min = 1, max = 63),
+        regex(pattern = r"^([a-z0-9][a-z0-9.-]+[a-z0-9]|([a-z0-9][a-z0-9.-]*)?\*)$")
+    )]
     pub bucket: String,
     /// Limits the grant to keys with this prefix. Default: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +87,7 @@ pub struct ReplicatorPeer {
     pub tls: PeerTls,
     /// Grants that let the peer write to local buckets. Default: none; the peer may write nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 1024))]
+    #[schemars(length(max = crate::rule::GRANTS_MAX))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["bucket"]))]
     pub inbound: Vec<Inbound>,
     /// Allows the peer to run failover drills that involve this site. Default: Disabled.

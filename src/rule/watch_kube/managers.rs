@@ -1,7 +1,7 @@
 //! Lists the resources at an API server, and tells from their metadata who manages them.
 use super::Object;
 use super::cluster::{Cluster, chain};
-use kube::api::{ListParams, ObjectMeta};
+use kube::api::{DynamicObject, ListParams, ObjectMeta};
 use std::time::Duration;
 
 /// How long one list request may take. A person is waiting for the answer.
@@ -26,12 +26,31 @@ const EDITORS: [&str; 4] = ["unknown", "before-first-apply", "kubectl-edit", "ku
 /// # Errors
 /// The API server is unavailable or refuses the request.
 pub async fn list(cluster: &Cluster, kind: &'static str) -> Result<Vec<(Option<String>, Object)>, String> {
-    let objects = tokio::time::timeout(LIST_TIMEOUT, cluster.api(kind).list(&ListParams::default()))
-        .await
-        .map_err(|_| format!("cannot list the {kind} resources: the API server did not answer"))?
-        .map_err(|error| format!("cannot list the {kind} resources: {}", chain(&error)))?;
-    let existing = objects.into_iter().filter(|object| object.metadata.deletion_timestamp.is_none());
-    Ok(existing.map(|object| (manager(&object.metadata), Object::of(kind, object))).collect())
+    let existing = |object: DynamicObject| {
+        object.metadata.deletion_timestamp.is_none().then(|| (manager(&object.metadata), Object::of(kind, object)))
+    };
+    list_in_pages(cluster, kind, existing).await
+}
+
+/// Lists the resources of a kind, and returns what `keep` makes of each. Only one page of whole objects is in memory.
+pub(super) async fn list_in_pages<T>(
+    cluster: &Cluster,
+    kind: &str,
+    keep: impl Fn(DynamicObject) -> Option<T>,
+) -> Result<Vec<T>, String> {
+    let mut kept = Vec::new();
+    let mut params = ListParams::default().limit(super::PAGE);
+    loop {
+        let page = tokio::time::timeout(LIST_TIMEOUT, cluster.api(kind).list(&params))
+            .await
+            .map_err(|_| format!("cannot list the {kind} resources: the API server did not answer"))?
+            .map_err(|error| format!("cannot list the {kind} resources: {}", chain(&error)))?;
+        kept.extend(page.items.into_iter().filter_map(&keep));
+        match page.metadata.continue_.filter(|token| !token.is_empty()) {
+            Some(token) => params = params.continue_token(&token),
+            None => return Ok(kept),
+        }
+    }
 }
 
 fn manager(metadata: &ObjectMeta) -> Option<String> {

@@ -4,7 +4,7 @@ use super::secrets;
 use crate::rule::refs::Refs;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams};
 use serde_json::{Value as Json, json};
 
 /// The ConfigMap that holds the CA of each joined peer. The manifests create it empty.
@@ -44,8 +44,17 @@ impl Cluster {
     /// # Errors
     /// Fails if the server is unavailable.
     pub async fn specs(&self, kind: &str) -> Result<Vec<(String, Json)>, String> {
-        let all = self.api(kind).list(&ListParams::default()).await.map_err(said)?;
-        Ok(all.into_iter().map(|mut o| (o.metadata.name.unwrap_or_default(), o.data["spec"].take())).collect())
+        let spec = |mut o: DynamicObject| Some((o.metadata.name.unwrap_or_default(), o.data["spec"].take()));
+        super::managers::list_in_pages(self, kind, spec).await
+    }
+
+    /// Returns the spec of one resource, or `None` if it does not exist.
+    pub(crate) async fn spec(&self, kind: &str, name: &str) -> Result<Option<Json>, String> {
+        match self.api(kind).get(name).await {
+            Ok(mut object) => Ok(Some(object.data["spec"].take())),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+            Err(error) => Err(said(error)),
+        }
     }
 
     /// Adds an entry to the list at `path` of a resource.

@@ -26,6 +26,9 @@ use settings::{
 };
 use std::collections::BTreeMap;
 
+/// The number of buckets whose inventory configurations are read concurrently.
+const READS_AT_ONCE: usize = 32;
+
 /// Answers [`ProvisionRequest`]s.
 pub struct Provisioner {
     pub(in crate::s3) handler: S3Handler,
@@ -42,7 +45,11 @@ impl Provisioner {
     pub async fn answer(&self, request: ProvisionRequest) -> Result<ProvisionAnswer, Error> {
         let mut answer = ProvisionAnswer::default();
         match request {
-            ProvisionRequest::Describe { bucket } => answer.settings = self.describe(&bucket).await?,
+            ProvisionRequest::Describe { bucket } => {
+                answer.settings = self.describe(&bucket).await?;
+                answer.reserved = self.reserved(&[]).await?;
+                answer.buckets = vec![bucket];
+            }
             ProvisionRequest::List => {
                 answer.buckets = self.handler.objects.buckets().await?.into_iter().map(|bucket| bucket.name).collect();
                 answer.reserved = self.reserved(&answer.buckets).await?;
@@ -116,15 +123,21 @@ impl Provisioner {
 
     async fn reserved(&self, buckets: &[String]) -> Result<BTreeMap<String, String>, Error> {
         let mut reserved = BTreeMap::new();
-        for bucket in buckets {
-            let text = match self.handler.objects.bucket_document(bucket, DocumentKind::Inventories).await {
-                Err(Error::NoSuchBucket(_)) => continue,
-                text => text?,
-            };
-            let destinations = inventory::destinations(text.as_deref());
-            reserved.extend(destinations.into_iter().map(|name| (name, "inventory reports".to_owned())));
+        for batch in buckets.chunks(READS_AT_ONCE) {
+            let mut reads = Vec::new();
+            for bucket in batch {
+                reads.push(self.handler.objects.bucket_document(bucket, DocumentKind::Inventories));
+            }
+            for text in futures::future::join_all(reads).await {
+                let text = match text {
+                    Err(Error::NoSuchBucket(_)) => continue,
+                    text => text?,
+                };
+                let destinations = inventory::destinations(text.as_deref());
+                reserved.extend(destinations.into_iter().map(|name| (name, "inventory reports".to_owned())));
+            }
         }
-        reserved.extend(self.audit_bucket.clone().map(|name| (name, "the audit log".to_owned())));
+        reserved.extend(self.audit_bucket.clone().map(|name| (name, settings::AUDIT_PURPOSE.to_owned())));
         Ok(reserved)
     }
 

@@ -162,7 +162,8 @@ pub struct Fingerprint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProvisionRequest {
-    /// Reads the settings of a bucket, returned in [`ProvisionAnswer::settings`].
+    /// Reads the settings of a bucket, returned in [`ProvisionAnswer::settings`]. The answer also repeats the name in
+    /// `buckets`, and has the audit bucket in `reserved`. Earlier releases leave both empty.
     Describe { bucket: String },
     /// Lists the buckets, returned in [`ProvisionAnswer::buckets`] and [`ProvisionAnswer::reserved`].
     List,
@@ -174,6 +175,9 @@ pub enum ProvisionRequest {
     /// Reads salted digests of the store's accounts and keys, returned in [`ProvisionAnswer::fingerprints`].
     Fingerprints { salt: String },
 }
+
+/// The description of the audit bucket in [`ProvisionAnswer::reserved`].
+pub const AUDIT_PURPOSE: &str = "the audit log";
 
 /// The answer to a [`ProvisionRequest`]; only the requested fields are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,83 @@
+//! Exchanges the settings of many buckets in one request, for the failover readiness check.
+use super::decide::with_texts;
+use super::error::Error;
+use super::message::Answer;
+use super::side::{Remote, Side};
+use super::{Joining, is_unknown_question, read};
+use crate::rule::PeerDoc;
+use crate::rule::index::Index;
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use storage_engine::s3::provision::settings::BucketSettings;
+
+/// The maximum number of buckets in one request.
+pub(super) const BUCKETS_MAX: usize = 1_000;
+/// The number of buckets whose settings are read from the local store concurrently.
+const READS_AT_ONCE: usize = 16;
+/// The number of concurrent requests to an earlier release, which needs one for each bucket.
+const REQUESTS_AT_ONCE: usize = 4;
+
+/// The request. Its response has one [`Remote`] per bucket, with nothing but the bucket's settings.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    describe_buckets: Vec<String>,
+}
+
+impl Joining {
+    /// Returns the settings of local buckets, in order.
+    pub(super) async fn all_settings(&self, buckets: Vec<String>) -> Result<Vec<Option<BucketSettings>>, Error> {
+        let reads = stream::iter(buckets).map(|bucket: String| async move { self.settings(&bucket).await });
+        reads.buffered(READS_AT_ONCE).boxed().try_collect().await
+    }
+
+    /// Returns the settings of a peer's buckets, in order.
+    pub(super) async fn remote_settings(&self, peer: &PeerDoc, buckets: Vec<String>) -> Result<Vec<Remote>, Error> {
+        let request = serde_json::to_vec(&Request { describe_buckets: buckets.clone() }).map_err(Error::unavailable)?;
+        let answer = self.exchange(peer, request).await?;
+        if is_unknown_question(&answer) {
+            let sides =
+                stream::iter(buckets).map(|bucket: String| async move { self.remote_side(peer, &bucket).await });
+            return Ok(sides.buffered(REQUESTS_AT_ONCE).boxed().collect().await);
+        }
+        let sides = serde_json::from_slice::<Vec<Remote>>(&answer).ok().filter(|sides| sides.len() == buckets.len());
+        sides.ok_or_else(|| read(&answer, &peer.name).err().unwrap_or_else(|| Error::unexpected_response(&peer.name)))
+    }
+
+    /// Answers a peer's request for the settings of many buckets. Returns `None` for any other request.
+    pub(super) async fn answer_about_buckets(&self, peer: &str, question: &[u8]) -> Option<Vec<u8>> {
+        let request: Request = serde_json::from_slice(question).ok()?;
+        match self.describe_buckets(peer, request.describe_buckets).await {
+            Ok(sides) => serde_json::to_vec(&sides).ok(),
+            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
+        }
+    }
+
+    /// Describes those of `buckets` that the peer may write to or that a rule sends to it.
+    async fn describe_buckets(&self, peer: &str, buckets: Vec<String>) -> Result<Vec<Remote>, Error> {
+        if buckets.len() > BUCKETS_MAX {
+            return Err(Error::Invalid(format!("a request may name at most {BUCKETS_MAX} buckets")));
+        }
+        let set = self.rules.borrow().rules.clone();
+        let index = Index::of(&set);
+        let audit = self.audit_bucket().await?;
+        let mut shared = Vec::new();
+        for (position, bucket) in buckets.iter().enumerate() {
+            let is_granted = match set.peers.get(peer).and_then(|doc| index.grant(doc, bucket)) {
+                Some(grant) => !grant.is_pattern() || !audit.may_be(&*self.store, bucket).await?,
+                None => false,
+            };
+            if is_granted || index.subset(&set, bucket).links_of(&self.site).any(|(_, to)| to.peer == peer) {
+                shared.push(position);
+            }
+        }
+        let names: Vec<String> = shared.iter().map(|position| buckets[*position].clone()).collect();
+        let settings = self.all_settings(names).await?;
+        let mut sides = vec![Remote::Unshared; buckets.len()];
+        for (position, settings) in shared.into_iter().zip(settings) {
+            let bucket = settings.map(|settings| with_texts(&settings, &BTreeSet::new()));
+            sides[position] = Remote::Shared(Box::new(Side { bucket, ..Side::default() }));
+        }
+        Ok(sides)
+    }
+}

@@ -1,0 +1,113 @@
+//! Selects the rules whose status must be computed, so that an idle rule costs the controller only a hash of its inputs.
+//! This module uses no I/O.
+use super::status::replication::View;
+use crate::report::LinkReport;
+use crate::report::cause::Causes;
+use crate::rule::watch_kube::{Object, ObjectId, Objects};
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// The maximum number of rule statuses that one pass computes. An API server takes about a second to store as many.
+const BATCH: usize = 512;
+
+/// Remembers what the status of each rule was last computed from.
+#[derive(Default)]
+pub(super) struct Unsettled {
+    /// By the rule's UID.
+    computed: HashMap<String, Computed>,
+    pass: u64,
+    /// Whether the last pass left out rules because its batch was full.
+    pub has_more: bool,
+}
+
+struct Computed {
+    inputs: u64,
+    generation: u64,
+    pass: u64,
+}
+
+/// The parts of the site's report that concern one rule.
+#[derive(Default)]
+struct Inputs<'a> {
+    links: Vec<&'a LinkReport>,
+    hasher: DefaultHasher,
+}
+
+impl Unsettled {
+    /// Returns the rules, each with its links, whose inputs have changed or whose last status `is_written` denies. New and
+    /// edited rules come first, and the others take turns.
+    pub fn select<'a>(
+        &mut self,
+        view: &View<'a>,
+        causes: &Causes,
+        objects: &'a Objects,
+        is_written: impl Fn(&ObjectId) -> bool,
+    ) -> Vec<(&'a Object, Vec<&'a LinkReport>)> {
+        self.pass += 1;
+        let mut by_rule = inputs_by_rule(view, causes);
+        let mut due = Vec::new();
+        let mut before = std::mem::take(&mut self.computed);
+        self.computed.reserve(before.len());
+        for (id, object) in
+            objects.iter().filter(|(id, o)| id.0 == "ReplicationRule" && !o.is_deleting && view.is_ours(o))
+        {
+            let Inputs { links, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
+            let active = view.rules.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));
+            (active, &view.report.store_error, causes.journal.as_ref().map(|it| &it.message)).hash(&mut hasher);
+            let now = Computed { inputs: hasher.finish(), generation: object.generation, pass: self.pass };
+            let last = before.remove_entry(&object.uid).filter(|(_, last)| last.generation == now.generation);
+            if last.as_ref().is_none_or(|(_, last)| last.inputs != now.inputs) || !is_written(id) {
+                due.push((last.as_ref().map(|(_, last)| last.pass), now, &**object, links));
+            }
+            self.computed.extend(last);
+        }
+        self.has_more = due.len() > BATCH;
+        due.sort_by_key(|(last_pass, ..)| *last_pass);
+        let mut selected = Vec::new();
+        for (_, now, object, links) in due.into_iter().take(BATCH) {
+            self.computed.insert(object.uid.clone(), now);
+            selected.push((object, links));
+        }
+        selected
+    }
+}
+
+fn inputs_by_rule<'a>(view: &View<'a>, causes: &Causes) -> HashMap<&'a str, Inputs<'a>> {
+    let report = view.report;
+    let mut by_rule: HashMap<&str, Inputs<'_>> = HashMap::with_capacity(view.rules.rules.len());
+    for link in &report.links {
+        let inputs = by_rule.entry(link.rule.as_str()).or_default();
+        inputs.links.push(link);
+        hash_link(link, &mut inputs.hasher);
+        let peer = report.peers.iter().find(|peer| peer.peer == link.peer);
+        peer.map(|peer| (peer.is_up, peer.last_error.is_some())).hash(&mut inputs.hasher);
+    }
+    for problem in view.problems {
+        let inputs = by_rule.entry(problem.document.rsplit('/').next().unwrap_or_default()).or_default();
+        (&problem.document, &problem.place, problem.reason, &problem.message).hash(&mut inputs.hasher);
+    }
+    for guarantee in &report.guarantees {
+        let inputs = by_rule.entry(guarantee.rule.as_str()).or_default();
+        for (kind, state) in guarantee.options() {
+            (kind, state.works, &state.reason, &state.message).hash(&mut inputs.hasher);
+        }
+    }
+    for (rule, peer) in &causes.missing_peer_buckets {
+        if let Some(inputs) = by_rule.get_mut(rule.as_str()) {
+            peer.hash(&mut inputs.hasher);
+        }
+    }
+    by_rule
+}
+
+/// Hashes every field that the status of a rule depends on, apart from the time of the measurement.
+fn hash_link(link: &LinkReport, hasher: &mut DefaultHasher) {
+    (&link.peer, &link.state, &link.last_error, &link.blocked_reason, link.suspended.is_some()).hash(hasher);
+    (link.oldest_pending, link.lag_seconds.map(f64::to_bits), link.rpo_seconds.map(f64::to_bits)).hash(hasher);
+    (link.backlog_versions, link.backlog_bytes, link.existing_versions, link.existing_unread).hash(hasher);
+    (link.retry_versions, link.parked_versions, link.clock_ahead_versions, link.braked_since).hash(hasher);
+    (link.compares, link.feed_stalls, link.is_held(), link.is_of_remade_bucket(), link.refills_peer()).hash(hasher);
+    for condition in &link.conditions {
+        (&condition.reason, &condition.message).hash(hasher);
+    }
+}

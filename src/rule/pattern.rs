@@ -1,0 +1,58 @@
+//! Bucket patterns, and the choice of the grant that applies to a bucket.
+//!
+//! A pattern is the beginning of a bucket name followed by `*`. Two patterns that match one name therefore differ in length,
+//! so the most specific one is always defined. No pattern matches the bucket of a drill. Only the store knows its audit
+//! bucket and its migrations, so `replicator/grants.rs` excludes those.
+use super::{Grant, PeerDoc};
+use crate::drill;
+
+/// Returns the entries that would match `bucket`, in order of precedence: its name, and then ever shorter patterns.
+pub(super) fn candidates(bucket: &str) -> impl Iterator<Item = String> {
+    // The name may come from a peer, so its length is bounded here, and it must not be taken for a pattern.
+    let is_name = bucket.len() <= 63 && !bucket.contains('*');
+    let lengths = if is_name && !bucket.starts_with(drill::PREFIX) { bucket.len() + 1 } else { 0 };
+    let patterns = (0..lengths).rev().filter_map(move |length| Some([bucket.get(..length)?, "*"].concat()));
+    is_name.then(|| bucket.to_owned()).into_iter().chain(patterns)
+}
+
+impl Grant {
+    /// Whether the grant names a pattern, such as `team-*`, instead of one bucket.
+    pub fn is_pattern(&self) -> bool {
+        self.bucket.ends_with('*')
+    }
+}
+
+impl PeerDoc {
+    /// Returns the grant that applies to `bucket`: the one with its name, or else the longest pattern that matches. This
+    /// searches the whole list, so frequent lookups use `rule/index.rs`.
+    pub(crate) fn grant(&self, bucket: &str) -> Option<&Grant> {
+        candidates(bucket).find_map(|entry| self.inbound.iter().find(|grant| grant.bucket == entry))
+    }
+
+    /// Whether any grant names a pattern.
+    pub(crate) fn has_patterns(&self) -> bool {
+        self.inbound.iter().any(Grant::is_pattern)
+    }
+
+    /// Returns a copy of the Peer that has only `grant`, as a grant for `bucket`.
+    pub(crate) fn narrowed(&self, bucket: &str, grant: Option<&Grant>) -> PeerDoc {
+        let inbound = grant.map(|grant| vec![Grant { bucket: bucket.into(), ..grant.clone() }]).unwrap_or_default();
+        PeerDoc { inbound, ..self.without_grants() }
+    }
+
+    /// Returns a copy of the Peer without its grants, of which there can be thousands.
+    pub(crate) fn without_grants(&self) -> PeerDoc {
+        PeerDoc {
+            name: self.name.clone(),
+            site_id: self.site_id.clone(),
+            endpoint: self.endpoint.clone(),
+            server_name: self.server_name.clone(),
+            ca: self.ca.clone(),
+            crl: self.crl.clone(),
+            client_secret: self.client_secret.clone(),
+            identities: self.identities.clone(),
+            inbound: Vec::new(),
+            ..*self
+        }
+    }
+}
