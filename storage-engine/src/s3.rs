@@ -164,21 +164,34 @@ fn builder(handler: S3Handler, domains: &Domains) -> S3ServiceBuilder {
     builder
 }
 
+type ResponseFuture<'a, Output> = futures::future::BoxFuture<'a, S3Result<S3Response<Output>>>;
+
 /// Forwards each operation to its file.
+///
+/// The methods have the signatures that `async_trait` generates. Under their lifetime bounds rustc does not cache its proofs that
+/// futures are `Send`, and would repeat them for every operation. The futures are therefore created in functions without bounds.
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $road:path;)*) => {
         const HANDLED_INPUTS: &[&str] = &[$(stringify!($input)),*];
 
-        #[async_trait::async_trait]
         impl S3 for S3Handler {
-            $(async fn $name(&self, mut request: S3Request<$input>) -> S3Result<S3Response<$output>> {
-                if let Some(call) = forward::Call::of(&mut request) {
-                    let forwarded = forward::intercept(self, call).await?;
-                    if let Some(reply) = forwarded {
-                        return Ok(forward::respond(reply));
-                    }
+            $(fn $name<'handler, 'future>(&'handler self, request: S3Request<$input>) -> ResponseFuture<'future, $output>
+            where
+                'handler: 'future,
+                Self: 'future,
+            {
+                fn run(handler: &S3Handler, mut request: S3Request<$input>) -> ResponseFuture<'_, $output> {
+                    Box::pin(async move {
+                        if let Some(call) = forward::Call::of(&mut request) {
+                            let forwarded = forward::intercept(handler, call).await?;
+                            if let Some(reply) = forwarded {
+                                return Ok(forward::respond(reply));
+                            }
+                        }
+                        $road(handler, request).await
+                    })
                 }
-                $road(self, request).await
+                run(self, request)
             })*
         }
     };
