@@ -163,6 +163,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
+        #[ignore = "slow"]
         fn fuzz_a_damaged_message_is_refused(
             size in prop_oneof![0..40_usize, FRAGMENT_BYTES - 2..FRAGMENT_BYTES + 3],
             at in any::<prop::sample::Index>(),

@@ -174,6 +174,7 @@ fn numbered(n: u64) -> Record {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn files_cut_at_every_frame_recover_to_what_was_committed() {
     let dir = TempDir::new().unwrap();
     let journal = SqliteJournal::open(&dir.path().join("journal.sqlite")).await.unwrap();

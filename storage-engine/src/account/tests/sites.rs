@@ -157,7 +157,7 @@ async fn revoke_two(accounts: &Accounts) {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: 32 MiB of accounts"]
 async fn revocations_reach_a_full_store() {
     let (fra, ams) = two().await;
     create(&fra, many("app", 3)).await;

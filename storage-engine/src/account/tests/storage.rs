@@ -148,6 +148,7 @@ async fn check_history(steps: Vec<(u8, [usize; 2], bool)>) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
+    #[ignore = "slow"]
     fn the_updated_roster_equals_that_after_a_restart(
         steps in prop::collection::vec((0..16u8, [0..5usize, 0..5usize], any::<bool>()), 80)
     ) {

@@ -557,8 +557,18 @@ fn four_drives_keep_every_promise_in_random_walks() {
     assert_eq!(walks(Setup { accepts_linger: true, ..FOUR }, 0..500, Bug::None), None);
 }
 
+#[test]
+fn the_first_walks_with_withdrawals_or_a_drive_without_a_vote_break_no_promise() {
+    for setup in [THREE, FOUR] {
+        assert_eq!(walks(Setup { has_nonvoter: true, ..setup }, 0..200, Bug::None), None);
+        assert_eq!(walks(Setup { has_nonvoter: true, accepts_linger: true, ..setup }, 0..100, Bug::None), None);
+        assert_eq!(walks(Setup { withdraws: true, ..setup }, 0..300, Bug::None), None);
+    }
+}
+
 /// Rules 11 and 23: its refusals must not count.
 #[test]
+#[ignore = "release: many seeds"]
 fn a_drive_without_a_vote_breaks_no_promise_in_random_walks() {
     for setup in [THREE, FOUR] {
         assert_eq!(walks(Setup { has_nonvoter: true, ..setup }, 0..1_500, Bug::None), None);
@@ -568,6 +578,7 @@ fn a_drive_without_a_vote_breaks_no_promise_in_random_walks() {
 
 /// Rules 31 and 32.
 #[test]
+#[ignore = "release: many seeds"]
 fn withdrawals_break_no_promise_in_random_walks() {
     for setup in [THREE, FOUR] {
         assert_eq!(walks(Setup { withdraws: true, ..setup }, 0..1_500, Bug::None), None);
