@@ -195,3 +195,47 @@ async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
     let view = View::read(&fra.s3(), &Oracle::default(), "").await;
     nothing("the site against its peer", &expected.differences(&view));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_wiped_site_gets_back_the_objects_of_many_idle_buckets() {
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);
+    let buckets: Vec<_> = (0..40).map(|n| format!("team-{n}")).collect();
+    for (site, peer) in [(fra, ams), (ams, fra)] {
+        let rules = site.dir.join("rules");
+        let rule = fs::read_to_string(rules.join("rule.yaml")).expect("read the rule");
+        rewrite(
+            &rules.join(format!("peer-{}.yaml", peer.name)),
+            "inbound:\n",
+            "inbound:\n      - {bucket: \"team-*\"}\n",
+        );
+        for bucket in &buckets {
+            let listed = format!("  buckets:\n    - {{name: {bucket}, versioning: true}}\n");
+            rewrite(&site.dir.join("site.yaml"), "  buckets:\n", &listed);
+            fs::write(rules.join(format!("{bucket}.yaml")), rule.replace(BUCKET, bucket)).expect("write a rule");
+        }
+        site.start().await;
+    }
+    let counts = async || {
+        let s3 = fra.s3();
+        let listings = futures::future::join_all(buckets.iter().map(|bucket| s3.ids(bucket, ""))).await;
+        listings.iter().map(|ids| ids.len()).collect::<Vec<_>>()
+    };
+    for site in [fra, ams] {
+        for bucket in &buckets {
+            site.s3().client.put_object().bucket(bucket).key(&site.name).send().await.expect("acked");
+        }
+    }
+    let is_sent = async || fra.status().await.is_ok_and(|report| report.is_drained()) && counts().await == [2; 40];
+    until_within("both sites have all objects", TIMEOUT, is_sent).await;
+
+    fra.stop().await;
+    fs::remove_dir_all(fra.dir.join("drives")).expect("empty the drives");
+    fra.start_anew().await;
+    until_within("the loss is noticed", TIMEOUT, async || reasons(fra).await.contains_key("DataLost")).await;
+    until_within("the resync ends", TIMEOUT, async || fra.status().await.is_ok_and(|it| it.refill.is_none())).await;
+    assert_eq!(counts().await, [2; 40]);
+    let is_clear = async || ams.status().await.is_ok_and(|it| it.links.iter().all(|link| link.conditions.is_empty()));
+    until_within("the peer's links hear of the end", Duration::from_secs(20), is_clear).await;
+}
