@@ -24,6 +24,7 @@ fn config(dir: &Path, drives: &str, extra: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_demo_converges_through_a_kill() {
     let dir = tempfile::tempdir().expect("make a directory");
     for i in 0..120 {

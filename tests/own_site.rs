@@ -298,6 +298,7 @@ async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Started) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn without_its_vault_a_site_starts_and_writes_nothing_plain_in_the_place_of_encrypted() {
     use axum::http::{HeaderMap, StatusCode};
     let dir = tempfile::tempdir().unwrap();

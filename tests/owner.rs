@@ -317,7 +317,7 @@ async fn a_job_works_whoever_pushes_the_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "release: waits for leases, and needs PostgreSQL"]
 async fn a_job_works_whoever_pushes_the_link_on_postgres() {
     let (_server, open) = on_postgres().await;
     jobs_work_at_both_owners(open).await;

@@ -121,7 +121,7 @@ async fn webhook() -> (String, Arc<Mutex<String>>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: many kills"]
 async fn roles_apart_replicate_both_ways_and_survive_each_others_death() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();

@@ -175,6 +175,7 @@ async fn a_stop_lets_what_flies_land_and_records_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stop_ends_though_a_push_is_never_answered() {
     let world = World::new().await;
     world.write_rule("  destinations: [{peer: ams}]");

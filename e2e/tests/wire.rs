@@ -66,7 +66,7 @@ fn the_first_seed_of_each_kind_passes() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "release: many seeds"]
 fn a_few_seeds_of_each_kind_pass() {
     all("sites", 4, run);
     all("lines", 4, line::run);

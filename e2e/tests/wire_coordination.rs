@@ -15,7 +15,7 @@ fn run(what: &str, seeds: u64, one: RunSeed, minimums: &[(&str, u64)]) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "release: many seeds"]
 fn conditional_writes_are_linearizable_under_faults_and_handovers() {
     let minimums = [
         ("local win", 20),
@@ -32,7 +32,7 @@ fn conditional_writes_are_linearizable_under_faults_and_handovers() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "release: many seeds"]
 fn synchronous_writes_are_at_enough_peers_when_acknowledged() {
     let minimums = [
         ("synchronous object", 20),
@@ -46,7 +46,7 @@ fn synchronous_writes_are_at_enough_peers_when_acknowledged() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "release: many seeds"]
 fn a_forced_takeover_keeps_acknowledged_writes_and_fences_the_old_site() {
     // Five seeds lose the old site in each of the five ways.
     run("takeover", 5, coordination::takeover, &[("forced takeover", 5), ("win without the old site", 5)]);

@@ -350,7 +350,7 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: many tombstones"]
 async fn scattered_deletes_do_not_rewrite_every_pack_for_each_page_of_the_log() {
     const DELETES: u64 = 1_024;
     let store = Store::start(&MemoryBay::format(4, 2));

@@ -193,7 +193,7 @@ async fn a_database_comes_back_from_its_backup() {
 
 /// Over TLS boto3 signs bodies in other ways: not at all, or with a checksum in a trailer.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs boto3"]
+#[ignore = "release: repeats a suite over TLS, and needs boto3"]
 async fn boto3_finds_it_over_tls_where_it_knows_the_ca() {
     let python = python();
     let (dir, ca) = (tempfile::tempdir().expect("a temporary directory"), Authority::new());

@@ -107,7 +107,7 @@ async fn what_is_overwritten_or_deleted_is_freed() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: 10,000 writes"]
 async fn many_keys_that_are_overwritten_again_and_again_take_no_more_space() {
     let store = Store::new();
     store.objects.create_bucket("box", Versioning::Unversioned).await.unwrap();

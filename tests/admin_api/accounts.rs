@@ -58,7 +58,7 @@ async fn the_admin_api_and_mc_apply_the_same_rules() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: 10,000 accounts"]
 async fn ten_thousand_keys_and_their_revocations_reach_a_peer_with_a_separate_store() {
     let mut pair = Pair::start().await;
     let _store = pair.split_ams("").await;

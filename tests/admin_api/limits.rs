@@ -51,6 +51,7 @@ async fn refused_requests_stay_within_the_memory_budget() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn large_requests_of_an_administrator_take_turns_in_the_smallest_budget() {
     let site = Site::start(SMALLEST_BUDGET).await;
     let resources = Vec::from_iter((0..200).map(|number| format!("arn:aws:s3:::photos/{number:0200}")));

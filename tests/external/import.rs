@@ -140,7 +140,7 @@ async fn locks_arrive_and_a_local_bucket_without_them_is_refused() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: several sites, and needs MinIO"]
 async fn imported_versions_replicate_onward_like_local_writes() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let pair = Pair::start(&minio.endpoint, "").await;

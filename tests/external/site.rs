@@ -198,7 +198,7 @@ async fn survives_kills(store: &Endpoint, options: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO and PostgreSQL"]
+#[ignore = "release: waits for leases, and needs MinIO and PostgreSQL"]
 async fn two_replicators_on_postgres_share_the_links_of_an_external_store() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let database = postgres::Server::start(&["fsync=off"]).await.expect("start PostgreSQL");

@@ -361,7 +361,7 @@ async fn minio_receives_versions() {
 }
 
 #[tokio::test]
-#[ignore = "needs moto"]
+#[ignore = "release: a slow server, and needs moto"]
 async fn moto_receives_versions() {
     let (_moto, endpoint) = moto().await;
     scenarios(&endpoint).await;

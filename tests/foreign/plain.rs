@@ -205,7 +205,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: many kills"]
 async fn killed_in_the_middle_it_sends_the_rest_and_nothing_twice() {
     let mut pair = Pair::start("AWS").await;
     for round in 0..4 {
@@ -267,7 +267,7 @@ async fn retention_and_legal_hold_stand_there_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: several sites"]
 async fn two_sites_that_see_each_other_as_s3_do_not_send_copies_back() {
     let mut pair = Pair::start("AWS").await;
     pair.ams.peer("fra", &pair.fra.s3(), "AWS");

@@ -444,7 +444,7 @@ async fn at_minio(dir: &std::path::Path) -> (Arc<StandIn>, Site) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: long retry intervals"]
 async fn what_a_target_does_not_keep_or_not_allow_yet_waits_and_arrives_once() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, fra) = at_minio(dir.path()).await;

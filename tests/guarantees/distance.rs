@@ -11,7 +11,7 @@ async fn transport(site: &Site) -> Json {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: large objects"]
 async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
     let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::OneProcess, Layout::FourNodes], json!({})).await;
     let [fra, ams] = sites.pair();

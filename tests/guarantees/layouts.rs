@@ -9,7 +9,7 @@ use isthmus::report::guarantee::PEER_TOO_OLD;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several sites under load"]
 async fn both_options_hold_with_store_and_replicator_in_separate_processes() {
     let _core = cores::reserve().await;
     let sites = Sites::start_as(&[Layout::SeparateRoles; 2], both_options()).await;

@@ -112,7 +112,7 @@ async fn editing_the_deciding_site_hands_over_once_all_sites_agree_and_fails_no_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: waits for leases"]
 async fn a_forced_takeover_fences_the_old_site_when_it_restarts() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();

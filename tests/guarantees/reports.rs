@@ -61,7 +61,7 @@ async fn a_site_loss_drill_on_a_synchronous_rule_loses_nothing_and_forces_the_ro
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: a long drill"]
 async fn a_switchover_drill_hands_the_role_over_and_takes_it_back() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
@@ -72,7 +72,7 @@ async fn a_switchover_drill_hands_the_role_over_and_takes_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: a long drill"]
 async fn a_site_loss_drill_does_not_force_the_role_of_an_asynchronous_rule() {
     let sites = Sites::start(decided_by("fra")).await;
     let report = drill(sites.pair()[0], "site-loss").await;

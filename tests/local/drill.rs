@@ -144,7 +144,7 @@ async fn holds(site: &Site, bucket: &str, key: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: a long drill"]
 async fn a_cut_in_one_direction_stops_that_one_and_lets_the_other_go_on() {
     let fleet = sites().await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };

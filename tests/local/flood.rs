@@ -104,7 +104,7 @@ async fn metric(site: &Site, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: 2,000 connections"]
 async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody() {
     let _core = cores::reserve().await;
     storage_engine::drive::descriptors::raise_limit();

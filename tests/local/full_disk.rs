@@ -61,7 +61,7 @@ async fn put(site: &Site, oracle: &Oracle, key: &str, size: usize) -> Result<(),
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
+#[ignore = "release: fills a disk under load, and needs root"]
 async fn a_full_disk_is_said_and_loses_nothing_that_was_acked() {
     let fleet = Fleet::write(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Oracle::default());

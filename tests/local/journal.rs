@@ -75,13 +75,13 @@ async fn converges_with(journal: Journal, seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several sites under load"]
 async fn a_lost_journal_loses_nothing_and_resurrects_nothing() {
     converges_with(Journal::Lost, 0x1057).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several sites under load"]
 async fn a_journal_restored_from_an_old_copy_loses_nothing_and_resurrects_nothing() {
     converges_with(Journal::Old, 0x01d).await;
 }

@@ -118,7 +118,7 @@ async fn both_ends_of_a_one_way_rule_restore_from_each_other_and_the_rest_stays_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several restarts"]
 async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_lost_version() {
     let fleet = Fleet::write_as(&["fra", "ams"], DRIVES, one_way()).await;
     let (fra, ams) = (&*fleet.sites[0], &*fleet.sites[1]);

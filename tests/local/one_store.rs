@@ -49,7 +49,7 @@ async fn acked_writes_survive_kills_under_load_and_while_recovering() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: many kills"]
 async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("an_upload_killed_in_complete", 0xc0de);

@@ -52,7 +52,7 @@ async fn retire_first_pool(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: a drain under load"]
 async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("a_replicated_store_moves_to_a_new_pool", 0x9001);

@@ -99,7 +99,7 @@ async fn refilled(fleet: &Fleet, expected: &View) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several resyncs"]
 async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journal() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);
@@ -138,7 +138,7 @@ async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several resyncs"]
 async fn a_site_set_back_to_an_older_copy_of_its_drives_gets_the_rest_back() {
     let fleet = Fleet::start(&["fra", "ams"], 4).await;
     let (fra, ams) = (&fleet.sites[0], &fleet.sites[1]);

@@ -82,7 +82,7 @@ async fn a_version_is_completed_only_while_every_peer_has_its_present_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: long retry intervals"]
 async fn a_refused_version_fails_alone_and_one_that_is_never_sent_has_no_status() {
     let fleet = sending_to(&["ams"]).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };

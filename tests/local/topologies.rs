@@ -67,7 +67,7 @@ async fn five_sites_that_all_know_each_other_converge() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: many sites under load"]
 async fn a_site_in_the_middle_relays_between_sites_without_a_link() {
     let _core = cores::reserve().await;
     let (mut rng, _replay) = Rng::of("relay", 0x3e1a);

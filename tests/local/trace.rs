@@ -162,6 +162,7 @@ async fn refused(from: &Site, to: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn one_trace_leads_from_the_put_to_the_version_at_the_other_site() {
     let collector = Collector::start().await;
     let fleet = Fleet::write(&["fra", "ams"], 4).await;

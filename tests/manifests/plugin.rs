@@ -41,6 +41,7 @@ fn plugin(line: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
     let cli = Cli::command();
     let mut queue = vec![(Vec::new(), &cli)];

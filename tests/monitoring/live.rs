@@ -200,7 +200,7 @@ async fn lag_is_what_the_client_sees(prometheus: &Prometheus, cut_at: f64, wrote
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Prometheus"]
+#[ignore = "release: a long drill, and needs Prometheus"]
 async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     let began = Instant::now();
     let fleet = sites().await;

@@ -50,7 +50,7 @@ async fn peer(dir: &Path) -> Started {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: many nodes"]
 async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

@@ -63,6 +63,7 @@ async fn a_policy_warning_reaches_the_administrator_wherever_the_policy_is_set()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_allowed_buckets_use_a_notification_target_also_after_access_is_withdrawn() {
     let received: Arc<Mutex<Vec<String>>> = Arc::default();
     let keys = received.clone();

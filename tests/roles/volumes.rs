@@ -184,7 +184,7 @@ async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several resyncs"]
 async fn a_resync_survives_the_loss_of_the_journal_and_ends_despite_a_restart() {
     let sites = Sites::start(IN_POD).await;
     sites.peer.kill().await;

@@ -139,7 +139,7 @@ async fn differences(name: &str, narrower: &[String], stores: [&Endpoint; 2], us
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs MinIO"]
+#[ignore = "release: a large matrix, and needs MinIO"]
 async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let local = Local::start(|_| {}).await;

@@ -35,7 +35,7 @@ async fn assert_guarded(store: &Store, key: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs mc"]
+#[ignore = "release: many commands, and needs mc"]
 async fn the_job_of_minios_chart_runs_twice() {
     let store = Store::start(&[]).await;
     for _ in 0..2 {
@@ -46,7 +46,7 @@ async fn the_job_of_minios_chart_runs_twice() {
 }
 
 #[tokio::test]
-#[ignore = "needs mc"]
+#[ignore = "release: many commands, and needs mc"]
 async fn the_job_of_bitnamis_chart_runs_twice() {
     let store = Store::start(&[]).await;
     let mc = store.mc().unwrap();

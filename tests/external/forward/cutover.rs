@@ -130,7 +130,7 @@ async fn paginate(rig: &Rig) -> Vec<String> {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: large objects, and needs MinIO"]
 async fn a_follower_forwards_large_bodies_and_a_takeover_breaks_the_hold() {
     let rig = Rig::start(4).await;
     let args = ["store", "move-primary", "n1", "--config", "n0.yaml"];

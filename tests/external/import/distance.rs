@@ -44,7 +44,7 @@ async fn a_distant_source_is_read_in_ranges_and_a_failed_range_does_not_restart_
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: large objects, and needs MinIO"]
 async fn a_distant_target_gets_later_parts_while_the_first_fails() {
     let minio = Minio::start_with(&[]).await;
     let proxy = Proxy::start(&minio.endpoint).await;
@@ -61,7 +61,7 @@ async fn a_distant_target_gets_later_parts_while_the_first_fails() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: large objects, and needs MinIO"]
 async fn a_busy_distant_target_gets_streamed_parts_until_it_demands_signed_ones() {
     let minio = Minio::start_with(&[]).await;
     let proxy = Proxy::start(&minio.endpoint).await;

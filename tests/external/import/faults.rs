@@ -46,7 +46,7 @@ async fn kills_and_a_lost_journal_lose_and_repeat_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: long retry intervals, and needs MinIO"]
 async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;

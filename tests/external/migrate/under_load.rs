@@ -140,7 +140,7 @@ async fn kills_and_the_cutover_lose_no_write_and_fail_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs MinIO and PostgreSQL"]
+#[ignore = "release: a migration under load, and needs MinIO and PostgreSQL"]
 async fn two_replicators_and_a_separate_store_cut_each_bucket_over_once() {
     let mut stores = Stores::without_starting_the_site().await;
     let database = test_support::postgres::Server::start(&[]).await.expect("start PostgreSQL");

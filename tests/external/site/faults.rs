@@ -45,7 +45,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: long retry intervals, and needs MinIO"]
 async fn an_unreadable_store_is_a_condition_and_deletes_nothing() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;

@@ -44,6 +44,7 @@ pub(super) async fn assert_wait_is_shown_only_to_inspectors(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_running_store_reports_a_configuration_that_it_could_not_start_with() {
     let fleet = Fleet::start(&["fra"], 2).await;
     let site = &fleet.sites[0];

@@ -126,7 +126,7 @@ fn the_chart_allows_the_same_layouts_as_the_store() {
 }
 
 #[test]
-#[ignore = "needs Helm"]
+#[ignore = "release: many renderings, and needs Helm"]
 fn an_upgrade_that_the_installed_store_cannot_follow_is_refused() {
     // This stands in for the API server.
     let lookup = r#"{{ define "isthmus.installed" }}

@@ -20,7 +20,7 @@ fn paths(prefix: &str, defaults: &Json, whole: &BTreeSet<String>) -> BTreeSet<St
 }
 
 #[test]
-#[ignore = "needs Helm"]
+#[ignore = "release: many renderings, and needs Helm"]
 fn every_value_takes_effect() {
     // These values cannot change alone. The comparison with `isthmus install` covers them.
     let mut tested = BTreeSet::from(["ha.enabled", "ha.cloudNativePG.enabled"].map(String::from));
@@ -45,7 +45,7 @@ fn every_value_takes_effect() {
 }
 
 #[test]
-#[ignore = "needs Helm"]
+#[ignore = "release: many renderings, and needs Helm"]
 fn wrong_values_are_refused_by_name() {
     let refusals: Vec<(String, String)> = serde_json::from_value(cases("refusals")).expect("pairs");
     for (values, expected) in refusals {

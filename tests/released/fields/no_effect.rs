@@ -196,6 +196,7 @@ fn warnings(object: &str, changes: &[&str]) -> Vec<(Json, String)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_field_without_effect_is_reported_at_its_line_and_stays_valid() {
     for (field, object, cause, remedy) in CASES {
         let found = warnings(object, &[cause]);

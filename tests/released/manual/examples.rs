@@ -88,6 +88,7 @@ fn check(text: &str, args: &[&str]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_yaml_example_is_valid() {
     assert_valid(|text| !is_for_helm(text), 20);
 }

@@ -60,7 +60,7 @@ async fn a_link_keeps_its_position_through_an_interrupted_conversion() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: several conversions"]
 async fn the_data_of_earlier_releases_is_intact_after_a_conversion_and_the_loss_of_a_node() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     for (name, buckets) in [("bc9dccd/fixture-v1", "/buckets"), ("e0e482e/fixture", "/sites/fra")] {

@@ -7,7 +7,7 @@ use std::fs;
 use test_support::postgres::Server;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "release: waits for leases, and needs PostgreSQL"]
 async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary() {
     let server = Server::start(&[]).await.expect("start PostgreSQL");
     let journal = format!(

@@ -148,7 +148,7 @@ async fn two_of_four_nodes_read_both_sets_and_recover_them() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: a drain under load"]
 async fn a_store_moves_to_new_nodes_while_clients_write() {
     let (mut cluster, client) = (Cluster::healthy().await, Client::default());
     client.put(cluster.s3(0), &KEYS).await;
@@ -334,7 +334,7 @@ async fn adding_a_pool_fails_no_upload() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: many nodes"]
 async fn three_pools_report_their_own_redundancy_and_two_leave_at_once() {
     let (mut cluster, client) = (Cluster::configured_as(4, 1).await, Client::default());
     cluster.configure_pool(1, Some(1)).await;

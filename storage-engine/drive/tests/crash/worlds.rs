@@ -202,7 +202,7 @@ fn overwrite() -> World {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: an exhaustive search"]
 async fn nothing_is_lost_and_nothing_returns_in_any_order() {
     for world in [deletion(1, 2), deletion(2 << 10, 2), overwrite()] {
         let states = world.explore().await.unwrap();

@@ -68,7 +68,7 @@ impl Administration for Stores {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs mc and MinIO"]
+#[ignore = "release: a large matrix, and needs mc and MinIO"]
 async fn users_and_service_accounts_may_send_the_same_requests_as_at_minio() {
     let stores = Stores::start().await;
     let site = stores.site.s3();
