@@ -43,6 +43,7 @@ pub struct AdminApi {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl AdminService for AdminApi {
     async fn answer(&self, call: AdminCall, body: AdminBody) -> Response<Bytes> {
         let result = match call.uri.path() {

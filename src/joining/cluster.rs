@@ -20,6 +20,7 @@ pub struct Objects {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Documents for Objects {
     async fn check(&self) -> Result<(), String> {
         self.cluster.check_writing().await

@@ -300,6 +300,7 @@ fn text(row: &PgRow, column: &str) -> Result<String, Error> {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Journal for PostgresJournal {
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
         if terms.at_least > EPOCH_MAX {

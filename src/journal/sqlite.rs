@@ -253,6 +253,7 @@ async fn upsert_rows(db: &mut SqliteConnection, link: i64, rows: &[Row]) -> Resu
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Journal for SqliteJournal {
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
         self.epochs().remove(link);

@@ -70,6 +70,7 @@ pub struct SiteReceiver {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Receiver for SiteReceiver {
     async fn receive(&self, mut incoming: Incoming) -> Ack {
         let traced = traced(&incoming);

@@ -44,6 +44,7 @@ impl Provisioning for Provisioner {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Client for BundledStore {
     async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
         self.0.drill(bucket, request).await
@@ -51,6 +52,7 @@ impl Client for BundledStore {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Store for BundledStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         self.0.bucket_info(name).await
@@ -175,6 +177,7 @@ impl Store for BundledStore {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Pieces for BundledStore {
     async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
         self.0.version_range(bucket, key, id, range).await

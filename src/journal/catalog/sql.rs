@@ -116,6 +116,7 @@ macro_rules! implement_catalogs {
         }
 
         #[async_trait]
+        #[isthmus_macros::outline]
         impl Catalogs for $catalogs {
             fn is_shared(&self) -> bool {
                 Self::IS_SHARED

@@ -25,6 +25,7 @@ pub(super) struct Responder {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl StepHandler for Responder {
     async fn perform(&self, peer: &PeerDoc, ask: &DrillAsk) -> Result<DrillState, String> {
         if !is_id(&ask.id) {

@@ -241,6 +241,7 @@ async fn messages<T>(
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Administration for NetworkStore {
     async fn share(&self, request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
         self.ask_json(sharing::OPERATION, request, CONNECT_TIMEOUT).await
@@ -261,6 +262,7 @@ fn lacks(operation: &str, error: &Error) -> bool {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Provisioning for NetworkStore {
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
         // Sent only once: a repeated request would find the bucket that the first one created.
@@ -274,6 +276,7 @@ impl Provisioning for NetworkStore {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Client for NetworkStore {
     async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
         match self.ask(ApiCall::Scratch { bucket: bucket.into(), request }, CONNECT_TIMEOUT).await? {
@@ -289,6 +292,7 @@ impl Client for NetworkStore {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Store for NetworkStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         match self.ask(ApiCall::Bucket { bucket: name.into() }, CONNECT_TIMEOUT).await?.0 {

@@ -47,6 +47,7 @@ impl S3Tier {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Tier for S3Tier {
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), String> {
         // The signature covers the SHA-256 of the bytes, so the endpoint verifies them.

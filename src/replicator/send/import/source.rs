@@ -83,6 +83,7 @@ fn of_source(error: Error) -> Error {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Source for Importer {
     async fn bucket(&self, _: &str) -> Result<BucketInfo, Error> {
         let bucket = self.store.bucket(&self.bucket).await?;

@@ -13,6 +13,7 @@ impl NetworkStore {
 }
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Pieces for NetworkStore {
     async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
         let (bucket, key) = (bucket.into(), key.into());

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use storage_engine::version::{Version, VersionId};
 
 #[async_trait]
+#[isthmus_macros::outline]
 impl Store for ExternalStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         ExternalStore::bucket(self, name).await
