@@ -7,7 +7,7 @@ mod grafana;
 mod live;
 mod prometheus;
 
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,14 +44,28 @@ fn name(alert: &Json) -> &str {
 #[ignore = "needs Prometheus"]
 fn promtool_takes_the_alerts_and_their_unit_tests() {
     let dir = tempfile::tempdir().expect("make a directory");
-    fs::write(dir.path().join("rules.yaml"), rules().to_string()).expect("write the rules");
+    let write = |name: &str, content: &Json| fs::write(dir.path().join(name), content.to_string()).expect("write it");
+    write("rules.yaml", &rules());
+    let alerts = alerts();
+    let mut suites = Vec::new();
     for file in TESTS {
-        fs::copy(root().join("tests/monitoring").join(file), dir.path().join(file)).expect("copy a test");
+        let mut suite: Json = serde_saphyr::from_str(&read(&format!("tests/monitoring/{file}"))).expect("it is YAML");
+        // promtool evaluates every rule at every step, so each case gets only the alerts that it names.
+        for case in suite["tests"].take().as_array().expect("cases") {
+            let text = case.to_string();
+            let named = Vec::from_iter(alerts.iter().filter(|alert| text.contains(name(alert))));
+            assert!(!named.is_empty(), "{} names no alert", case["name"]);
+            let [rules_file, suite_file] = ["rules", "case"].map(|kind| format!("{kind}-{}.yaml", suites.len()));
+            write(&rules_file, &json!({"groups": [{"name": "isthmus", "rules": named}]}));
+            suite["rule_files"] = json!([rules_file]);
+            suite["tests"] = json!([case]);
+            write(&suite_file, &suite);
+            suites.push(suite_file);
+        }
     }
-    for args in [&["check", "rules", "rules.yaml"][..], &["test", "rules", TESTS[0], TESTS[1], TESTS[2], TESTS[3]]] {
-        let said = Command::new("promtool").args(args).current_dir(dir.path()).output().expect("run promtool");
-        let text = String::from_utf8_lossy(&said.stdout) + String::from_utf8_lossy(&said.stderr);
-        assert!(said.status.success(), "promtool {args:?}:\n{text}");
+    for (verb, files) in [("check", vec!["rules.yaml".to_owned()]), ("test", suites)] {
+        let said = Command::new("promtool").args([verb, "rules"]).args(files).current_dir(dir.path()).output();
+        crate::process::ended(&said.expect("run promtool"), 0);
     }
 }
 

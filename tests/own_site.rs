@@ -9,7 +9,6 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 mod namesakes;
 mod nodes;
@@ -35,17 +34,7 @@ impl Started {
         let process = Process::new(dir, &[&["site"], args].concat()).with_short_polls();
         process.clear_log();
         process.spawn();
-        wait::until_within("the site prints how to use it", 3 * wait::DEADLINE, async || {
-            // While this site was stopped, the site of another test may have chosen one of its ports, until that test ends.
-            if process.log().contains("Address already in use") {
-                process.ended().await;
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                process.clear_log();
-                process.spawn();
-            }
-            process.log().contains("python3 -c")
-        })
-        .await;
+        until("the site prints how to use it", async || process.log().contains("python3 -c")).await;
         let log = process.log();
         let rows = log.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("   "));
         Started { process, said: rows.map(|(name, value)| (name.trim().into(), value.trim().into())).collect() }

@@ -15,6 +15,14 @@ fn run(what: &str, seeds: u64, one: RunSeed, minimums: &[(&str, u64)]) {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_first_seed_of_each_kind_passes() {
+    all("handovers", 1, coordination::handovers);
+    all("synchronous", 1, coordination::synchronous);
+    all("takeover", 1, coordination::takeover);
+}
+
+#[test]
 #[ignore = "release: many seeds"]
 fn conditional_writes_are_linearizable_under_faults_and_handovers() {
     let minimums = [

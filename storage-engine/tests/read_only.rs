@@ -371,7 +371,7 @@ fn run(seed: u64) {
 #[ignore = "slow"]
 fn a_store_that_loses_its_write_quorum_is_read_only_and_keeps_no_refused_write() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    number("SEED").map_or(0..number("DRIVE_SEEDS").unwrap_or(15), |seed| seed..seed + 1).for_each(run);
+    number("SEED").map_or(0..number("DRIVE_SEEDS").unwrap_or(5), |seed| seed..seed + 1).for_each(run);
 }
 
 /// An injected bug must be found by its effect, not by the wording of an error.

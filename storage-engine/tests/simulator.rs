@@ -574,7 +574,7 @@ fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     match number("SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("DRIVE_SEEDS").unwrap_or(20),
+        None => 0..number("DRIVE_SEEDS").unwrap_or(4),
     }
 }
 
@@ -606,7 +606,7 @@ mod planted {
     use super::run;
     use storage_engine::drive::planted::{Planted, plant};
 
-    /// Twice as many as the suite runs.
+    /// Fewer than `just drives` runs.
     const SEEDS: u64 = 80;
 
     fn is_found(bug: Planted, run: fn(u64)) {

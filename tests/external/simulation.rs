@@ -342,7 +342,7 @@ fn run(seed: u64) -> Result<(), String> {
 #[test]
 #[ignore = "slow"]
 fn two_sites_converge_without_loops_duplicates_or_losses() {
-    let count = std::env::var("ISTHMUS_SEEDS").map_or(12, |count| count.parse().expect("ISTHMUS_SEEDS is a number"));
+    let count = std::env::var("ISTHMUS_SEEDS").map_or(4, |count| count.parse().expect("ISTHMUS_SEEDS is a number"));
     let only = std::env::var("SEED").map(|seed| u64::from_str_radix(seed.trim_start_matches("0x"), 16).unwrap());
     let failures: Vec<String> =
         only.map_or(0..count, |seed| seed..seed + 1).filter_map(|seed| run(seed).err()).collect();

@@ -124,7 +124,7 @@ fn adapt(file: PathBuf, changes: &[(&str, String)]) {
 }
 
 #[tokio::test]
-#[ignore = "release: builds an image, and needs root"]
+#[ignore = "needs root"]
 async fn every_role_starts_from_the_image_as_its_pod_does() {
     let may = shell("mount --bind /tmp /tmp; id -u").output();
     assert!(

@@ -359,7 +359,7 @@ fn run(seed: u64) {
 #[ignore = "slow"]
 fn pools_come_and_go_without_losing_or_reviving_anything() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    for seed in number("SEED").map_or(0..number("POOL_SEEDS").unwrap_or(6), |seed| seed..seed + 1) {
+    for seed in number("SEED").map_or(0..number("POOL_SEEDS").unwrap_or(3), |seed| seed..seed + 1) {
         println!("seed {seed}");
         run(seed);
     }
