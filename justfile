@@ -55,6 +55,10 @@ tools *GROUPS:
 slow name="":
     python3 .ci/ignored_tests.py 'slow|needs .*' {{quote(name)}}
 
+# The long tests of the release tier, or those whose name matches: `just long manifests::chart`.
+long name="":
+    python3 .ci/ignored_tests.py --jobs 2 --timeout 3600 'release: (?!needs ).*' {{quote(name)}}
+
 # What CI runs, or some of its steps: `just ci scripts clippy`.
 ci *STEPS:
     bash .ci/run {{STEPS}}

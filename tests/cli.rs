@@ -205,7 +205,7 @@ fn the_manual_has_a_page_for_every_verb_and_says_the_exit_codes() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "release: many commands"]
 fn whoever_cannot_be_reached_is_unknown_in_every_verb_that_asks() {
     let dir = tempfile::tempdir().expect("make a directory");
     let asking: [&[&str]; 13] = [

@@ -5,13 +5,22 @@ use e2e::sim::{Bug, Options, Planted, run};
 /// As many seeds as `just world` runs: a bug that needs more would be missed there.
 const SEEDS: u64 = 2_000;
 const FIRST: u64 = 0x5eed_0000;
-/// The offsets of seeds that have found rare bugs. They are tried first, which only saves time.
-const PROMISING: [u64; 6] = [0, 1, 0x26, 0x1e, 0x87, 0xe];
+
+/// The offsets of seeds that have found a bug. They are tried first, which only saves time.
+fn promising(bug: Bug) -> &'static [u64] {
+    match bug {
+        Bug::Real(Planted::ForeignOriginTaken) => &[4],
+        Bug::Real(Planted::UnlikeTakenForEqual) => &[8],
+        Bug::Real(Planted::PrefixOfGrantIgnored) => &[0xe],
+        Bug::Real(Planted::OlderNullDropped) => &[0x1e],
+        _ => &[0, 1, 0x26, 0x1e, 0x87, 0xe],
+    }
+}
 
 fn found(bug: Bug) {
     let is_found = |seed: &u64| run(&Options { bug: Some(bug), ..Options::of(*seed) }).is_err();
-    let others = (0..SEEDS).filter(|offset| !PROMISING.contains(offset));
-    let seed = PROMISING.into_iter().chain(others).map(|offset| FIRST + offset).find(is_found);
+    let others = (0..SEEDS).filter(|offset| !promising(bug).contains(offset));
+    let seed = promising(bug).iter().copied().chain(others).map(|offset| FIRST + offset).find(is_found);
     assert!(seed.is_some(), "{bug:?} was not found within {SEEDS} seeds");
     println!("{bug:?} found by seed {:#x}", seed.unwrap_or_default());
 }

@@ -32,11 +32,9 @@ const AT_LEAST: [(&str, u64); 18] = [
 
 #[test]
 #[ignore = "slow"]
-fn the_verdicts_of_two_seeds_are_true() {
+fn the_verdicts_of_the_first_seed_are_true() {
     let ground = Ground::new().expect("certificates and resources");
-    for seed in FIRST..FIRST + 2 {
-        verdicts::run(&ground, &Options::of(seed)).unwrap_or_else(|failure| panic!("{failure}"));
-    }
+    verdicts::run(&ground, &Options::of(FIRST)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub async fn server(python: &Path) -> (Child, Endpoint) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs moto"]
+#[ignore = "release: a slow server, and needs moto"]
 async fn an_independent_server_holds_what_was_written_here() {
     let python = python();
     let (_moto, endpoint) = server(&python).await;

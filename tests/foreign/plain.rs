@@ -153,7 +153,7 @@ async fn a_default_retention_at_the_target_keeps_no_canary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: several resyncs"]
 async fn a_lost_journal_sends_nothing_twice_and_finds_every_version_again() {
     let mut pair = Pair::start("Auto").await;
     write_everything(&pair.here).await;

@@ -21,7 +21,7 @@ async fn both_options_hold_with_store_and_replicator_in_separate_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: many nodes"]
 async fn a_store_on_four_nodes_forwards_decides_and_replicates_synchronously() {
     let _core = cores::reserve().await;
     let sites = Sites::start_as(&[Layout::OneProcess, Layout::FourNodes], both_options()).await;

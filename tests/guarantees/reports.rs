@@ -41,7 +41,7 @@ async fn drill(site: &Site, kind: &str) -> Report {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: a long drill"]
 async fn a_site_loss_drill_on_a_synchronous_rule_loses_nothing_and_forces_the_role_away_and_back() {
     let sites = Sites::start(both_options()).await;
     let [fra, ams] = sites.pair();

@@ -128,7 +128,7 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: many nodes"]
 async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

@@ -188,7 +188,7 @@ async fn create_vault(owner: &Client, admin: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: several restarts"]
 async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_process() {
     let mut pair = Pair::start().await;
     write_keys(&pair.path("fra", "keys"), &["only-fra", "shared"]);

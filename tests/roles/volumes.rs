@@ -156,7 +156,7 @@ async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several restarts"]
 async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
     let sites = Sites::start(IN_POD).await;
     sites.lose_journal().await;
@@ -172,7 +172,7 @@ async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: several restarts"]
 async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
     let sites = Sites::start("store").await;
     sites.replicator.signal("-STOP").await;

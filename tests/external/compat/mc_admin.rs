@@ -76,7 +76,7 @@ async fn an_init_job_for_users_groups_and_policies_can_run_twice() {
 }
 
 #[tokio::test]
-#[ignore = "needs mc"]
+#[ignore = "release: many commands, and needs mc"]
 async fn keys_of_the_configured_administrator_and_quotas_survive_a_restart() {
     let mut store = start(&[]).await;
     let mc = store.mc().expect("mc is installed");

@@ -80,7 +80,7 @@ async fn an_unreadable_source_is_a_condition_and_deletes_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: waits for scans, and needs MinIO"]
 async fn deletes_wait_for_the_brake_and_writes_for_a_suspended_rule() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let fixture = Fixture::start(&minio.endpoint, true).await;

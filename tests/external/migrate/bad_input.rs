@@ -19,7 +19,7 @@ async fn behind_proxy() -> (Stores, Proxy) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs MinIO"]
+#[ignore = "release: many commands, and needs MinIO"]
 async fn bad_input_is_named_with_its_remedy_and_renewed_keys_take_effect() {
     let (mut stores, proxy) = behind_proxy().await;
     stores.migrate("cutover", 64, "this site has no migration").await;

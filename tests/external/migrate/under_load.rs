@@ -114,7 +114,7 @@ async fn write(control: Arc<Control>, clients: [Client; 2], bucket: &'static str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs MinIO"]
+#[ignore = "release: a migration under load, and needs MinIO"]
 async fn kills_and_the_cutover_lose_no_write_and_fail_no_request() {
     let mut stores = Stores::start().await;
     let kills: u64 = std::env::var("ISTHMUS_MIGRATE_KILLS").map_or(2, |kills| kills.parse().unwrap());

@@ -3,7 +3,7 @@ use super::pair::Pair;
 use crate::external::rig::{Fault, Minio, Proxy, get, put, read};
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "release: waits for scans, and needs MinIO"]
 async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;

@@ -209,7 +209,7 @@ fn drill(change: Json) -> Json {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
+#[ignore = "release: a long drill"]
 async fn a_drill_writes_its_workload_until_it_is_aborted_and_is_deleted_after_its_ttl() {
     let (fleet, api) = start_for_drills().await;
     let (fra, client) = (&fleet.sites[0], fleet.sites[0].s3().client);

@@ -6,7 +6,7 @@ use crate::admin_api::audit::Audit;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
+#[ignore = "release: many nodes"]
 async fn changes_through_a_follower_and_a_separate_replicator_are_audited() {
     let sites = Sites::start(false).await;
     let replicator = sites.start_replicator();

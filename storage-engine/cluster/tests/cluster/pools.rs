@@ -321,7 +321,7 @@ async fn add_a_pool_during_uploads() -> Option<[u16; 2]> {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: many nodes under load"]
 async fn adding_a_pool_fails_no_upload() {
     // A loaded machine can cause an election, which does fail uploads.
     for _ in 0..5 {

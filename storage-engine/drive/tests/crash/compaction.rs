@@ -73,7 +73,7 @@ fn overwrites(seed: &mut u64, millis: std::ops::Range<u64>) -> Vec<(String, Driv
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "release: many seeds"]
 async fn a_rebuild_does_not_miss_the_overwritten_entries_that_compaction_dropped() {
     for seed in 0..60 {
         let (drive, mut rolls) = (with_small_segments(), seed);
