@@ -55,6 +55,8 @@ pub struct SqliteJournal {
     writes: Writes,
     /// The epochs of the links that are claimed, which spare each renewal a query per link.
     epochs: std::sync::Mutex<HashMap<LinkId, u64>>,
+    /// The epochs of incoming links that are known to be durable.
+    incoming: std::sync::Mutex<HashMap<String, u64>>,
 }
 
 impl SqliteJournal {
@@ -90,6 +92,7 @@ impl SqliteJournal {
                 connection: Arc::new(Mutex::new(connection)),
                 writes: Writes::default(),
                 epochs: Default::default(),
+                incoming: Default::default(),
             }),
             Err(MigrateError::Execute(e) | MigrateError::ExecuteMigration(e, _)) => Err(with_path(e)),
             Err(other) => Err(Error::Unusable(format!("{}: {other}", path.display()))),
@@ -264,8 +267,6 @@ impl Journal for SqliteJournal {
     }
 
     async fn renew(&self, _: &str, _: u64, held: &[(LinkId, u64)], _: Duration) -> Result<Renewed, Error> {
-        // A journal that hangs must not keep leases alive.
-        drop(self.connection.lock().await);
         let mut kept = Vec::new();
         for (link, epoch) in held {
             if self.check_epoch(link, *epoch).await.is_ok() {
@@ -383,14 +384,15 @@ impl Journal for SqliteJournal {
         if epoch > EPOCH_MAX {
             return Err(Error::EpochTooHigh { epoch });
         }
-        let mut db = self.connection.lock().await;
-        let known = sqlx::query("SELECT epoch FROM inbound_epoch WHERE incoming = ?").bind(incoming);
-        let known = known.fetch_optional(&mut *db).await?.map_or(Ok(0), |row| uint(&row, "epoch"))?;
-        if known >= epoch {
-            return Ok(known);
+        let known = || self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(highest) = known().get(incoming).copied().filter(|highest| *highest >= epoch) {
+            return Ok(highest);
         }
-        drop(db);
-        self.write(Write::Epoch { incoming: incoming.into(), epoch }).await
+        let highest = self.write(Write::Epoch { incoming: incoming.into(), epoch }).await?;
+        if highest > 0 {
+            known().entry(incoming.into()).and_modify(|known| *known = highest.max(*known)).or_insert(highest);
+        }
+        Ok(highest)
     }
 
     async fn add_conflict(&self, conflict: &Conflict) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use crate::link::Record;
 use sqlx::Connection;
 use sqlx::sqlite::SqliteConnection;
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// A write that many links may make at the same time.
@@ -36,14 +37,16 @@ impl Writes {
         };
         if is_first {
             let (waiting, connection) = (self.0.clone(), connection.clone());
-            tokio::spawn(async move {
+            let committing = async move {
                 let mut db = connection.lock_owned().await;
                 let batch = std::mem::take(&mut *waiting.lock().unwrap_or_else(PoisonError::into_inner));
                 let (writes, replies): (Vec<_>, Vec<_>) = batch.into_iter().filter(|it| !it.1.is_closed()).unzip();
                 let outcomes = commit_all(&mut db, &writes).await;
                 drop(db);
                 replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| _ = reply.send(outcome));
-            });
+            };
+            // As a task, it would wait behind all busy links again after each statement.
+            tokio::task::spawn_blocking(|| Handle::current().block_on(committing));
         }
         outcome.await.unwrap_or_else(|_| Err(Error::Unavailable("the process is stopping".into())))
     }
@@ -89,11 +92,14 @@ async fn execute(db: &mut SqliteConnection, write: &Write) -> Outcome {
             return upsert_rows(db, id, &record.upserts).await.map(|()| 0);
         }
         Write::Epoch { incoming, epoch } => {
-            let query = sqlx::query_scalar(
-                "INSERT INTO inbound_epoch (incoming, epoch) VALUES (?, ?)
-                 ON CONFLICT (incoming) DO UPDATE SET epoch = max(epoch, excluded.epoch) RETURNING epoch",
-            );
-            return sql::uint(query.bind(incoming).bind(int(*epoch)).fetch_one(db).await?, "epoch");
+            let known = sqlx::query_scalar("SELECT epoch FROM inbound_epoch WHERE incoming = ?").bind(incoming);
+            let known: Option<i64> = known.fetch_optional(&mut *db).await?;
+            let known = sql::uint(known.unwrap_or(0), "epoch")?;
+            if known >= *epoch {
+                return Ok(known);
+            }
+            let query = sqlx::query("INSERT OR REPLACE INTO inbound_epoch (incoming, epoch) VALUES (?, ?)");
+            (query.bind(incoming).bind(int(*epoch)), *epoch)
         }
         Write::Spec { document, generation, spec } => {
             let query = sqlx::query(

@@ -62,6 +62,7 @@ impl RunningLink<'_> {
             }
             LinkInput::Turn(turn) => {
                 self.idle.begin_turn(turn);
+                self.idle.wake();
                 self.measures.wake();
                 return Ok(());
             }

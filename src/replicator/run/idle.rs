@@ -13,6 +13,8 @@ use tokio::time::Instant;
 /// the store report the entries of slow drives.
 const LINGER: Duration = Duration::from_secs(1);
 const SHORT_LINGER: Duration = Duration::from_millis(70);
+/// How long a link that has work keeps its turn, and so delays those that may have none.
+const TURN_MAX: Duration = Duration::from_secs(2);
 /// Even without news, a link reads its feed and repeats its progress report about this often, or less often at a large site.
 const REVISIT_MIN: Duration = Duration::from_secs(30);
 const REVISIT_PER_LINK: Duration = Duration::from_millis(200);
@@ -30,25 +32,26 @@ pub(super) struct Kept {
 pub(super) struct Idle {
     pub watch: Arc<BucketWatch>,
     pub kept: Option<Kept>,
-    changed_at: Instant,
+    changed_at: Option<Instant>,
     /// The bucket may have been deleted since it was last looked up.
     pub doubts_bucket: bool,
     /// After news that all links get, the wait for a turn to look at the store, and then the turn.
     pub queued: Option<BoxFuture<'static, Turn>>,
-    turn: Option<Turn>,
+    turn: Option<(Turn, Instant)>,
     /// A factor around 1 that keeps the links from revisiting their feeds together.
     jitter: f64,
 }
 
 impl Idle {
     pub fn new(watch: Arc<BucketWatch>, seed: u64) -> Self {
+        let changed_at = (!watch.activity.has_many_links()).then(Instant::now);
         let jitter = 0.5 + (seed % 1000) as f64 / 1000.0;
-        Idle { watch, kept: None, changed_at: Instant::now(), doubts_bucket: false, queued: None, turn: None, jitter }
+        Idle { watch, kept: None, changed_at, doubts_bucket: false, queued: None, turn: None, jitter }
     }
 
     /// Discards the kept measurement, so that the link reads and measures its feed again.
     pub fn wake(&mut self) {
-        self.changed_at = Instant::now();
+        self.changed_at = Some(Instant::now());
         self.queued = None;
         if self.kept.take().is_some() {
             self.watch.expire();
@@ -68,20 +71,20 @@ impl Idle {
     }
 
     pub fn begin_turn(&mut self, turn: Turn) {
-        self.turn = Some(turn);
-        self.wake();
+        self.turn = Some((turn, Instant::now()));
     }
 
-    /// Ends the turn, unless the store is failing: the other links would then only fail too.
-    pub fn end_turn(&mut self) {
-        self.turn.take_if(|_| self.watch.activity.mode() != Mode::Failing);
+    /// Ends the turn when the link's work is done. It keeps it while the store fails, because other links would only fail too.
+    pub fn end_turn(&mut self, has_work: bool) {
+        let is_failing = self.watch.activity.mode() == Mode::Failing;
+        self.turn.take_if(|(_, began)| !is_failing && (!has_work || began.elapsed() >= TURN_MAX));
     }
 
     /// Whether a measurement that begins now may be kept.
     pub fn is_quiet(&self) -> bool {
         let activity = &self.watch.activity;
         let linger = if activity.has_many_links() { SHORT_LINGER } else { LINGER };
-        activity.mode() == Mode::Following && self.changed_at.elapsed() >= linger
+        activity.mode() == Mode::Following && self.changed_at.is_none_or(|at| at.elapsed() >= linger)
     }
 
     /// Discards the kept measurement if the link has moved, or if it is time to revisit the feed.

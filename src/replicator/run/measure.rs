@@ -19,7 +19,7 @@ const EVERY_MIN: Duration = Duration::from_millis(100);
 const EVERY_MAX: Duration = Duration::from_millis(500);
 /// How often a link without work is measured. Its feed and its line wake it when something changes.
 const EVERY_IDLE: Duration = Duration::from_secs(1);
-/// How often a kept measurement is published while the link has work, at a large site.
+/// How often one of many links reports while it keeps its measurement, and at least while the site is overloaded.
 const KEPT_PER_LINK: Duration = Duration::from_millis(1);
 const KEPT_MAX: Duration = Duration::from_secs(4);
 /// Measuring takes at most one twentieth of the link's time, because the link waits meanwhile.
@@ -212,7 +212,7 @@ impl RunningLink<'_> {
             let holds = is_at_end.is_some() && !self.idle.doubts_bucket && measured_from == self.place.cursor;
             self.keep_measurement(at, behind.filter(|_| holds), is_at_end == Some(true), has_work);
         }
-        self.idle.end_turn();
+        self.idle.end_turn(has_work && self.place.is_intake_open);
         self.schedule_measurement(has_work, began.elapsed());
     }
 
@@ -226,7 +226,12 @@ impl RunningLink<'_> {
         };
         let measures = &mut self.measures;
         (measures.is_idle, measures.is_asleep, measures.is_requested) = (pause.is_some(), false, false);
-        measures.next_at = Instant::now() + pause.unwrap_or_else(|| pause_after(took));
+        let busy = match activity.has_many_links() {
+            // A late timer shows that the links compete for the CPU, which their transfers need more.
+            true => measures.next_at.elapsed().max(took).saturating_mul(SHARE).clamp(EVERY_MIN, KEPT_MAX),
+            false => took.saturating_mul(SHARE).clamp(EVERY_MIN, EVERY_MAX),
+        };
+        measures.next_at = Instant::now() + pause.unwrap_or(busy);
     }
 
     /// Stops publishing reports if the last one stays true for as long as the bucket does not change.
@@ -324,9 +329,4 @@ impl RunningLink<'_> {
 /// Whether anything is, or may be, waiting to be sent.
 fn has_work(report: &LinkReport) -> bool {
     report.backlog_versions != Some(0) || report.existing_versions != Some(0)
-}
-
-/// How long to wait after a measurement that took `took`.
-fn pause_after(took: Duration) -> Duration {
-    took.saturating_mul(SHARE).clamp(EVERY_MIN, EVERY_MAX)
 }

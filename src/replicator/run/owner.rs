@@ -129,7 +129,7 @@ impl Owner {
         let (route, shared) = (self.route.clone(), self.shared.clone());
         let started = match Box::pin(start(self, labels, wanted, *epoch_min)).await {
             Ok(Start::Run(mut run)) => {
-                drop(turn);
+                run.idle.begin_turn(turn);
                 run.troubles.journal_failure.send_replace(None);
                 shared.metrics.own(labels, run.route.claim.epoch);
                 route.send_replace(Some(run.route.clone()));
