@@ -100,6 +100,8 @@ fn drive_files_are_opened_by_the_drive_alone() {
         "storage-engine/src/node",
         "storage-engine/src/config",
         "storage-engine/src/durable",
+        // Spool files have no name, and are no part of a drive's format.
+        "storage-engine/src/object/set/blob/write/spool",
         "storage-engine/src/s3/security/audit",
         "storage-engine/src/worker/tests.rs",
     ];

@@ -149,8 +149,11 @@ impl<T> Ledger<T> {
         self.release(id);
         self.used_by_class[claim.class as usize] += claim.bytes;
         self.used_by_turns += if claim.is_turn { claim.bytes } else { 0 };
-        *self.used_by_user.entry(claim.user).or_default() += claim.bytes;
-        *self.used_by_client.entry(claim.client).or_default() += claim.bytes;
+        // A user with many slow transfers must still get the turns that end them.
+        if claim.class != Class::Lasting {
+            *self.used_by_user.entry(claim.user).or_default() += claim.bytes;
+            *self.used_by_client.entry(claim.client).or_default() += claim.bytes;
+        }
         self.held.insert(id, claim);
     }
 
@@ -158,8 +161,10 @@ impl<T> Ledger<T> {
         let Some(claim) = self.held.remove(&id) else { return };
         self.used_by_class[claim.class as usize] -= claim.bytes;
         self.used_by_turns -= if claim.is_turn { claim.bytes } else { 0 };
-        subtract(&mut self.used_by_user, &claim.user, claim.bytes);
-        subtract(&mut self.used_by_client, &claim.client, claim.bytes);
+        if claim.class != Class::Lasting {
+            subtract(&mut self.used_by_user, &claim.user, claim.bytes);
+            subtract(&mut self.used_by_client, &claim.client, claim.bytes);
+        }
     }
 
     /// Queues a request for memory. A request above the limit of its size class is reduced to that limit, so that it can run

@@ -3,27 +3,19 @@
 //! The file has no name, so it vanishes with its process. It is never synced, and usually ends before the kernel writes it
 //! out. Its content is encrypted with a key that exists only in memory: an encrypted object must not reach a disk as
 //! plaintext, and the authentication tags detect a disk that returns wrong bytes.
+mod directory;
+
 use crate::entropy;
 use crate::seal::DataKey;
 use crate::seal::block::{SEALED_BYTES, plain_bytes};
+use directory::Directory;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
-
-/// The most threads that the reads and writes on one hung disk can block.
-const THREADS_PER_DIRECTORY: usize = 4;
-/// How long a file operation may take.
-const IO_MAX: Duration = Duration::from_secs(15);
-/// How long a directory gets no new files after an error.
-const AVOIDED_FOR: Duration = Duration::from_secs(60);
 
 /// The directories over which spool files are spread.
 pub(crate) struct SpoolDirectories {
@@ -32,20 +24,10 @@ pub(crate) struct SpoolDirectories {
     files: Arc<Semaphore>,
 }
 
-struct Directory {
-    path: PathBuf,
-    threads: Arc<Semaphore>,
-    failed_at: Mutex<Option<Instant>>,
-}
-
 impl SpoolDirectories {
     pub(crate) fn new(paths: &[PathBuf], files_max: usize) -> Arc<Self> {
-        let directory = |path: &PathBuf| {
-            let threads = Arc::new(Semaphore::new(THREADS_PER_DIRECTORY));
-            Arc::new(Directory { path: path.clone(), threads, failed_at: Mutex::default() })
-        };
         Arc::new(SpoolDirectories {
-            directories: paths.iter().map(directory).collect(),
+            directories: paths.iter().cloned().map(Directory::new).collect(),
             next: AtomicUsize::new(0),
             files: Arc::new(Semaphore::new(files_max)),
         })
@@ -58,37 +40,12 @@ impl SpoolDirectories {
             let directory = self.directories[first.wrapping_add(offset) % self.directories.len()].clone();
             let path = directory.path.clone();
             if !directory.is_avoided()
-                && let Ok(file) = directory.run(move || tempfile::tempfile_in(path)).await
+                && let Ok(file) = directory.run(true, move || tempfile::tempfile_in(path)).await
             {
                 return Ok(Arc::new(SpoolFile { file, key: DataKey::new(entropy::secret()), directory, _permit }));
             }
         }
         Err(io::Error::other("no drive accepts a spool file"))
-    }
-}
-
-impl Directory {
-    fn is_avoided(&self) -> bool {
-        self.failed_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
-    }
-
-    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-        let running = async {
-            let thread = self.threads.clone().acquire_owned().await;
-            let work = move || {
-                let _held_until_the_end = thread;
-                work()
-            };
-            spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
-        };
-        let result = timeout(IO_MAX, running).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        if let Err(error) = &result
-            && !self.is_avoided()
-        {
-            tracing::warn!(drive = %self.path.display(), %error, "Cannot spool slow uploads on a drive; avoiding it for a minute.");
-            *self.failed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-        }
-        result
     }
 }
 
@@ -126,7 +83,8 @@ impl Spool {
         let lengths: Vec<usize> = sealed.chunks(SEALED_BYTES).map(<[u8]>::len).collect();
         let offset = self.blocks.iter().sum::<usize>() as u64;
         let directory = spool.directory.clone();
-        directory.run(move || spool.file.write_all_at(&sealed, offset)).await?;
+        // The upload may have a turn until its first write has ended.
+        directory.run(offset == 0, move || spool.file.write_all_at(&sealed, offset)).await?;
         self.blocks.extend(lengths);
         Ok(())
     }
@@ -136,7 +94,7 @@ impl Spool {
         let blocks = std::mem::take(&mut self.blocks);
         let Some(spool) = self.file.take_if(|_| !blocks.is_empty()) else { return Ok(Vec::new()) };
         let directory = spool.directory.clone();
-        directory.run(move || spool.read(&blocks, spare_bytes)).await
+        directory.run(true, move || spool.read(&blocks, spare_bytes)).await
     }
 }
 
@@ -158,11 +116,9 @@ impl SpoolFile {
 impl Drop for Spool {
     /// Closing the file deletes it, which blocks on a hung disk.
     fn drop(&mut self) {
-        let Some((spool, runtime)) = self.file.take().zip(Handle::try_current().ok()) else { return };
-        runtime.spawn(async move {
-            let thread = spool.directory.threads.clone().acquire_owned().await;
-            spawn_blocking(move || drop((spool, thread)));
-        });
+        let Some(spool) = self.file.take() else { return };
+        let directory = spool.directory.clone();
+        directory.submit(false, Box::new(move || drop(spool)));
     }
 }
 
