@@ -54,7 +54,8 @@ async fn links(args: &Args) -> Result<u8, socket::Error> {
                 [names.to_vec(), vec![output::backlog(l), existing], numbers.to_vec()].concat()
             };
             let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED", "BRAKED"];
-            say!("{headline}\n\n{}", long_list::links(args.request.output, &head, &links, row));
+            say!("{headline}\n");
+            say_all!(long_list::links(args.request.output, &head, &links, row) + "\n");
         }
     }
     Ok(code)

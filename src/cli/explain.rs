@@ -97,7 +97,8 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
                 [names.to_vec(), vec![output::lag(l), output::backlog(l), why(l)]].concat()
             };
             let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
-            say!("{headline}\n\n{}", long_list::links(args.request.output, &head, &report.links, row));
+            say!("{headline}\n");
+            say_all!(long_list::links(args.request.output, &head, &report.links, row) + "\n");
             if let Some(transport) = transport {
                 let facts = [transport.network_facts(), transport.backlog_facts()].concat();
                 say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));

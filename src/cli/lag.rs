@@ -22,10 +22,8 @@ pub async fn run(request: &RequestArgs) -> u8 {
         format @ (Format::Json | Format::Yaml) => output::data(format, &links),
         Format::Table | Format::Wide => {
             let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG"];
-            say!(
-                "{headline}\n\n{}",
-                long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row)
-            );
+            say!("{headline}\n");
+            say_all!(long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row) + "\n");
         }
     }
     code

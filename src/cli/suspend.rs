@@ -74,8 +74,8 @@ fn print(format: Format, headline: &str, links: &[LinkReport]) {
         vec![l.rule.clone(), l.bucket.clone(), l.peer.clone(), output::lag(l), output::backlog(l), by, since]
     };
     let head = ["RULE", "BUCKET", "PEER", "LAG", "BACKLOG", "BY", "SINCE"];
-    say!(
-        "{headline}\n\n{}",
-        long_list::table(format, &head, links, |a, b| a.suspended.is_none().cmp(&b.suspended.is_none()), row)
+    say!("{headline}\n");
+    say_all!(
+        long_list::table(format, &head, links, |a, b| a.suspended.is_none().cmp(&b.suspended.is_none()), row) + "\n"
     );
 }
