@@ -79,7 +79,7 @@ async fn stalled_uploads_are_closed_only_when_another_request_needs_their_memory
     store.get("/box").await.expect(200);
     assert_eq!(memory.stalled_connections_closed.load(Relaxed), 0);
     let begun = Instant::now();
-    store.put("/box/large", &body).await;
+    store.call(Call::new("PUT", "/box/large").body(&body).payload(one_signed_chunk())).await.expect(200);
     assert!(begun.elapsed() >= Duration::from_secs(5), "a short wait closes nothing");
     until("two keep their memory", || memory.reserved_bytes.load(Relaxed) == 2 * RESERVED).await;
     until("one is closed", || memory.stalled_connections_closed.load(Relaxed) == 1).await;

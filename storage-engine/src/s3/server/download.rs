@@ -72,6 +72,8 @@ impl Download {
         range: Range<u64>,
         is_uncopied: bool,
     ) -> Body {
+        // In a burst of new downloads, most of what slow ones read ahead would be discarded.
+        let is_burst = account.pool_pressure() == Pressure::Exhausted;
         let download = Box::new(Download {
             account,
             opened: opened.clone(),
@@ -79,7 +81,7 @@ impl Download {
             range,
             turn: None,
             patience: if is_uncopied { Patience::UNCOPIED } else { Patience::TURN },
-            streak: 2 * TURN_WINDOWS_FIRST,
+            streak: if is_burst { TURN_WINDOWS_FIRST / 2 } else { 2 * TURN_WINDOWS_FIRST },
         });
         let pin = opened.pin_data();
         stream::try_unfold(download, Download::next_frame).inspect(move |_| _ = &pin).boxed()

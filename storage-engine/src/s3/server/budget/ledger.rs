@@ -14,6 +14,9 @@ pub(super) enum Class {
     Bulk,
     /// The small buffer that a transfer keeps between its turns.
     Lasting,
+    /// The turns of slow uploads. They use the share of bulk transfers, but at most a third of the memory, so that a fast
+    /// client never waits behind hundreds of them.
+    Spooled,
 }
 
 /// A memory reservation, granted or requested. `T` is data that the caller attaches to it.
@@ -32,7 +35,7 @@ pub(super) struct Claim<T> {
 pub(super) struct Ledger<T> {
     capacity_bytes: u64,
     lasting_bytes_max: u64,
-    used_by_class: [u64; 3],
+    used_by_class: [u64; 4],
     used_by_turns: u64,
     used_by_user: BTreeMap<u64, u64>,
     used_by_client: BTreeMap<IpAddr, u64>,
@@ -74,6 +77,12 @@ impl<T> Ledger<T> {
         self.waiting.len()
     }
 
+    /// Whether a request waits, other than a slow upload that waits only for other slow uploads.
+    pub(super) fn is_exhausted(&self) -> bool {
+        let left = (self.shared_bytes() / 3).saturating_sub(self.used_by_class[Class::Spooled as usize]);
+        self.waiting.iter().any(|(_, claim)| claim.class != Class::Spooled || claim.bytes <= left)
+    }
+
     pub(super) fn queue(&self) -> impl Iterator<Item = (u64, &Claim<T>)> {
         self.waiting.iter().map(|(id, claim)| (*id, claim))
     }
@@ -89,7 +98,7 @@ impl<T> Ledger<T> {
         let mut claims: BTreeMap<u64, &Claim<T>> = self.held.iter().map(|(id, claim)| (*id, claim)).collect();
         claims.extend(wanted);
         claims.retain(|_, claim| !is_closing(&claim.owner));
-        let mut demand = [0; 3];
+        let mut demand = [0; 4];
         for claim in claims.values() {
             demand[claim.class as usize] += claim.bytes;
         }
@@ -127,7 +136,14 @@ impl<T> Ledger<T> {
     }
 
     fn bytes_max(&self, class: Class) -> u64 {
-        if class == Class::Lasting { self.lasting_bytes_max } else { self.shared_bytes() - self.shared_bytes() / 8 }
+        let share = self.shared_bytes() - self.shared_bytes() / 8;
+        let beside = |other: Class| share.saturating_sub(self.used_by_class[other as usize]);
+        match class {
+            Class::Brief => share,
+            Class::Bulk => beside(Class::Spooled),
+            Class::Lasting => self.lasting_bytes_max,
+            Class::Spooled => beside(Class::Bulk).min(self.shared_bytes() / 3),
+        }
     }
 
     /// Whether the pool has enough free memory for `claim` to replace the account's current reservation.
@@ -227,6 +243,15 @@ mod tests {
 
     fn granted(ledger: &mut Ledger<u64>, class: Class, newest_first: bool) -> Vec<u64> {
         std::iter::from_fn(|| ledger.grant_next(class, newest_first).copied()).collect()
+    }
+
+    #[test]
+    fn slow_uploads_leave_room_for_fast_transfers_and_brief_requests() {
+        let mut ledger = Ledger::new(80, 10);
+        for (first, class, expected) in [(0, Class::Spooled, 2), (10, Class::Bulk, 5), (20, Class::Brief, 1)] {
+            (first..first + 10).for_each(|id| ask(&mut ledger, id, 1, class, 10));
+            assert_eq!(granted(&mut ledger, class, false).len(), expected, "{class:?}");
+        }
     }
 
     #[test]

@@ -8,8 +8,8 @@ use super::{Account, Need, NoMemory};
 use crate::listen::Activity;
 use crate::metrics::Metrics;
 use crate::object::{Pressure, SpoolDirectories};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -35,6 +35,8 @@ pub(in crate::s3) struct MemoryPool {
     next_id: AtomicU64,
     state: Mutex<State>,
     has_waiters: Notify,
+    /// Whether a request waits that could use the memory of a transfer.
+    is_exhausted: AtomicBool,
     metrics: Arc<Metrics>,
 }
 
@@ -42,7 +44,7 @@ struct State {
     ledger: Ledger<Owner>,
     newest_first_until: Option<Instant>,
     /// When the queue of each class last moved.
-    granted_at: [Instant; 3],
+    granted_at: [Instant; 4],
 }
 
 struct Owner {
@@ -77,10 +79,11 @@ impl MemoryPool {
             next_id: AtomicU64::new(0),
             state: Mutex::new(State {
                 ledger: Ledger::new(capacity_bytes, Need::upload(u64::MAX, drives).bytes),
-                granted_at: [Instant::now(); 3],
+                granted_at: [Instant::now(); 4],
                 newest_first_until: None,
             }),
             has_waiters: Notify::new(),
+            is_exhausted: AtomicBool::new(false),
             metrics,
         })
     }
@@ -98,7 +101,7 @@ impl MemoryPool {
         let mut state = self.lock();
         let result = change(&mut state.ledger);
         let newest_first = state.newest_first_until.is_some_and(|until| Instant::now() < until);
-        for class in [Class::Lasting, Class::Bulk, Class::Brief] {
+        for class in [Class::Lasting, Class::Spooled, Class::Bulk, Class::Brief] {
             while let Some(owner) = state.ledger.grant_next(class, newest_first) {
                 owner.activity.clear_stall();
                 // If the request is gone, its account releases the reservation.
@@ -106,13 +109,14 @@ impl MemoryPool {
                 state.granted_at[class as usize] = Instant::now();
             }
         }
+        self.is_exhausted.store(state.ledger.is_exhausted(), Relaxed);
         self.metrics.memory.reserved_bytes.store(state.ledger.used_bytes(), Relaxed);
         self.metrics.memory.waiting_requests.store(state.ledger.waiting() as u64, Relaxed);
         result
     }
 
     pub(super) fn pressure(&self) -> Pressure {
-        if self.metrics.memory.waiting_requests.load(Relaxed) > 0 {
+        if self.is_exhausted.load(Relaxed) {
             Pressure::Exhausted
         } else if self.metrics.memory.reserved_bytes.load(Relaxed) > self.capacity_bytes / 4 {
             Pressure::Scarce

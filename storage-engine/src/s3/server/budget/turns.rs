@@ -2,6 +2,7 @@
 //!
 //! A transfer that waits for a turn holds only a lasting reservation, and those always leave room for the largest turn.
 //! A transfer that has a turn ends it when its client keeps it waiting. Transfers therefore cannot deadlock.
+use super::ledger::Class;
 use super::{Account, MIB, Need, NoMemory, SMALL_BYTES};
 use crate::object::{Pressure, SpoolDirectories, Turn, UploadMemory};
 use futures::future::BoxFuture;
@@ -71,7 +72,7 @@ impl UploadMemory for Account {
             }
             let need = match turn {
                 Turn::Pipeline => whole,
-                Turn::Stripe => Need { bytes: whole.bytes.min(STRIPE_TURN_BYTES), ..whole },
+                Turn::Stripe => Need { bytes: whole.bytes.min(STRIPE_TURN_BYTES), class: Class::Spooled },
             };
             self.take_turn(need).await.map_err(io::Error::from)
         })

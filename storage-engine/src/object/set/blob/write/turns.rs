@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 /// How long an upload may wait for the rest of a stripe while other requests wait for memory.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// The same while memory is scarce but nobody waits.
+/// The same while memory is scarce but nobody waits. An upload that takes longer for a stripe counts as slow.
 const LONG_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a fast upload keeps its turn while other requests wait.
 const TIME_SLICE: Duration = Duration::from_millis(500);
@@ -181,7 +181,7 @@ impl UploadTurns {
             reader.collect(lacking.min(UNPROVEN_BYTES)).await?;
             waited += since.elapsed();
         }
-        self.begin(if waited < PATIENCE { Turn::Pipeline } else { Turn::Stripe }).await?;
+        self.begin(if waited < LONG_PATIENCE { Turn::Pipeline } else { Turn::Stripe }).await?;
         let spooled = spool.read(reader.collected.len()).await;
         let mut stripe =
             spooled.map_err(|error| Error::Unavailable(format!("cannot read the upload's spool file: {error}")))?;
