@@ -14,6 +14,8 @@ from .process import run
 
 PROXY_NODE_PORT = 30900
 S3_CLIENT_LABEL = "replication.isthmus.dev/s3-client"
+# The control plane runs most pods. With a worker's CPU weight of 1024, they are the first to stall on a busy host.
+CONTROL_PLANE_CPU_SHARES = 4096
 
 
 def node_address(node: str) -> str:
@@ -58,6 +60,7 @@ class Cluster:
 
     def prepare(self) -> None:
         """Waits for the nodes and DNS, and starts the client pod."""
+        run("docker", "update", f"--cpu-shares={CONTROL_PLANE_CPU_SHARES}", self.control_plane)
         system = self.namespace("kube-system")
         if not self.apps.names("service/proxy"):
             # DNS must survive the loss of a worker.
