@@ -125,6 +125,14 @@ impl Link {
         out
     }
 
+    /// Frees the memory that empty collections keep after use.
+    pub(crate) fn shrink(&mut self) {
+        if self.flights.is_empty() && self.queue.len() == 0 && self.pending.versions == 0 {
+            (self.flights, self.queue, self.pending) = Default::default();
+        }
+        self.progress.shrink();
+    }
+
     /// Whether changes may be sent now, window and bandwidth aside. In commit order nothing overtakes a delete that
     /// the brake holds.
     fn is_open(&self) -> bool {

@@ -78,6 +78,13 @@ impl Progress {
         self.holds.values_mut().for_each(|hold| hold.before = None);
     }
 
+    /// Frees the memory of finished batches.
+    pub(super) fn shrink(&mut self) {
+        if self.batches.is_empty() {
+            self.batches = BTreeMap::new();
+        }
+    }
+
     /// Whether every change that was read is replicated or has a retry row.
     pub(super) fn is_settled(&self) -> bool {
         self.batches.is_empty()

@@ -30,7 +30,10 @@ pub(super) fn of(set: &RuleSet, site: &str) -> Destinations {
     for view in plan::links(set, site).values().filter(|view| !is_canary(&view.rule.bucket) && !view.rule.is_import()) {
         all.entry(view.rule.bucket.clone()).or_default().push(destination(view));
     }
-    all.values_mut().for_each(|list| list.sort_by(|a, b| a.name.cmp(&b.name)));
+    for list in all.values_mut() {
+        list.sort_by(|a, b| a.name.cmp(&b.name));
+        list.shrink_to_fit();
+    }
     all
 }
 

@@ -248,6 +248,7 @@ impl RunningLink<'_> {
         if !self.settings.by_arrival && !has_work(&report) && !has_traffic && !is_paused && self.has_reported() {
             self.metrics.show_idle_link(&self.labels, &report, &self.idle.watch.activity.confirmed_at);
             (self.measures.is_asleep, self.measures.next_at) = (true, kept.revisit_at);
+            self.link.shrink();
         }
     }
 
