@@ -91,14 +91,16 @@ spec:
                     description: "Grants that let the peer write to local buckets. Default: none; the peer may write nothing."
                     items:
                       description: >-
-                        A grant that lets the peer write to one local bucket. Writes to buckets without
-                        a grant are refused.
+                        A grant that lets the peer write to local buckets. Writes to buckets without a
+                        grant are refused.
                       properties:
                         bucket:
-                          description: Local bucket that the peer may write to, unique in this list.
+                          description: |-
+                            Local bucket that the peer may write to, or a pattern that ends in `*`, such as `team-*`. Unique in this list. The
+                            entry with a bucket's name applies, or else the longest pattern. Patterns skip the audit bucket and those of drills.
                           maxLength: 63
-                          minLength: 3
-                          pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
+                          minLength: 1
+                          pattern: ^([a-z0-9][a-z0-9.-]+[a-z0-9]|([a-z0-9][a-z0-9.-]*)?\*)$
                           type: string
                         deletes:
                           default: Enabled
@@ -142,7 +144,7 @@ spec:
                       required:
                       - bucket
                       type: object
-                    maxItems: 1024
+                    maxItems: 16000
                     type: array
                     x-kubernetes-list-map-keys:
                     - bucket
