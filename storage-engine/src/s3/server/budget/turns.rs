@@ -82,6 +82,10 @@ impl UploadMemory for Account {
         self.release_turn();
     }
 
+    fn pause_reading(&self) {
+        self.activity.end_wait();
+    }
+
     fn pressure(&self) -> Pressure {
         self.pool_pressure()
     }

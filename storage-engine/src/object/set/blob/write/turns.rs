@@ -49,6 +49,8 @@ pub(crate) trait UploadMemory: Send + Sync {
     /// Waits for a turn. It lasts until [`end_turn`](Self::end_turn) or the end of the request.
     fn begin_turn(&self, turn: Turn) -> BoxFuture<'_, io::Result<()>>;
     fn end_turn(&self);
+    /// Notes that the upload has stopped reading, so that the time until it reads again is no stall of its client.
+    fn pause_reading(&self);
     fn pressure(&self) -> Pressure;
     fn spools(&self) -> Arc<SpoolDirectories>;
 }
@@ -161,11 +163,13 @@ impl UploadTurns {
                 return collected.map(|()| true);
             }
             match self.memory.pressure() {
-                Pressure::Exhausted => return Ok(false),
-                Pressure::Scarce if since.elapsed() >= LONG_PATIENCE => return Ok(false),
+                Pressure::Exhausted => break,
+                Pressure::Scarce if since.elapsed() >= LONG_PATIENCE => break,
                 Pressure::Scarce | Pressure::Ample => {}
             }
         }
+        self.memory.pause_reading();
+        Ok(false)
     }
 
     /// Collects a stripe in a spool file, and returns it once the upload has a turn again. If the file cannot be written,
