@@ -47,7 +47,8 @@ async fn more_rules_than_one_pass_takes_get_a_status_and_an_idle_one_follows_its
 async fn start_api_server(site: &Site) -> (Cluster, [Child; 2]) {
     let [client, peer, port] = free_ports();
     write(site, "tokens", "token,admin,admin,system:masters\n");
-    write(site, "accounts.key", &rcgen::KeyPair::generate().unwrap().serialize_pem());
+    let key = rcgen::KeyPair::generate().unwrap();
+    write(site, "accounts.key", &(key.serialize_pem() + key.public_key_pem().as_str()));
     let start = |program: &str, arguments: String| {
         let log = std::fs::File::create(site.dir.join(format!("{program}.log"))).unwrap();
         let mut command = Command::new(program);
