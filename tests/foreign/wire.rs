@@ -351,7 +351,9 @@ async fn minio_is_spoken_to_as_its_own_replication_does() {
     assert_eq!(posts[0].query["versionId"], uuid(&ids[1]));
     assert!(posts[1].headers.contains_key("x-minio-source-mtime"));
     assert_eq!(posts[1].headers["x-minio-replication-actual-object-size"], ((5 << 20) + 10).to_string());
-    let parts = stand_in.said("parts", Method::PUT);
+    // On a busy machine the target counts as distant, and gets the parts in parallel.
+    let mut parts = stand_in.said("parts", Method::PUT);
+    parts.sort_by_key(|part| part.query["partNumber"].clone());
     // The second one failed once: it alone went again, in the same upload.
     assert_eq!(parts.iter().map(|p| p.query["partNumber"].as_str()).collect::<Vec<_>>(), ["1", "2", "2"]);
     assert_eq!(posts.len(), 2, "one begin, one end");
