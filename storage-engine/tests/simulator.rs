@@ -622,6 +622,7 @@ mod planted {
         let promising = match bug {
             Planted::DamageForgotten => Some(8),
             Planted::TrustedAtStart => Some(5),
+            Planted::BlankVotes => Some(3),
             Planted::ShardsNotMoved | Planted::ForgottenReturns => Some(4),
             _ => None,
         };
