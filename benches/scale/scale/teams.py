@@ -50,7 +50,9 @@ def run_busy_team(addresses: list[str], connections: int, body: bytes, seconds: 
         while True:
             with create_connection((address, S3_PORT), TIMEOUT_SECONDS) as stream:
                 try:
-                    while True:
+                    # The store closes the connection when it refuses a request without reading its body.
+                    status = 200
+                    while status == 200:
                         status, answer = exchange(stream, sign("PUT", f"/{BUSY}/{next(numbers)}", body, user=BUSY))
                         expect(status == 200 or b"SlowDown" in answer, f"the busy team got {status}: {answer!r}")
                         yield "writes" if status == 200 else "SlowDown"
