@@ -42,9 +42,13 @@ pub async fn run(args: &Args) -> u8 {
         Format::Json | Format::Yaml => output::data(format, &report),
         Format::Table | Format::Wide => {
             let columns = if format == Format::Wide { HEAD.len() } else { NARROW_COLUMNS };
-            let rows = all(&report).map(|(part, worker)| row(part, worker)[..columns].to_vec());
+            let (shown, omitted) = shown(&report, format);
+            let rows = shown.iter().map(|(part, worker)| row(part, worker)[..columns].to_vec());
             say!("{headline}\n\n{}", output::table(&HEAD[..columns], rows.collect()));
-            let errors: Vec<_> = all(&report).filter_map(|(_, worker)| error_row(worker)).collect();
+            if omitted > 0 {
+                say!("... and {omitted} more; --output wide lists all");
+            }
+            let errors: Vec<_> = shown.iter().filter_map(|(_, worker)| error_row(worker)).collect();
             if !errors.is_empty() {
                 say!("\n{}", output::table(&["WORKER", "FAILED AT", "LAST ERROR"], errors));
             }
@@ -64,6 +68,20 @@ fn all(report: &WorkersReport) -> impl Iterator<Item = (&'static str, &WorkerSta
     store.chain(report.replicator.iter().map(|worker| ("replicator", worker)))
 }
 
+/// Returns the workers to list, and the number of others. Each link has workers, so a large site lists only the worst.
+fn shown(report: &WorkersReport, format: Format) -> (Vec<(&'static str, &WorkerStatus)>, usize) {
+    const FULL_MAX: usize = 200;
+    const SHOWN: usize = 50;
+    let mut workers: Vec<_> = all(report).collect();
+    if format == Format::Wide || workers.len() <= FULL_MAX {
+        return (workers, 0);
+    }
+    let bad = [WorkerState::Failing, WorkerState::Stopped, WorkerState::Stalled, WorkerState::Unknown];
+    workers.sort_by_key(|(_, worker)| !bad.contains(&worker.state));
+    let omitted = workers.split_off(SHOWN).len();
+    (workers, omitted)
+}
+
 /// Returns the exit code and the first line of the output.
 fn verdict(report: &WorkersReport) -> (u8, String) {
     let count = |state| all(report).filter(|(_, worker)| worker.state == state).count();
@@ -76,7 +94,7 @@ fn verdict(report: &WorkersReport) -> (u8, String) {
         (exit::DEGRADED, format!("DEGRADED  {summary}"))
     } else if count(WorkerState::Stalled) > 0 {
         let stalled = all(report).filter(|(_, worker)| worker.state == WorkerState::Stalled);
-        let names = stalled.map(|(_, worker)| worker.name.as_str()).collect::<Vec<_>>().join(", ");
+        let names = crate::words::some_of(&stalled.map(|(_, worker)| worker.name.as_str()).collect::<Vec<_>>(), ", ");
         (exit::UNKNOWN, format!("UNKNOWN  these workers have stopped reporting progress and may hang: {names}"))
     } else if count(WorkerState::Unknown) > 0 {
         (exit::UNKNOWN, "UNKNOWN  a worker is in a state that this release does not know; upgrade it".into())
