@@ -55,9 +55,14 @@ impl BucketCounts {
     /// empty.
     pub fn news(&self) -> Vec<(BucketId, Option<Count>)> {
         let mut counts = self.lock();
-        let news: Vec<_> =
-            std::mem::take(&mut counts.news).into_iter().map(|id| (id, counts.buckets.get(&id).copied())).collect();
-        counts.buckets.retain(|_, count| *count != Count::default());
-        news.into_iter().map(|(id, count)| (id, count.filter(|count| *count != Count::default()))).collect()
+        let changed = std::mem::take(&mut counts.news);
+        let current = |id| {
+            let count = counts.buckets.get(&id).copied().filter(|count| *count != Count::default());
+            if count.is_none() {
+                counts.buckets.remove(&id);
+            }
+            (id, count)
+        };
+        changed.into_iter().map(current).collect()
     }
 }

@@ -53,7 +53,7 @@ const READ_INLINE: usize = 260 << 10;
 /// on a busy store they have often come once the other tasks had their turn.
 const LOOKS_IN_MEMORY: usize = 4;
 /// A reader of the feed that is at most this many log records behind reads on the async thread: such recent changes
-/// are usually in memory, and a hop to another thread for each drive would cost more.
+/// are usually in memory, and a hop to another thread for each drive would cost more. So does the reader of a quiet bucket.
 const TAIL_INLINE: Lsn = 32;
 /// Index rows gathered during replay before they are written.
 const REPLAY_ROWS: usize = 4_096;
@@ -505,7 +505,8 @@ impl DriveRequests for LocalDrive {
     async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError> {
         let behind = self.state().head.borrow().saturating_sub(after);
         let read = move |index: &Index| index.tail(bucket, after, limit);
-        let changes = if behind <= TAIL_INLINE { self.look_up(read).await } else { self.wait_for_index(read).await };
+        let is_short = behind <= TAIL_INLINE || self.state().listeners.has_few_commits(bucket, after);
+        let changes = if is_short { self.look_up(read).await } else { self.wait_for_index(read).await };
         Ok(changes?)
     }
     async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError> {
