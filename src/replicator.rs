@@ -316,12 +316,14 @@ impl Replicator {
     /// restart. Dropping this future aborts the links too.
     pub async fn run(&self, stop: CancellationToken) {
         let stopping = &self.tasks.stopping;
+        // It has its own task, so that applying a large rule set delays no link's news.
+        let (activity, shared, refill) = (self.links.activity.clone(), self.shared.clone(), self.refill.clone());
+        let following = stopping.child_token();
+        self.tasks.spawn_until(following.clone(), async move {
+            activity.follow(&*shared.store, &*shared.clock, &refill).await
+        });
+        let _following = following.drop_guard();
         tokio::join!(
-            stopping.run_until_cancelled(self.links.activity.follow(
-                &*self.shared.store,
-                &*self.shared.clock,
-                &self.refill
-            )),
             self.replicate(stop),
             stopping.run_until_cancelled(self.job_runner.run()),
             stopping.run_until_cancelled(destinations::publish(&*self.shared.store, self.destinations.subscribe())),

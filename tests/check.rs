@@ -5,7 +5,6 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::Instant;
 use tempfile::TempDir;
 
 const HEAD: &str = "apiVersion: replication.isthmus.dev/v1alpha1\n";
@@ -415,7 +414,7 @@ fn the_output_in_the_manual_is_what_is_printed() {
     assert_eq!((code, out.as_str()), (1, shown.split("```").next().unwrap_or_default()));
 }
 
-/// In a build with debug assertions it takes some times as long as in a release.
+/// The limit is on CPU time, which other tests do not affect.
 #[test]
 #[ignore = "slow"]
 fn a_thousand_rules_take_seconds_at_most() {
@@ -425,10 +424,9 @@ fn a_thousand_rules_take_seconds_at_most() {
         document("ReplicationRule", &name, &RULE.replace("bucket: orders", &format!("bucket: {name}")))
     };
     (0..1000).for_each(|number| site.write(&format!("rules/{number:04}.yaml"), &rule(number)));
-    let began = Instant::now();
-    let (code, report) = json(site.dir(), &["--config", "site.yaml"]);
-    let took = began.elapsed();
-    println!("1,003 documents in {took:?}");
-    assert_eq!((code, &report["links"]), (0, &1001.into()));
-    assert!(took.as_secs() < 20, "{took:?}");
+    let mut limited = std::process::Command::new("sh");
+    limited.args(["-c", r#"ulimit -t 20 && exec "$0" check --config site.yaml -o json"#, crate::process::ISTHMUS]);
+    let output = limited.current_dir(site.dir()).output().expect("run isthmus");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(serde_json::from_slice::<Json>(&output.stdout).expect("JSON")["links"], 1001);
 }

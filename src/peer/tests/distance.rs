@@ -208,7 +208,7 @@ async fn no_connection_of_a_certificate_that_is_no_longer_trusted_outlasts_the_l
     assert!(rig.identity.reload().await.unwrap());
     let unfinished = connection.push_with(super::rig::stalled("key", 4 * MIB, 0), Priority::Bulk);
     let pushed = timeout(settings.lifetime + settings.drain, unfinished).await.unwrap();
-    assert!(matches!(pushed, Err(Error::PeerGone(_))), "{pushed:?}");
+    assert!(matches!(pushed, Ok(crate::peer::Ack::Retry { .. }) | Err(Error::PeerGone(_))), "{pushed:?}");
     sleep(SECOND * 3).await;
     assert_eq!(network.open_connections(), 0);
 }

@@ -19,6 +19,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const UNSETTLED_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an exchange may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// A peer closes the connection after a frame that is too large. This many fit, also with the longest prefixes.
+const VIEWS_PER_FRAME: usize = 512;
 
 impl Coordination {
     /// Runs one exchange per peer at a time, so that a silent peer delays no other.
@@ -53,8 +55,16 @@ impl Coordination {
 
     /// Sends a peer the views of all prefixes that are replicated to it, and passes its answers to the store.
     async fn exchange(&self, links: &[OptionLink], peer: &str) -> anyhow::Result<()> {
+        let links: Vec<_> = links.iter().filter(|link| link.has_deciding_site() && link.name.peer == peer).collect();
+        for some in links.chunks(VIEWS_PER_FRAME) {
+            self.exchange_frame(some, peer).await?;
+        }
+        Ok(())
+    }
+
+    async fn exchange_frame(&self, links: &[&OptionLink], peer: &str) -> anyhow::Result<()> {
         let (mut asked, mut news, mut connection) = (Vec::new(), Vec::new(), None::<Arc<Connection>>);
-        for link in links.iter().filter(|link| link.has_deciding_site() && link.name.peer == peer) {
+        for link in links {
             let Some((name, line)) = self.owned_name(link).zip(self.connection(link)) else { continue };
             let (bucket, prefix) = (link.view.rule.bucket.clone(), link.view.rule.filter.prefix.clone());
             let request = Request::View { bucket, prefix: prefix.clone() };

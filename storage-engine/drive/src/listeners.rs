@@ -58,7 +58,8 @@ impl Listeners {
     /// Whether only a few commits after `after` are known to have changed the bucket.
     pub(crate) fn has_few_commits(&self, bucket: BucketId, after: Lsn) -> bool {
         let state = self.lock();
-        state.since.is_some_and(|since| since <= after) && state.recent.get(&bucket).is_none_or(|heads| heads[0] <= after)
+        state.since.is_some_and(|since| since <= after)
+            && state.recent.get(&bucket).is_none_or(|heads| heads[0] <= after)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

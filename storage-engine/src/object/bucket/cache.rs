@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// The maximum number of buckets in the bucket metadata cache and in each cache of bucket configurations. Further
 /// buckets are read from the drives. The same limit applies to the list of bucket changes whose outcome is unknown.
-pub(crate) const CACHED_BUCKETS_MAX: usize = 16_384;
+pub(crate) const CACHED_BUCKETS_MAX: usize = 32_768;
 
 /// A cache of bucket metadata, keyed by bucket name.
 #[derive(Default)]
