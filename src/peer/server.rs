@@ -4,6 +4,7 @@
 //! `role/replication.rs` starts the server.
 mod pools;
 mod session;
+mod turns;
 
 use super::Receiver;
 use super::connection::{Ended, FrameReader, HANDSHAKE_MAX, SENDER_SILENCE_MAX, read_first_frame, write_first_frame};

@@ -4,6 +4,7 @@
 //! Memory use is bounded by the flow-control windows announced in Hello: bytes use up credit when they arrive, and the
 //! credit is returned once the store has consumed them. Authorization is left to the receiver.
 use super::pools::Owner;
+use super::turns::Turns;
 use super::{KnownPeer, Refusal, Server};
 use crate::link::planted::{self, Planted};
 use crate::link::{Reason, Why};
@@ -68,7 +69,7 @@ pub(super) struct Session {
     streams: Mutex<HashMap<u32, StreamState>>,
     /// Signals that a stream has ended: a draining connection then checks whether it was the last.
     fewer: Notify,
-    receives: Semaphore,
+    receives: Turns,
     storing: Semaphore,
     pooled_bodies: Semaphore,
     questions: Semaphore,
@@ -117,7 +118,7 @@ impl Session {
             window: Window::new(windows.connection_bytes),
             pooled_bodies: Semaphore::new(POOLED_BODIES_AT_ONCE),
             resync_reads: Semaphore::new(READS_AT_ONCE),
-            receives: Semaphore::new(server.settings.receives_max),
+            receives: Turns::new(server.settings.receives_max),
             storing: Semaphore::new(STORING_BYTES),
             questions: Semaphore::new(QUESTIONS_AT_ONCE),
             questions_waiting: AtomicUsize::new(0),
@@ -282,7 +283,7 @@ impl Session {
     /// Answers a request for link epochs, on its own task because the journal may have to be read.
     fn answer_hello(self: Arc<Self>, stream: u32, links: Vec<String>) {
         self.tasks.clone().spawn(async move {
-            let Ok(_turn) = self.receives.acquire().await else { return };
+            let Ok(_turn) = self.receives.take("").await else { return };
             let message = Message::Hello(self.server.hello(&self.known.site, &links).await);
             self.outbox.control(&Frame { stream, message });
         });
@@ -397,7 +398,7 @@ impl Session {
         let Ok(_room) = self.storing.acquire_many(bytes).await else { return };
         let is_pooled_body = is_streamed && self.pool.is_some() && put.terms.is_none();
         let Ok(_body) = self.pooled_bodies.acquire_many(is_pooled_body.into()).await else { return };
-        let Ok(_turn) = self.receives.acquire().await else { return };
+        let Ok(_turn) = self.receives.take(&put.link).await else { return };
         let incoming = Incoming {
             site: self.known.site.clone(),
             peer: self.known.peer.clone(),

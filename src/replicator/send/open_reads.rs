@@ -13,6 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const STREAMED_MAX: usize = 4;
 /// The most bytes of smaller bodies of one priority.
 const INLINE_BYTES: usize = 16 << 20;
+/// The least that a body counts, so that another link's version never waits behind thousands of tiny ones.
+const BYTES_MIN: u64 = 64 << 10;
 
 pub(crate) struct OpenReads {
     streamed: [Arc<Semaphore>; 2],
@@ -29,8 +31,11 @@ impl Default for OpenReads {
 impl OpenReads {
     /// Waits until a body of `bytes` may be opened.
     pub async fn admit(&self, bytes: u64, priority: Priority) -> OwnedSemaphorePermit {
-        let (permits, count) =
-            if bytes > INLINE_BYTES_MAX { (&self.streamed, 1) } else { (&self.inline_bytes, bytes as u32) };
+        let (permits, count) = if bytes > INLINE_BYTES_MAX {
+            (&self.streamed, 1)
+        } else {
+            (&self.inline_bytes, bytes.max(BYTES_MIN) as u32)
+        };
         permits[priority as usize].clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
     }
 }
