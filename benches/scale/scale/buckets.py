@@ -129,8 +129,7 @@ def measure(options: Namespace, binary: Path, count: int, lab: Lab, column: Colu
         for site in sites:
             for start in range(0, count, options.rules_per_file):
                 site.add_rules(buckets[start : start + options.rules_per_file])
-        # Links start roughly in the order of their names, and the timeout applies to each object.
-        parallel(partial(await_objects, paths=sorted(existing)), source.peers)
+        parallel(partial(await_objects, paths=existing), source.peers)
 
     time.sleep(options.settle)
     with cpu_use(column, source, "Idle CPU, % of a core", 100 / options.seconds):

@@ -20,7 +20,8 @@ CONNECTIONS = 8
 SMALL_BYTES = 4 * KIB
 POLL_SECONDS = 0.02
 # A run fails when it has waited this long for one object.
-ARRIVAL_TIMEOUT_SECONDS = 120
+# How long an object may take to arrive.
+ARRIVAL_SECONDS = 120
 
 
 def load_processes(count: int) -> Pool:
@@ -54,11 +55,11 @@ def exchange(stream: socket, request: Request) -> tuple[int, bytes]:
         return response.status, response.read()
 
 
-def await_object(stream: socket, path: str, interval: float = POLL_SECONDS) -> None:
+def await_object(stream: socket, path: str, interval: float = POLL_SECONDS, timeout: int = ARRIVAL_SECONDS) -> None:
     """Reads an object until it exists, and checks its content. No rule has `readFromPeers`, so the answer is local."""
-    deadline = time.monotonic() + ARRIVAL_TIMEOUT_SECONDS
+    deadline = time.monotonic() + timeout
     while (answer := exchange(stream, sign("GET", path)))[0] == 404:
-        expect(time.monotonic() < deadline, f"{path} did not arrive within {ARRIVAL_TIMEOUT_SECONDS} s")
+        expect(time.monotonic() < deadline, f"{path} did not arrive within {timeout} s")
         time.sleep(interval)
     expect(answer[0] == 200, f"GET {path} returned {answer[0]} at the peer")
     expect(answer[1] == content(path), f"{path} has the wrong content at the peer")
@@ -67,7 +68,8 @@ def await_object(stream: socket, path: str, interval: float = POLL_SECONDS) -> N
 def await_objects(site: Site, paths: Sequence[str]) -> None:
     with site.first.connect(S3_PORT) as stream:
         for path in paths:
-            await_object(stream, path)
+            # Links start in any order, so the first object may be the last to arrive.
+            await_object(stream, path, timeout=ARRIVAL_SECONDS + len(paths) // 5)
 
 
 def replicate(source: Site, peers: Sequence[Site], paths: Sequence[str]) -> tuple[Traffic, float]:
