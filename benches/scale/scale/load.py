@@ -19,8 +19,7 @@ from .sites import Site
 CONNECTIONS = 8
 SMALL_BYTES = 4 * KIB
 POLL_SECONDS = 0.02
-# A run fails when it has waited this long for one object.
-# How long an object may take to arrive.
+# A run fails when it has waited this long for one object, or longer for one of many.
 ARRIVAL_SECONDS = 120
 
 
