@@ -28,7 +28,7 @@ use crate::entropy;
 use crate::quorum::doubt::InDoubt;
 use crate::record::BucketId;
 use crate::version::{Hlc, Order};
-use cache::BucketCache;
+use cache::{BucketCache, CachedList};
 use lock::{DAYS_MAX, YEARS_MAX};
 use quota::Quota;
 use state::{DefaultEncryption, StoredBucket};
@@ -247,11 +247,10 @@ impl Buckets {
     /// # Errors
     /// [`Error::Unavailable`]. A partial list is never returned.
     pub(super) async fn list(&self) -> Result<Vec<Bucket>, Error> {
-        let generation = match self.cache.list() {
-            // Like a scan, the read fails without a quorum.
-            Ok(all) => return self.system.document(PREFIX).await.map(|_| all),
-            Err(generation) => generation,
-        };
+        let (generation, cached) = self.cache.list();
+        if let Some(cached) = cached.filter(|list| list.to_read.len() * SCANNED_PER_READ <= list.current.len()) {
+            return Box::pin(self.complete_list(generation, cached)).await;
+        }
         let documents = self.system.documents(PREFIX).await?;
         let all = documents.iter().map(from_document).collect::<Result<Vec<_>, _>>()?;
         if all.len() >= CACHED_LIST_MIN {
@@ -259,6 +258,20 @@ impl Buckets {
             self.cache.learn_all(generation, &all);
         }
         Ok(all.into_iter().map(|held| held.bucket).collect())
+    }
+
+    async fn complete_list(&self, generation: u64, cached: CachedList) -> Result<Vec<Bucket>, Error> {
+        // Like a scan, this read fails without a quorum.
+        self.system.document(PREFIX).await?;
+        let mut all = cached.current;
+        for name in cached.to_read {
+            match self.read_bucket(&name, generation).await {
+                Err(Error::NoSuchBucket(_)) => self.cache.learn_absent(generation, &name),
+                held => all.push(held?.bucket),
+            }
+        }
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(all)
     }
 
     /// Returns a receiver that is notified whenever a bucket is, or may have been, created, changed or deleted.
@@ -405,6 +418,8 @@ impl Buckets {
 
 /// A shorter list of buckets is cheap to read from the drives.
 const CACHED_LIST_MIN: usize = 32;
+/// Reading one bucket from the drives costs about as much as scanning this many.
+const SCANNED_PER_READ: usize = 8;
 const PREFIX: &str = "bucket/";
 /// Fields of the document.
 const ID: &str = "id";

@@ -4,7 +4,7 @@
 //! change. Updates are always checked against the drives, never against the cache.
 use super::state::StoredBucket;
 use crate::object::Bucket;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -28,10 +28,47 @@ struct CachedBuckets {
     /// Buckets with a change of unknown outcome (it failed, or its request was dropped), and its generation. It may
     /// still take effect, so they are not cached until a later change has excluded it.
     doubtful: BTreeMap<String, u64>,
-    /// The generation at which `buckets` held every bucket.
-    complete_at: Option<u64>,
-    /// The number of changes in progress.
-    changing: usize,
+    /// The generation of each bucket's last change, if that came after `forgotten_at`.
+    changed_at: BTreeMap<String, u64>,
+    forgotten_at: u64,
+    /// The buckets that have not been read since their last change.
+    unread: BTreeSet<String>,
+    /// The number of changes in progress, by bucket.
+    changing: BTreeMap<String, usize>,
+    /// Whether every bucket is in `buckets`, `doubtful`, `unread` or `changing`.
+    is_complete: bool,
+}
+
+impl CachedBuckets {
+    /// Records the result of a read that began at `generation`, unless the bucket may have changed since.
+    fn learn(&mut self, generation: u64, name: &str, held: Option<&StoredBucket>) {
+        let changed_at = self.changed_at.get(name).copied().unwrap_or(self.forgotten_at);
+        if changed_at > generation || self.doubtful.contains_key(name) || self.doubtful.len() >= CACHED_BUCKETS_MAX {
+            return;
+        }
+        self.unread.remove(name);
+        self.buckets.extend(held.map(|held| (name.to_owned(), held.clone())));
+        if self.buckets.len() > CACHED_BUCKETS_MAX {
+            self.buckets.pop_first();
+            self.forget_changes();
+        }
+    }
+
+    /// Treats every read in progress as outdated, and the list as unknown.
+    fn forget_changes(&mut self) {
+        self.generation += 1;
+        (self.forgotten_at, self.is_complete) = (self.generation, false);
+        self.changed_at.clear();
+        self.unread.clear();
+    }
+}
+
+/// Every bucket that may exist.
+pub(super) struct CachedList {
+    /// Sorted by name.
+    pub current: Vec<Bucket>,
+    /// The names of the others, which must be read from the drives.
+    pub to_read: BTreeSet<String>,
 }
 
 /// A bucket change in progress. If it is dropped without [`end`](PendingChange::end), its outcome is treated as
@@ -51,44 +88,42 @@ impl BucketCache {
         known.buckets.get(name).cloned().ok_or(known.generation)
     }
 
-    /// Caches a bucket that was read from the drives. Does nothing if any bucket has changed since the cache was at
-    /// `generation`, or if a change to this bucket has an unknown outcome and may still take effect.
+    /// Caches a bucket that was read from the drives. Does nothing if it has changed since the cache was at `generation`,
+    /// or if a change to it has an unknown outcome and may still take effect.
     pub(super) fn learn(&self, generation: u64, held: &StoredBucket) {
-        let mut known = self.lock();
-        let name = &held.bucket.name;
-        if known.generation != generation
-            || known.doubtful.contains_key(name)
-            || known.doubtful.len() >= CACHED_BUCKETS_MAX
-        {
-            return;
-        }
-        if known.buckets.len() >= CACHED_BUCKETS_MAX {
-            known.buckets.pop_first();
-        }
-        known.buckets.insert(name.clone(), held.clone());
+        self.lock().learn(generation, &held.bucket.name, Some(held));
     }
 
-    /// Returns all buckets, sorted by name, or the generation to pass to [`learn_all`](BucketCache::learn_all).
-    pub(super) fn list(&self) -> Result<Vec<Bucket>, u64> {
+    /// Records that a bucket does not exist, under the conditions of [`learn`](BucketCache::learn).
+    pub(super) fn learn_absent(&self, generation: u64, name: &str) {
+        self.lock().learn(generation, name, None);
+    }
+
+    /// Returns the cache's generation, and the list of buckets if it is known.
+    pub(super) fn list(&self) -> (u64, Option<CachedList>) {
         let known = self.lock();
-        // A bucket that is being created can already take writes, so healing and garbage collection must see it.
-        let is_complete = known.complete_at == Some(known.generation) && known.changing == 0;
-        is_complete.then(|| known.buckets.values().map(|held| held.bucket.clone()).collect()).ok_or(known.generation)
+        let list = known.is_complete.then(|| {
+            // A bucket that is being created can already take writes, so healing and garbage collection must see it.
+            let to_read: BTreeSet<String> =
+                known.unread.iter().chain(known.changing.keys()).chain(known.doubtful.keys()).cloned().collect();
+            let current = known.buckets.iter().filter(|(name, _)| !to_read.contains(*name));
+            CachedList { current: current.map(|(_, held)| held.bucket.clone()).collect(), to_read }
+        });
+        (known.generation, list)
     }
 
-    /// Caches all buckets, under the conditions of [`learn`](BucketCache::learn).
+    /// Caches the result of a scan of all buckets, under the conditions of [`learn`](BucketCache::learn).
     pub(super) fn learn_all(&self, generation: u64, all: &[StoredBucket]) {
         let mut known = self.lock();
-        if known.generation == generation && known.doubtful.is_empty() && all.len() < CACHED_BUCKETS_MAX {
-            known.buckets = all.iter().map(|held| (held.bucket.name.clone(), held.clone())).collect();
-            known.complete_at = Some(generation);
-        }
+        all.iter().for_each(|held| known.learn(generation, &held.bucket.name, Some(held)));
+        known.unread.clone().iter().for_each(|name| known.learn(generation, name, None));
+        known.is_complete |= generation >= known.forgotten_at && known.doubtful.len() < CACHED_BUCKETS_MAX;
     }
 
     /// Invalidates a bucket's entry. Call this before changing the bucket.
     pub(crate) fn change<'c>(&'c self, name: &'c str) -> PendingChange<'c> {
         let mut known = self.lock();
-        known.changing += 1;
+        *known.changing.entry(name.to_owned()).or_default() += 1;
         PendingChange { cache: self, name, began: known.generation, has_ended: false }
     }
 
@@ -115,10 +150,17 @@ impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
         let mut known = self.cache.lock();
         known.generation += 1;
-        known.changing -= 1;
+        let now = known.generation;
+        if let Some((name, count @ 2..)) = known.changing.remove_entry(self.name) {
+            known.changing.insert(name, count - 1);
+        }
+        known.changed_at.insert(self.name.to_owned(), now);
+        known.unread.insert(self.name.to_owned());
+        if known.changed_at.len() > CACHED_BUCKETS_MAX || known.doubtful.len() >= CACHED_BUCKETS_MAX {
+            known.forget_changes();
+        }
         known.buckets.remove(self.name);
         if !self.has_ended {
-            let now = known.generation;
             // At the limit nothing is cached at all, so this name need not be remembered.
             if known.doubtful.len() < CACHED_BUCKETS_MAX {
                 known.doubtful.insert(self.name.to_owned(), now);
@@ -161,19 +203,37 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_served_only_while_no_bucket_can_be_missing() {
+    fn the_list_names_every_bucket_that_may_exist() {
         let cache = BucketCache::default();
-        let learn = || cache.learn_all(cache.list().unwrap_err(), &[held(1)]);
-        learn();
-        assert_eq!(cache.list().unwrap().len(), 1);
+        let scan = || cache.learn_all(cache.list().0, &[held(1)]);
+        let listed = || cache.list().1.map(|list| (list.current.len(), Vec::from_iter(list.to_read).join(" ")));
+        assert_eq!(listed(), None);
+        scan();
+        assert_eq!(listed(), Some((1, String::new())));
         let creation = cache.change("new");
-        learn();
+        scan();
+        assert_eq!(listed(), Some((1, "new".into())));
         drop(creation);
-        learn();
-        assert!(cache.list().is_err(), "the creation may still take effect");
+        scan();
+        assert_eq!(listed(), Some((1, "new".into())), "the creation may still take effect");
+        let before = cache.list().0;
         cache.change("new").end();
-        learn();
-        assert!(cache.list().is_ok());
+        cache.change("abc").end();
+        cache.learn_all(before, &[held(1)]);
+        assert_eq!(listed(), Some((0, "abc new".into())), "the scan began before the changes");
+        scan();
+        assert_eq!(listed(), Some((1, String::new())));
+    }
+
+    #[test]
+    fn changes_of_other_buckets_outdate_a_read_only_if_they_are_too_many_to_remember() {
+        for (changes, is_cached) in [(20_000, true), (CACHED_BUCKETS_MAX + 1, false)] {
+            let cache = BucketCache::default();
+            let before = cache.list().0;
+            (0..changes).for_each(|number| cache.change(&number.to_string()).end());
+            cache.learn_all(before, &[held(1)]);
+            assert_eq!((cache.get("abc").is_ok(), cache.list().1.is_some()), (is_cached, is_cached));
+        }
     }
 
     #[test]

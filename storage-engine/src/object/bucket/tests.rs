@@ -17,6 +17,24 @@ async fn one_of_many_creators_makes_the_bucket() {
 }
 
 #[tokio::test]
+async fn a_cached_list_shows_every_change() {
+    let set = Set::new();
+    let objects = set.start();
+    for number in 0..CACHED_LIST_MIN {
+        objects.create_bucket(&format!("team-{number}"), ON).await.unwrap();
+    }
+    objects.buckets().await.unwrap();
+    objects.create_bucket("first", ON).await.unwrap();
+    objects.delete_bucket("team-3").await.unwrap();
+    objects.set_versioning("team-4", Versioning::Suspended).await.unwrap();
+    let stored = set.start().buckets().await.unwrap();
+    for unread in [3, 0] {
+        assert_eq!(objects.0.buckets.cache.list().1.unwrap().to_read.len(), unread);
+        assert_eq!(objects.buckets().await.unwrap(), stored);
+    }
+}
+
+#[tokio::test]
 async fn a_document_says_all_of_the_bucket_to_the_next_process() {
     let set = Set::new();
     let objects = set.start();
