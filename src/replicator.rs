@@ -360,7 +360,9 @@ impl Replicator {
             self.migrations.lay_over(&mut set);
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
-            self.destinations.send_replace(Some(destinations::of(&set, &self.site)));
+            self.destinations.send_modify(|all| {
+                destinations::update(all.get_or_insert_default(), &self.links.applied(), &set, &self.site);
+            });
             self.coordination.apply(&set);
             let apply = async {
                 self.connections.apply(&set, &self.dial).await;

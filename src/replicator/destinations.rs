@@ -24,17 +24,18 @@ pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause before a report is sent again that the store could not take.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Builds the list of replication destinations for each bucket of a site. Canary buckets of drills are omitted.
-pub(super) fn of(set: &RuleSet, site: &str) -> Destinations {
-    let mut all = Destinations::new();
-    for view in plan::links(set, site).values().filter(|view| !is_canary(&view.rule.bucket) && !view.rule.is_import()) {
-        all.entry(view.rule.bucket.clone()).or_default().push(destination(view));
+/// Changes the replication destinations of a site's buckets from those of `old` to those of `new`. Canary buckets of drills
+/// are omitted.
+pub(super) fn update(all: &mut Destinations, old: &RuleSet, new: &RuleSet, site: &str) {
+    let [before, after] = plan::affected(old, new, site);
+    for view in before.values() {
+        all.remove(&view.rule.bucket);
     }
-    for list in all.values_mut() {
-        list.sort_by(|a, b| a.name.cmp(&b.name));
-        list.shrink_to_fit();
+    for view in after.values().filter(|view| !is_canary(&view.rule.bucket) && !view.rule.is_import()) {
+        let (list, added) = (all.entry(view.rule.bucket.clone()).or_default(), destination(view));
+        list.reserve_exact(1);
+        list.insert(list.partition_point(|other| other.name <= added.name), added);
     }
-    all
 }
 
 fn destination(view: &LinkView) -> Destination {

@@ -99,19 +99,7 @@ pub fn plan(old: &RuleSet, new: &RuleSet, site: &str) -> Vec<Change> {
 
 /// Computes the same as [`plan`], and also returns the new views of at least the links that start or are updated.
 pub(crate) fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>, BTreeMap<LinkName, LinkView>) {
-    let (old_index, new_index) = (Index::of(old), Index::of(new));
-    let peers = |set: &RuleSet| set.peers.values().map(|peer| peer.without_grants()).collect::<Vec<_>>();
-    let affects_all = old.sites != new.sites || old.foreign != new.foreign || peers(old) != peers(new);
-    let regranted: Vec<_> =
-        old.peers.values().zip(new.peers.values()).filter(|(a, b)| a.inbound != b.inbound).collect();
-    let is_affected = |bucket: &&String| {
-        affects_all
-            || old_index.rules(old, bucket).ne(new_index.rules(new, bucket))
-            || regranted.iter().any(|(a, b)| old_index.grant(a, bucket) != new_index.grant(b, bucket))
-    };
-    let affected: BTreeSet<&String> = old_index.buckets().chain(new_index.buckets()).filter(is_affected).collect();
-    let before = views(old, &old_index, site, |bucket| affected.contains(bucket));
-    let after = views(new, &new_index, site, |bucket| affected.contains(bucket));
+    let [before, after] = affected(old, new, site);
     let mut changes = Vec::new();
     for (name, view) in &before {
         if after.get(name).is_none_or(|next| next.is_elsewhere(view)) {
@@ -126,6 +114,24 @@ pub(crate) fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>,
         }
     }
     (changes, after)
+}
+
+/// Returns all links of the buckets that a change of the rule set may affect, before and after the change.
+pub(crate) fn affected(old: &RuleSet, new: &RuleSet, site: &str) -> [BTreeMap<LinkName, LinkView>; 2] {
+    let (old_index, new_index) = (Index::of(old), Index::of(new));
+    let peers = |set: &RuleSet| set.peers.values().map(|peer| peer.without_grants()).collect::<Vec<_>>();
+    let affects_all = old.sites != new.sites || old.foreign != new.foreign || peers(old) != peers(new);
+    let regranted: Vec<_> =
+        old.peers.values().zip(new.peers.values()).filter(|(a, b)| a.inbound != b.inbound).collect();
+    let is_affected = |bucket: &&String| {
+        affects_all
+            || old_index.rules(old, bucket).ne(new_index.rules(new, bucket))
+            || regranted.iter().any(|(a, b)| old_index.grant(a, bucket) != new_index.grant(b, bucket))
+    };
+    let affected: BTreeSet<&String> = old_index.buckets().chain(new_index.buckets()).filter(is_affected).collect();
+    let before = views(old, &old_index, site, |bucket| affected.contains(bucket));
+    let after = views(new, &new_index, site, |bucket| affected.contains(bucket));
+    [before, after]
 }
 
 #[cfg(test)]

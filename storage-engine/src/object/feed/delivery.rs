@@ -58,11 +58,16 @@ impl DeliveryCache {
         self.with_bucket(bucket, |known| known.consumers.insert(consumer.to_owned(), progress));
     }
 
-    fn set_destinations(&self, all: Destinations, replaces: bool) {
+    /// Caches new lists, and returns the buckets whose list has changed.
+    fn replace_destinations(&self, all: &Destinations) -> Vec<String> {
         let mut known = lock(&self.destinations);
-        if replaces || known.is_none() {
-            *known = Some(shared(all));
+        let known = known.get_or_insert_default();
+        let buckets = differences(known, all);
+        for bucket in &buckets {
+            known.remove(bucket);
+            known.extend(all.get(bucket).map(|list| (bucket.clone(), Arc::from(&list[..]))));
         }
+        buckets
     }
 
     /// The destinations of a bucket. The outer `None` means that they were not read yet.
@@ -89,6 +94,12 @@ fn shared(all: Destinations) -> BTreeMap<String, Arc<[Destination]>> {
     all.into_iter().map(|(bucket, list)| (bucket, list.into())).collect()
 }
 
+fn differences(old: &BTreeMap<String, Arc<[Destination]>>, new: &Destinations) -> Vec<String> {
+    let removed = old.keys().filter(|bucket| !new.contains_key(*bucket));
+    let changed = new.iter().filter(|(bucket, list)| old.get(*bucket).is_none_or(|old| old[..] != list[..]));
+    removed.chain(changed.map(|(bucket, _)| bucket)).cloned().collect()
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing panics while the lock is held, and every state is valid.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -105,16 +116,10 @@ impl Objects {
         let mut is_saved = deliveries.saving.lock().await;
         self.prepare_roles(&all).await?;
         self.prepare_synchronous(&all).await?;
-        let cached = lock(&deliveries.destinations).clone();
-        let cached = cached.filter(|_| std::mem::take(&mut *is_saved));
-        deliveries.set_destinations(all.clone(), true);
-        let stored = match cached {
-            Some(cached) => cached,
-            None => shared(self.0.feed.read_destinations().await?),
-        };
-        let removed = stored.keys().filter(|bucket| !all.contains_key(*bucket));
-        let changed = all.keys().filter(|bucket| stored.get(*bucket).is_none_or(|list| list[..] != all[*bucket][..]));
-        let buckets: Vec<&String> = removed.chain(changed).collect();
+        let mut buckets = deliveries.replace_destinations(&all);
+        if !std::mem::take(&mut *is_saved) {
+            buckets = differences(&shared(self.0.feed.read_destinations().await?), &all);
+        }
         for some in buckets.chunks(WRITES_AT_ONCE) {
             let writes: Vec<_> = some.iter().map(|bucket| self.0.feed.write_destinations(bucket, &all)).collect();
             join_all(writes).await.into_iter().collect::<Result<(), Error>>()?;
@@ -159,7 +164,7 @@ impl Feed {
         let _loading = self.deliveries.loading.lock().await;
         if self.deliveries.destinations(bucket).is_none() {
             let stored = self.read_destinations().await?;
-            self.deliveries.set_destinations(stored, false);
+            lock(&self.deliveries.destinations).get_or_insert_with(|| shared(stored));
         }
         Ok(self.deliveries.destinations(bucket).flatten())
     }
