@@ -3,7 +3,7 @@ use super::{Coordination, OptionLink, lock};
 use crate::peer::client::{self, Connection};
 use crate::peer::frame::reconcile::Answer;
 use crate::peer::frame::roles::RoleNews;
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause while a site is about to start deciding, because conditional writes wait meanwhile.
 const UNSETTLED_INTERVAL: Duration = Duration::from_millis(100);
-/// How long an exchange may take.
+/// How long the exchange of one frame may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// A peer closes the connection after a frame that is too large. This many fit, also with the longest prefixes.
 const VIEWS_PER_FRAME: usize = 512;
@@ -38,14 +38,13 @@ impl Coordination {
                 if is_due && busy.insert(peer.clone()) {
                     began.insert(peer.clone(), Instant::now());
                     let (links, peer) = (links.clone(), peer.clone());
-                    running.push(async move { (timeout(TIMEOUT, self.exchange(&links, &peer)).await, peer) });
+                    running.push(async move { (self.exchange(&links, &peer).await, peer) });
                 }
             }
             tokio::select! {
                 biased;
                 Some((result, peer)) = running.next() => {
                     busy.remove(&peer);
-                    let result = result.unwrap_or_else(|_| Err(anyhow::anyhow!("peer {peer} did not answer in time")));
                     worker.try_pass("Cannot agree on the deciding site with a peer.", async { result }).await;
                 }
                 () = sleep(UNSETTLED_INTERVAL) => {}
@@ -57,7 +56,8 @@ impl Coordination {
     async fn exchange(&self, links: &[OptionLink], peer: &str) -> anyhow::Result<()> {
         let links: Vec<_> = links.iter().filter(|link| link.has_deciding_site() && link.name.peer == peer).collect();
         for some in links.chunks(VIEWS_PER_FRAME) {
-            self.exchange_frame(some, peer).await?;
+            let exchange = timeout(TIMEOUT, self.exchange_frame(some, peer));
+            exchange.await.map_err(|_| anyhow!("peer {peer} did not answer in time"))??;
         }
         Ok(())
     }
