@@ -140,8 +140,9 @@ fn only_the_admin_handlers_know_the_replicator() {
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
     let mut sources = sources();
-    // These public methods only forward to the services.
-    sources.retain(|file, _| file.join("/") != "admin/methods");
+    let methods = sources.remove(&vec!["admin".to_owned(), "methods".to_owned()]).unwrap();
+    let mut bodies = methods.split(" fn ").skip(1).map(|method| method.split_once(" {\n").unwrap().1);
+    assert_eq!(bodies.find(|body| body.lines().nth(1) != Some("}")), None, "it must only forward to a service");
     let knowing = sources.iter().filter(|(_, code)| names_it(code)).map(|(file, _)| file.join("/"));
     assert_eq!(knowing.filter(|file| !is_handler(file)).collect::<Vec<_>>(), Vec::<String>::new());
     assert!(sources.values().all(|code| !code.contains("impl Replicator")), "its methods belong in replicator.rs");

@@ -208,7 +208,10 @@ async fn no_connection_of_a_certificate_that_is_no_longer_trusted_outlasts_the_l
     assert!(rig.identity.reload().await.unwrap());
     let unfinished = connection.push_with(super::rig::stalled("key", 4 * MIB, 0), Priority::Bulk);
     let pushed = timeout(settings.lifetime + settings.drain, unfinished).await.unwrap();
-    assert!(matches!(pushed, Ok(crate::peer::Ack::Retry { .. }) | Err(Error::PeerGone(_))), "{pushed:?}");
+    match pushed {
+        Ok(crate::peer::Ack::Retry { why, .. }) => assert!(why.message.contains("the connection closed"), "{why:?}"),
+        other => assert!(matches!(other, Err(Error::PeerGone(_))), "{other:?}"),
+    }
     sleep(SECOND * 3).await;
     assert_eq!(network.open_connections(), 0);
 }

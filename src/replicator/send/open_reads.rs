@@ -44,3 +44,17 @@ impl OpenReads {
 pub(crate) fn holding(body: Body, permit: impl Send + 'static) -> Body {
     body.inspect(move |_| _ = &permit).boxed()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn only_a_few_hundred_empty_bodies_are_open_and_they_do_not_block_urgent_ones() {
+        let reads = OpenReads::default();
+        let open: Vec<_> = (0..1_000).map_while(|_| reads.admit(0, Priority::Bulk).now_or_never()).collect();
+        assert_eq!(open.len(), 256);
+        assert!(reads.admit(0, Priority::Urgent).now_or_never().is_some());
+    }
+}
