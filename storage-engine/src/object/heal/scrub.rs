@@ -19,6 +19,8 @@ use tokio::time::{Instant, sleep};
 const TURN: Duration = Duration::from_secs(10);
 /// The number of log records between two saves of the scrub position.
 const STEP: Lsn = 1_000;
+/// A step asks the drive about every bucket. With more buckets than this, it waits until one record per bucket is due.
+const FEW_BUCKETS: usize = 64;
 /// Changes read at a time.
 const PAGE: usize = 100;
 const DAY_MILLIS: u64 = 86_400_000;
@@ -44,14 +46,17 @@ impl Healer {
     /// Scrubs a drive continuously, with one pass every `days` days.
     pub(super) async fn keep_scrubbed(&self, slot: &Arc<DriveSlot>, days: u32) {
         let worker = Worker::start(format!("scrub/{}", self.set.drive_number(slot.slot())));
+        let mut step_min: Lsn = 1;
         loop {
             sleep(TURN).await;
-            worker.pass(async { while self.scrub_if_due(slot, u64::from(days) * DAY_MILLIS).await {} }).await;
+            worker
+                .pass(async { while self.scrub_if_due(slot, u64::from(days) * DAY_MILLIS, &mut step_min).await {} })
+                .await;
         }
     }
 
-    /// Reads the next part of a drive. `false`: there is none now.
-    async fn scrub_if_due(&self, slot: &Arc<DriveSlot>, period_millis: u64) -> bool {
+    /// Reads the next part of a drive. `false`: there is none now. It adapts `step_min` to the number of buckets.
+    async fn scrub_if_due(&self, slot: &Arc<DriveSlot>, period_millis: u64, step_min: &mut Lsn) -> bool {
         let SlotState::Voting { drive, .. } = slot.state() else {
             worker::postpone("until the drive counts towards quorum");
             return false;
@@ -60,10 +65,16 @@ impl Healer {
         if let Some(why) = drive.health().offline {
             worker::fail_quietly(format_args!("drive {} is offline: {why}", self.set.drive_number(slot.slot())));
         }
-        let scrub = match next(place, now, period_millis, head) {
+        let scrub = match next(place, now, period_millis, head, *step_min) {
             Next::Wait => return false,
             Next::Begin(place) => place,
             Next::Read(through) => {
+                // If the buckets cannot be listed, the step itself reports that.
+                let buckets = self.objects.buckets().await.map_or(0, |buckets| buckets.len());
+                let wanted = if buckets > FEW_BUCKETS { buckets as Lsn } else { 1 };
+                if std::mem::replace(step_min, wanted) < wanted {
+                    return true;
+                }
                 worker::progress(format_args!("{} of {head} log records", place.reached));
                 if !self.scrub(slot, place.reached, through).await {
                     return false;
@@ -243,8 +254,8 @@ enum Next {
     Read(Lsn),
 }
 
-/// Spreads a pass evenly over its period.
-fn next(place: ScrubPlace, now_millis: u64, period_millis: u64, head: Lsn) -> Next {
+/// Spreads a pass evenly over its period. Until the period ends, a step has at least `step_min` records.
+fn next(place: ScrubPlace, now_millis: u64, period_millis: u64, head: Lsn, step_min: Lsn) -> Next {
     let begin = |whole_millis| Next::Begin(ScrubPlace { begun_millis: now_millis, reached: 0, whole_millis });
     let elapsed = match now_millis.checked_sub(place.begun_millis) {
         Some(elapsed) if place.begun_millis > 0 => elapsed.min(period_millis),
@@ -253,7 +264,8 @@ fn next(place: ScrubPlace, now_millis: u64, period_millis: u64, head: Lsn) -> Ne
     };
     let due = u128::from(head) * u128::from(elapsed) / u128::from(period_millis);
     let due = u64::try_from(due).expect("it is at most the head");
-    match due.min(place.reached + STEP) {
+    match due.min(place.reached + STEP.max(step_min)) {
+        through if through < place.reached + step_min && elapsed < period_millis => Next::Wait,
         through if through > place.reached => Next::Read(through),
         _ if elapsed == period_millis => begin(place.begun_millis),
         _ => Next::Wait,
@@ -371,19 +383,30 @@ mod tests {
     }
 
     #[test]
+    fn a_store_with_many_buckets_takes_large_steps_and_still_finishes_its_pass() {
+        let step = |reached, elapsed: u64| {
+            next(ScrubPlace { begun_millis: 1, reached, whole_millis: 0 }, 1 + elapsed, 100, 25_000, 10_000)
+        };
+        assert_eq!(step(0, 39), Next::Wait);
+        assert_eq!(step(0, 40), Next::Read(10_000));
+        assert_eq!(step(20_000, 99), Next::Wait);
+        assert_eq!(step(20_000, 100), Next::Read(25_000));
+    }
+
+    #[test]
     fn a_pass_takes_its_period_and_the_next_one_follows() {
         const PERIOD: u64 = 30 * DAY_MILLIS;
         let (now, head) = (1_800_000_000_000, 5_000);
-        let Next::Begin(first) = next(ScrubPlace::default(), now, PERIOD, head) else { panic!("no pass began") };
+        let Next::Begin(first) = next(ScrubPlace::default(), now, PERIOD, head, 1) else { panic!("no pass began") };
         assert_eq!(first, ScrubPlace { begun_millis: now, reached: 0, whole_millis: 0 });
-        assert_eq!(next(first, now, PERIOD, head), Next::Wait);
-        assert_eq!(next(first, now + PERIOD / 10, PERIOD, head), Next::Read(500));
+        assert_eq!(next(first, now, PERIOD, head, 1), Next::Wait);
+        assert_eq!(next(first, now + PERIOD / 10, PERIOD, head, 1), Next::Read(500));
         let half = ScrubPlace { reached: 2_500, ..first };
-        assert_eq!(next(half, now + PERIOD / 2, PERIOD, head), Next::Wait);
-        assert_eq!(next(half, now + 9 * PERIOD, PERIOD, head), Next::Read(3_500), "it was off for months");
+        assert_eq!(next(half, now + PERIOD / 2, PERIOD, head, 1), Next::Wait);
+        assert_eq!(next(half, now + 9 * PERIOD, PERIOD, head, 1), Next::Read(3_500), "it was off for months");
         let whole = ScrubPlace { reached: head, ..first };
         let second = ScrubPlace { begun_millis: now + PERIOD, reached: 0, whole_millis: now };
-        assert_eq!(next(whole, now + PERIOD, PERIOD, head), Next::Begin(second));
-        assert_eq!(next(second, now, PERIOD, head), Next::Begin(ScrubPlace { begun_millis: now, ..second }));
+        assert_eq!(next(whole, now + PERIOD, PERIOD, head, 1), Next::Begin(second));
+        assert_eq!(next(second, now, PERIOD, head, 1), Next::Begin(ScrubPlace { begun_millis: now, ..second }));
     }
 }
