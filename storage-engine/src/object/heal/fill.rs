@@ -22,6 +22,8 @@ use tokio::time::{Instant, sleep};
 
 /// The number of log records that are processed before the drives save their progress.
 const SPAN: Lsn = 10_000;
+/// Each span asks the drives about every bucket, so it is extended by another [`SPAN`] for this many buckets.
+const BUCKETS_PER_SPAN: usize = 500;
 /// Log entries read of each drive at a time.
 const PAGE: usize = 500;
 /// The versions and bytes of one batch. They are copied at the same time, so that they share the syncs of a drive.
@@ -230,7 +232,11 @@ impl Healer {
         let longest = begin.iter().zip(heads).map(|(from, to)| to - from).max().unwrap_or(0);
         let spans = longest.div_ceil(SPAN).max(1);
         let mut position = from;
-        for span in 1..=spans {
+        let mut finished: Lsn = 0;
+        let mut stride: Lsn = 1;
+        while finished < spans {
+            let span = (finished + stride).min(spans);
+            let width = (span - finished) as f64;
             let to: Vec<Lsn> = begin.iter().zip(heads).map(|(from, to)| from + (to - from) * span / spans).collect();
             // The buckets are listed after the system objects are copied, which decides any interrupted creation.
             let system =
@@ -240,7 +246,8 @@ impl Healer {
             let weights: Vec<f64> = buckets.iter().map(|b| self.set.count(b.id).versions.max(1) as f64).collect();
             let (total, mut done) = (weights.iter().sum::<f64>(), 0.0);
             for (bucket, weight) in buckets.iter().zip(weights) {
-                let note = |part: f64| note(None, ((span - 1) as f64 + (done + part * weight) / total) / spans as f64);
+                let note =
+                    |part: f64| note(None, (finished as f64 + width * (done + part * weight) / total) / spans as f64);
                 let part = BucketSpan { bucket: bucket.id, keeps_purged: bucket.keeps_purged(), note: &note, ..system };
                 self.copy(targets, &part).await?;
                 done += weight;
@@ -252,6 +259,8 @@ impl Healer {
             }
             let has_all = targets.iter().all(|target| target.failure().is_none());
             note(has_all.then(|| position.places()), span as f64 / spans as f64);
+            finished = span;
+            stride = 1 + (buckets.len() / BUCKETS_PER_SPAN) as Lsn;
         }
         Ok(position)
     }
