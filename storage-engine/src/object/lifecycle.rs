@@ -117,7 +117,7 @@ impl Expirer {
             return Ok(false);
         }
         let mut is_busy = false;
-        for bucket in self.objects.buckets().await? {
+        for bucket in self.objects.buckets_that_may_have(DocumentKind::Lifecycle).await? {
             match self.tend(&bucket, turn).await {
                 Ok(is_left) => is_busy |= is_left,
                 Err(err) => worker::fail(

@@ -67,7 +67,7 @@ impl InventoryWriter {
             return Err(Error::Incomplete);
         }
         let (troubles, mut tried) = (&self.objects.0.problems.inventories, BTreeSet::new());
-        for bucket in self.objects.buckets().await? {
+        for bucket in self.objects.buckets_that_may_have(KIND).await? {
             // The local copy is incomplete until the cutover.
             if bucket.is_migrating() {
                 continue;
