@@ -8,15 +8,18 @@ use crate::feed::delivery::Progress;
 use crate::feed::{Backlog, Cursor, Interest};
 use crate::object::bucket::Buckets;
 use crate::object::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
-use crate::object::{Error, Objects};
+use crate::object::{Bucket, Error, Objects};
 use crate::record::BucketId;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Longest name of a consumer in bytes of UTF-8; with its prefix it is still a key of usual length.
 const NAME_BYTES_MAX: usize = 256;
+/// Consumers whose backlogs are measured at the same time. Each costs a round trip to the drives.
+const MEASURED_AT_ONCE: usize = 16;
 
 /// A registered consumer of one bucket's change feed.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -54,26 +57,43 @@ impl Objects {
     /// # Errors
     /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
-        let mut found = Vec::new();
+        let mut registered: Vec<(&Bucket, &SystemDocument)> = Vec::new();
         let documents = self.0.system.documents(PREFIX).await?;
-        for bucket in self.buckets().await? {
+        let buckets = self.buckets().await?;
+        for bucket in &buckets {
             let prefix = prefix(bucket.id);
             let [first, end] = [false, true].map(|includes_own| {
                 documents.partition_point(|it| it.key < prefix || includes_own && it.key.starts_with(&prefix))
             });
             for document in &documents[first..end] {
-                let Consumer { name, floor, keeps_versioning, .. } = from_document(bucket.id, document);
-                let waits = match self.backlog(&bucket.name, floor.as_ref(), &Interest::default()).await {
-                    // A floor that this store does not know counts as nothing read.
-                    Err(Error::Expired) => self.backlog(&bucket.name, None, &Interest::default()).await?,
-                    Err(Error::NoSuchBucket(_)) => continue,
-                    waits => waits?,
-                };
-                let (bucket, moved_millis) = (bucket.name.clone(), document.order.hlc.millis());
-                found.push(ConsumerUsage { bucket, name, waits, moved_millis, keeps_versioning });
+                registered.push((bucket, document));
             }
         }
+        let mut found = Vec::new();
+        for some in registered.chunks(MEASURED_AT_ONCE) {
+            let measuring: Vec<_> =
+                some.iter().map(|&(bucket, document)| self.measure_consumer(bucket, document)).collect();
+            let measured = try_join_all(measuring).await?;
+            found.extend(measured.into_iter().flatten());
+        }
         Ok(found)
+    }
+
+    /// Measures the backlog of a consumer. Returns `None` if its bucket has been deleted.
+    async fn measure_consumer(
+        &self,
+        bucket: &Bucket,
+        document: &SystemDocument,
+    ) -> Result<Option<ConsumerUsage>, Error> {
+        let Consumer { name, floor, keeps_versioning, .. } = from_document(bucket.id, document);
+        let waits = match self.backlog(&bucket.name, floor.as_ref(), &Interest::default()).await {
+            // A floor that this store does not know counts as nothing read.
+            Err(Error::Expired) => self.backlog(&bucket.name, None, &Interest::default()).await?,
+            Err(Error::NoSuchBucket(_)) => return Ok(None),
+            waits => waits?,
+        };
+        let moved_millis = document.order.hlc.millis();
+        Ok(Some(ConsumerUsage { bucket: bucket.name.clone(), name, waits, moved_millis, keeps_versioning }))
     }
 
     /// Registers a change feed consumer. From then on, changes that it has not durably processed are retained.
