@@ -106,11 +106,14 @@ pub async fn renew(
     let column = |of: fn(&LinkId) -> &String| held.iter().map(|(link, _)| of(link).clone()).collect::<Vec<_>>();
     let epochs: Vec<i64> = held.iter().map(|(_, epoch)| int(*epoch)).collect();
     let mut tx = pool.begin().await?;
+    // The statistics know neither a new holder nor new links, so the planner may expect one row where there are thousands.
+    // A nested loop would then be quadratic. So would a hash join on the epoch, which `IS NOT DISTINCT FROM` prevents.
+    sqlx::query("SET LOCAL enable_nestloop = off").execute(&mut *tx).await?;
     let kept = sqlx::query(
         "UPDATE link_owner o SET expires = clock_timestamp() + $6 * interval '1 millisecond'
          FROM link l, unnest($1::text[], $2::text[], $3::text[], $4::bigint[]) AS h (rule, bucket, peer, epoch)
          WHERE l.rule = h.rule AND l.bucket = h.bucket AND l.peer = h.peer
-         AND o.link = l.id AND o.holder = $5 AND o.epoch = h.epoch
+         AND o.link = l.id AND o.holder = $5 AND o.epoch IS NOT DISTINCT FROM h.epoch
          RETURNING l.rule, l.bucket, l.peer",
     )
     .bind(column(|l| &l.rule))
