@@ -7,6 +7,7 @@
 //! which clears such a mark and so makes the third step fail. Therefore the emptiness check sees the new version, or
 //! the bucket survives, or the write is never acknowledged. A crash leaves at most a harmless mark.
 mod cache;
+mod configured;
 pub mod document;
 pub(crate) mod fence;
 pub mod lock;
@@ -29,6 +30,7 @@ use crate::quorum::doubt::InDoubt;
 use crate::record::BucketId;
 use crate::version::{Hlc, Order};
 use cache::{BucketCache, CachedList};
+use configured::Unconfigured;
 use lock::{DAYS_MAX, YEARS_MAX};
 use quota::Quota;
 use state::{DefaultEncryption, StoredBucket};
@@ -235,11 +237,12 @@ impl Objects {
 pub(super) struct Buckets {
     system: Arc<SystemObjects>,
     cache: BucketCache,
+    unconfigured: Unconfigured,
 }
 
 impl Buckets {
     pub(super) fn new(system: Arc<SystemObjects>) -> Self {
-        Buckets { system, cache: BucketCache::default() }
+        Buckets { system, cache: BucketCache::default(), unconfigured: Unconfigured::default() }
     }
 
     /// Lists all buckets, sorted by name.

@@ -1,5 +1,4 @@
 //! The store's own metadata, which is stored as system objects.
-mod configured;
 pub(crate) mod document;
 pub(crate) mod secret;
 mod turns;

@@ -4,6 +4,7 @@
 //! Each configuration is a last-writer-wins register across sites, and deleting it counts as a write. A recreated
 //! bucket starts without configurations.
 use super::Buckets;
+use super::configured::PREFIX;
 use crate::object::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::{Bucket, Error, Objects};
 use crate::record::BucketId;
@@ -95,7 +96,7 @@ const HLC: &str = "hlc";
 const ORIGIN: &str = "origin";
 
 fn key(bucket: BucketId, kind: DocumentKind) -> String {
-    format!("bucket-document/{}/{}", bucket.0.as_simple(), kind.name())
+    format!("{PREFIX}{}/{}", bucket.0.as_simple(), kind.name())
 }
 
 impl Objects {
@@ -127,9 +128,13 @@ impl Objects {
     pub async fn bucket_documents(&self, bucket: &str) -> Result<Vec<BucketDocument>, Error> {
         let bucket = self.0.buckets.bucket_by_name(bucket).await?;
         let mut all = Vec::new();
+        if self.0.buckets.unconfigured.contains(bucket.id) {
+            return Ok(all);
+        }
         for kind in DocumentKind::ALL.into_iter().filter(|kind| kind.is_replicated()) {
             all.extend(self.0.buckets.stored_document(&bucket, kind).await?.map(|(document, _)| document));
         }
+        self.0.buckets.unconfigured.set(bucket.id, all.is_empty());
         Ok(all)
     }
 
@@ -185,6 +190,9 @@ impl Objects {
         change: &(dyn Fn(Option<&BucketDocument>) -> Option<BucketDocument> + Sync),
     ) -> Result<bool, Error> {
         let bucket = self.0.buckets.bucket_by_name(name).await?;
+        if kind.is_replicated() {
+            self.0.buckets.unconfigured.set(bucket.id, false);
+        }
         for _ in 0..RACES_MAX {
             let held = self.0.buckets.stored_document(&bucket, kind).await?;
             let Some(document) = change(held.as_ref().map(|(document, _)| document)) else { return Ok(false) };
@@ -273,6 +281,7 @@ mod tests {
         let text = async || objects.bucket_document("abc", DocumentKind::Cors).await.unwrap();
         let join = async |document| objects.join_bucket_document("abc", document).await.unwrap();
         assert_eq!(text().await, None);
+        assert_eq!(objects.bucket_documents("abc").await.unwrap(), []);
         assert!(join(written(10, "b", Some("b10"))).await);
         assert!(!join(written(10, "b", Some("b10"))).await, "the same once more");
         assert!(!join(written(9, "c", Some("c9"))).await, "an older one");

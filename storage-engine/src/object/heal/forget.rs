@@ -191,11 +191,13 @@ impl Healer {
     /// ID.
     async fn forget_former(&self, floor: Ballot) -> Result<usize, Error> {
         let mut count = 0;
-        for document in self.store().system.documents(FORMER).await? {
+        let documents = self.store().system.documents(FORMER).await?;
+        let buckets = if documents.is_empty() { Vec::new() } else { self.objects.buckets().await? };
+        for document in documents {
             let id = document.key.strip_prefix(FORMER).and_then(|id| Uuid::try_parse(id).ok());
             let Some(id) = id.map(BucketId).filter(|_| document.order.hlc <= floor) else { continue };
             // The document was written before the bucket was deleted, which may have failed.
-            let is_there = self.objects.buckets().await?.iter().any(|bucket| bucket.id == id);
+            let is_there = buckets.iter().any(|bucket| bucket.id == id);
             let mut is_done = true;
             for slot in self.slots.iter().filter(|_| !is_there) {
                 let (forgotten, is_all) = self.forget_from(slot, id, floor, None).await?;

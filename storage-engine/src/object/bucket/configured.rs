@@ -1,16 +1,36 @@
-//! Finds the buckets that have a type of configuration with one scan, so that periodic workers need no read per bucket.
-use super::SystemObjects;
+//! Finds the buckets that have configurations, so that periodic workers and links need no reads for the others.
+use super::CACHED_BUCKETS_MAX;
+use crate::object::system::SystemObjects;
 use crate::object::{Bucket, DocumentKind, Error, Objects};
 use crate::record::BucketId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;
 
-/// The start of the keys that `bucket/document.rs` writes. The bucket's ID and the type of configuration follow.
-const PREFIX: &str = "bucket-document/";
+/// The start of a configuration's key. The bucket's ID and the type of configuration follow.
+pub(super) const PREFIX: &str = "bucket-document/";
 /// Configurations read at a time. One can have 512 KiB.
 const PAGE: usize = 16;
 /// Up to this many buckets are not worth a scan.
 const FEW_BUCKETS: usize = 64;
+
+/// The buckets on which no replicated configuration was ever set. It relies on all changes going through this process.
+#[derive(Default)]
+pub(super) struct Unconfigured(Mutex<BTreeMap<BucketId, bool>>);
+
+impl Unconfigured {
+    pub fn contains(&self, bucket: BucketId) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&bucket) == Some(&true)
+    }
+
+    /// Records what a read has found, or with `false` that a write begins. That is final, so a slow read cannot undo it.
+    pub fn set(&self, bucket: BucketId, is_unconfigured: bool) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.len() < CACHED_BUCKETS_MAX || known.contains_key(&bucket) {
+            *known.entry(bucket).or_insert(true) &= is_unconfigured;
+        }
+    }
+}
 
 impl Objects {
     /// Lists at least those buckets that have this type of configuration.
