@@ -20,6 +20,11 @@ const VALID_MILLIS: u64 = 30_000;
 /// The age at which the observations of a process that has ended are deleted.
 const KEPT_MILLIS: u64 = 600_000;
 
+/// Returns how long a peer may need for the bucket checks of so many links. They take turns, and a round trip can take a second.
+pub(super) fn check_round(links: usize) -> Duration {
+    Duration::from_secs(links as u64 / 20)
+}
+
 /// The observations of one process in the journal.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -42,8 +47,16 @@ struct State {
 }
 
 impl State {
+    fn silence_max(&self) -> Duration {
+        INCOMING_SILENT + check_round(self.blocked.len())
+    }
+
     fn blocked_here(&self) -> BTreeSet<BlockedIncoming> {
-        self.blocked.values().filter(|(_, at)| at.elapsed() < INCOMING_SILENT).map(|(link, _)| link.clone()).collect()
+        self.blocked
+            .values()
+            .filter(|(_, at)| at.elapsed() < self.silence_max())
+            .map(|(link, _)| link.clone())
+            .collect()
     }
 
     fn valid_others(&self, now: u64) -> impl Iterator<Item = (&String, &Saved)> {
@@ -97,7 +110,8 @@ impl Observations {
         let others = others.collect();
         let mut state = self.state();
         state.others = others;
-        state.blocked.retain(|_, (_, at)| at.elapsed() < INCOMING_SILENT);
+        let silence_max = state.silence_max();
+        state.blocked.retain(|_, (_, at)| at.elapsed() < silence_max);
     }
 
     /// Saves this process's observations if they have changed or aged, and deletes those of processes that have ended.

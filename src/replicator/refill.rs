@@ -10,7 +10,7 @@
 mod links;
 mod marks;
 
-use super::observations::Observations;
+use super::observations::{Observations, check_round};
 pub use super::send::losses::{LinkLosses, Losses};
 use crate::journal::Journal;
 use crate::peer::frame::store::{StoreMark, StoreNews};
@@ -384,9 +384,10 @@ impl Refill {
 
     /// What peers have yet to do: their links that have not compared everything after this loss.
     pub(super) fn incoming_behind(&self, loss: u64) -> Vec<String> {
-        let mut memory = self.memory();
-        memory.incoming.retain(|_, (_, at)| at.elapsed() < LINK_SILENT);
-        memory.incoming.iter().filter(|(_, (after, _))| *after < loss).map(|(link, _)| link.clone()).collect()
+        let incoming = &self.memory().incoming;
+        let silence_max = LINK_SILENT + check_round(incoming.len());
+        let behind = incoming.iter().filter(|(_, (after, at))| *after < loss && at.elapsed() < silence_max);
+        behind.map(|(link, _)| link.clone()).collect()
     }
 
     pub(super) fn has_fetched(&self, link: &str, loss: u64) -> bool {

@@ -66,3 +66,14 @@ async fn the_links_of_peers_keep_a_refill_open_until_they_have_compared_everythi
     site.hear_link("osl", "rule/bucket", None);
     assert_eq!(site.incoming_behind(6).len(), 1, "an older build compares nothing");
 }
+
+#[tokio::test]
+async fn a_resync_waits_for_links_that_are_silent_because_thousands_take_turns() {
+    let site = start(&store().await, &MemoryJournal::default()).await;
+    tokio::time::pause();
+    (0..10_000).for_each(|link| site.hear_link("ams", &link.to_string(), Some(link.min(1))));
+    tokio::time::sleep(LINK_SILENT * 10).await;
+    assert_eq!(site.incoming_behind(1), ["ams/0"]);
+    tokio::time::sleep(LINK_SILENT * 10).await;
+    assert!(site.incoming_behind(1).is_empty());
+}
