@@ -192,7 +192,9 @@ impl Consumers {
             }
             None => self.shared.store.deregister(bucket, name).await.map_err(|e| unavailable(&e))?,
         }
-        self.health.consumers.set(self.shared.store.consumers().await.ok());
+        let mut others = self.health.consumers.get();
+        others.iter_mut().for_each(|all| all.retain(|other| other.bucket != bucket || other.name != name));
+        self.health.consumers.set(others);
         Ok(found.clone())
     }
 
@@ -248,7 +250,8 @@ impl Consumers {
         let registered = registered.into_iter().filter_map(|c| Some((link_of_consumer(&c.name)?, c.bucket)));
         let registered: Vec<(LinkId, String)> = registered.filter(|(link, _)| is_left(link)).collect();
         // The others were deleted with their buckets.
-        let others = links.iter().filter(|link| is_left(link) && registered.iter().all(|(other, _)| other != *link));
+        let in_store: BTreeSet<&LinkId> = registered.iter().map(|(link, _)| link).collect();
+        let others = links.iter().filter(|link| is_left(link) && !in_store.contains(link));
         let others: Vec<(LinkId, String)> = others.map(|link| (link.clone(), String::new())).collect();
         for (link, bucket) in registered.iter().chain(&others) {
             if !claim_and_forget(&self.shared, bucket, link).await? {

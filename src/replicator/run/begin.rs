@@ -151,8 +151,8 @@ async fn needs_backfill(shared: &SiteResources, view: &LinkView, bucket: &str) -
     }
     let interest = Interest::under(&view.rule.filter.prefix);
     match tokio::time::timeout(COUNT_MAX, shared.store.backlog(bucket, None, &interest)).await {
+        Err(_) | Ok(Err(store::Error::Unavailable(_))) => Ok(true),
         Ok(counted) => counted.map(|all| all.bytes >= BACKFILL_BYTES_MIN || all.versions >= BACKFILL_VERSIONS_MIN),
-        Err(_) => Ok(true),
     }
 }
 

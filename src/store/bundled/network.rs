@@ -54,10 +54,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the request for changes waits for a connection: nothing is blocked by it, and each time it gives up a
 /// warning is logged.
 const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time limit for feed positions and backlogs: a link's loop makes these requests and must not be held up.
+/// The time limit for backlogs: a link's loop makes these requests and must not be held up.
 const BRIEF: Duration = Duration::from_secs(1);
-/// The time limit for a commit. It waits for the drives, and a link repeats one that times out, which adds to the load.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time limit for reading or committing a feed position. It waits for the drives, and a link repeats one that times out, which adds to the load.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time limit for a health report. A store whose drives hang needs up to 5 s for it.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -319,7 +319,7 @@ impl Store for NetworkStore {
     }
 
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        match self.ask_briefly(ApiCall::Head { bucket: bucket.into() }).await? {
+        match self.ask_within(ApiCall::Head { bucket: bucket.into() }, POSITION_TIMEOUT).await? {
             ApiAnswer::Cursor(Some(head)) => Ok(head),
             other => Err(unexpected(&other)),
         }
@@ -409,7 +409,7 @@ impl Store for NetworkStore {
     async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         let (cursor, floor) = (cursor.clone(), floor.clone());
         let call = ApiCall::Commit { bucket: bucket.into(), consumer: consumer.into(), cursor, floor };
-        match self.ask_within(call, COMMIT_TIMEOUT).await? {
+        match self.ask_within(call, POSITION_TIMEOUT).await? {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
@@ -423,7 +423,7 @@ impl Store for NetworkStore {
         progress: Progress,
     ) -> Result<(), Error> {
         let (bucket, consumer, progress) = (bucket.into(), consumer.into(), Box::new(progress));
-        match self.ask_within(ApiCall::CommitProgress { bucket, consumer, place, progress }, COMMIT_TIMEOUT).await? {
+        match self.ask_within(ApiCall::CommitProgress { bucket, consumer, place, progress }, POSITION_TIMEOUT).await? {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
