@@ -247,7 +247,8 @@ impl Session {
             }
             Message::Bucket(ask) => {
                 let session = self.clone();
-                self.clone().on_question(stream, async move {
+                // A check mostly waits for the journal. Taking turns, those of many new links would all time out.
+                self.clone().answer_question(stream, false, async move {
                     session.server.receiver.bucket(&session.known.site, &session.known.peer, *ask).await
                 })
             }
