@@ -126,6 +126,8 @@ impl PostgresJournal {
         let pool = PgPoolOptions::new()
             .max_connections(settings.connections_max)
             .acquire_timeout(CONNECT_WAIT)
+            // The pool would otherwise log a warning for each of thousands of links that start or stop together.
+            .acquire_slow_threshold(CONNECT_WAIT)
             .after_connect(|connection, _| {
                 Box::pin(async move { sqlx::raw_sql(SESSION).execute(connection).await.map(drop) })
             })
