@@ -32,7 +32,7 @@ pub(crate) struct Grants {
     applied: Mutex<(Weak<RuleSet>, Arc<Index>)>,
     pub provisioning: OnceLock<Arc<dyn Provisioning>>,
     /// The audit bucket, and the session of the store in which it was read.
-    audit: tokio::sync::Mutex<Option<(u64, AuditBucket)>>,
+    audit: tokio::sync::RwLock<Option<(u64, AuditBucket)>>,
 }
 
 impl Grants {
@@ -114,9 +114,13 @@ impl Grants {
     }
 
     async fn audit_bucket(&self, store: &dyn Store) -> Result<AuditBucket, Error> {
-        let mut known = self.audit.lock().await;
         let session = store.session().ok_or_else(|| Error::Unavailable("the store is unreachable".into()))?;
-        if let Some((_, audit)) = known.as_ref().filter(|(read_in, _)| *read_in == session) {
+        let is_current = |(read_in, _): &&(u64, AuditBucket)| *read_in == session;
+        if let Some((_, audit)) = self.audit.read().await.as_ref().filter(is_current) {
+            return Ok(audit.clone());
+        }
+        let mut known = self.audit.write().await;
+        if let Some((_, audit)) = known.as_ref().filter(is_current) {
             return Ok(audit.clone());
         }
         let provisioning = self.provisioning.get().cloned();

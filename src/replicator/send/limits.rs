@@ -60,6 +60,10 @@ impl Limit {
 
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
     async fn take(&self, bytes: u64, class: Class) {
+        // On a busy runtime, a queue forms at the lane even if nobody sleeps in it.
+        if !self.bucket().is_limited() {
+            return;
+        }
         let _waits = (class == Class::Interactive).then(|| {
             self.interactive.fetch_add(1, Ordering::Relaxed);
             InteractiveWait(&self.interactive)
@@ -107,7 +111,7 @@ struct Flights {
 impl Default for Flights {
     fn default() -> Self {
         Flights {
-            permits: Mutex::new((0, Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)))),
+            permits: Mutex::new((Semaphore::MAX_PERMITS, Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)))),
             lanes: Default::default(),
         }
     }
@@ -144,6 +148,8 @@ pub struct LinkLimits {
     pub(super) open_reads: Arc<OpenReads>,
     /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
     advance_turn: Arc<tokio::sync::Mutex<()>>,
+    /// One version of the link waits for a transfer slot at a time, so that its backlog does not delay other links.
+    transfer_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl SiteLimits {
@@ -191,6 +197,7 @@ impl SiteLimits {
             waited: Arc::default(),
             open_reads: Arc::default(),
             advance_turn: Arc::default(),
+            transfer_turn: Arc::default(),
         }
     }
 }
@@ -246,10 +253,16 @@ impl LinkLimits {
 
     /// Waits for a transfer slot. The version counts as in flight while the permit is held.
     pub async fn take_off(&self) -> OwnedSemaphorePermit {
+        let permits = || self.flights.permits.lock().expect("the lock is not poisoned").clone();
+        if let (Semaphore::MAX_PERMITS, unlimited) = permits()
+            && let Ok(permit) = unlimited.try_acquire_owned()
+        {
+            return permit;
+        }
         let began = Instant::now();
+        let _own_turn = self.transfer_turn.lock().await;
         let _turn = self.flights.lanes[usize::from(self.class() == Class::Bulk)].lock().await;
-        let permits = self.flights.permits.lock().expect("the lock is not poisoned").1.clone();
-        let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
+        let permit = permits().1.acquire_owned().await.expect("the semaphore is never closed");
         self.add_waited(TRANSFERS, began.elapsed());
         permit
     }
@@ -381,6 +394,28 @@ mod tests {
         drop(in_flight);
         let second = tokio::time::timeout(Duration::from_secs(60), taking).await;
         assert!(second.is_ok(), "one of fifty bulk versions goes before it, not all");
+    }
+
+    #[tokio::test]
+    async fn without_limits_no_version_queues_behind_another() {
+        let limits = SiteLimits::default().of("rule", "ams");
+        let _lanes = (limits.flights.lanes[0].lock().await, limits.peer.lanes[0].lock().await);
+        let sending = std::pin::pin!(async { (limits.take_off().await, limits.pass(4 << 10).await) });
+        assert!(futures::poll!(sending).is_ready());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn links_take_turns_at_the_transfer_limit() {
+        let all = SiteLimits::default();
+        *all.flights.permits.lock().unwrap() = (1, Arc::new(Semaphore::new(1)));
+        let (busy, quiet, began) = (all.of("busy", "ams"), all.of("quiet", "ams"), Instant::now());
+        let transfer = async |limits: &LinkLimits| {
+            let _flight = limits.take_off().await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            began.elapsed().as_secs()
+        };
+        let ended = futures::future::join_all(std::iter::repeat_n(&busy, 20).chain([&quiet]).map(transfer)).await;
+        assert_eq!(ended[20], 3);
     }
 
     #[tokio::test(start_paused = true)]
