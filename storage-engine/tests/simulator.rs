@@ -509,6 +509,13 @@ impl World {
     /// Heals everything, and then checks what a few drives alone hold.
     async fn finish(mut self) {
         self.until_whole().await;
+        if self.outside.ages {
+            // On a busy machine, every earlier pass may have been cut off. The first of these may only notice the rules.
+            for _ in 0..2 {
+                self.outside.clock.0.fetch_add(1, Relaxed);
+                Expirer::new(self.objects.clone()).take_turns(DEADLINE).await.expect("all drives answer");
+            }
+        }
         self.check_versions("when all drives are whole").await;
         self.collector.collect().await.expect("all drives answer");
         self.check_versions("when everything else was freed").await;
