@@ -12,6 +12,7 @@ use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use storage_engine::config::{RateLimit, RateLimits, ReadRateLimits};
+use storage_engine::object::bucket;
 
 /// Data is paced in blocks of this size, so a lower limit could not be kept within a second.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
@@ -55,6 +56,11 @@ fn by_name(list: &str, entries: &[RateLimitFile], problems: &mut Problems<'_>) -
         }
         if name != "*" && name.contains('*') {
             refuse("name", format!("`{name}` is a pattern; use a whole name, or `*` for all others"));
+        } else if list == "buckets"
+            && name != "*"
+            && let Err(error) = bucket::name::check(name)
+        {
+            refuse("name", error.to_string());
         }
         if limits.insert(name.clone(), limit).is_some() {
             refuse("name", format!("`{name}` is listed twice"));

@@ -220,4 +220,7 @@ fn an_invalid_rate_limit_is_refused_at_its_key() {
         let problems = config::site_text(Path::new("site.yaml"), &file.to_string()).unwrap_err();
         assert_eq!(problems[0].key, format!("store.limits.users{key}"));
     }
+    let file = json!({"store": {"drives": ["d0"], "limits": {"buckets": [{"name": "*"}, {"name": "Team_0"}]}}});
+    let problems = config::site_text(Path::new("site.yaml"), &file.to_string()).unwrap_err();
+    assert_eq!(problems[0].key, "store.limits.buckets[1].name");
 }
