@@ -29,9 +29,10 @@ const SMALL: usize = 30;
 const GROWTH_MAX: u64 = 96 * MIB;
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Bytes that differ from place to place.
+/// Returns bytes that do not repeat within a frame, so that they cross the network uncompressed.
 fn part(number: usize) -> Bytes {
-    (0..PART_BYTES).map(|at| (at / 253 + at + number) as u8).collect::<Vec<_>>().into()
+    let block: Vec<u8> = (0..10_007).flat_map(|at| Sha256::digest(format!("{number}/{at}"))).collect();
+    Bytes::from(block.repeat(PART_BYTES.div_ceil(block.len()))).slice(..PART_BYTES)
 }
 
 /// What a site says of each part: size, ETag of the whole, number of parts.

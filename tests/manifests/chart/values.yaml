@@ -109,6 +109,7 @@ effects:
       monitoring.podMonitor: [false, no PodMonitor]
       monitoring.alerts: [false, no PrometheusRule]
       monitoring.dashboards: [false, no grafana_dashboard]
+      monitoring.compactMetrics: [true, "compact_metrics: true"]
       monitoring.interval: [1m, "interval: 1m"]
       monitoring.labels: [{release: mine}, no kube-prometheus-stack]
   - given:
