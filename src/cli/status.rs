@@ -153,7 +153,10 @@ fn journal_line(journal: &JournalReport) -> String {
         .filter(|n| *n > 0)
         .map_or(String::new(), |n| format!(", {n} version IDs mapped for S3 targets"));
     let free = journal.free_bytes.map_or(String::new(), |free| format!(", {} free", output::bytes(free)));
-    format!("{} awaiting retry or parked{mapped}{free}", output::count(rows("link_row"), "version"))
+    format!(
+        "{} awaiting retry or parked{mapped}{free} (counted once a minute)",
+        output::count(rows("link_row"), "version")
+    )
 }
 
 /// Additional columns for links with `--output wide`.
@@ -324,7 +327,8 @@ mod tests {
             "LAST DRILL  PASS  partition fra -> ams, 1970-01-01 00:00:00Z: isthmus drill report 0123456789ab\n";
         assert!(text(&report).contains(drilled), "{}", text(&report));
         assert!(
-            text(&report).contains("JOURNAL  7 versions awaiting retry or parked, 2.0GiB free\n"),
+            text(&report)
+                .contains("JOURNAL  7 versions awaiting retry or parked, 2.0GiB free (counted once a minute)\n"),
             "{}",
             text(&report)
         );

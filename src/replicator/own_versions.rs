@@ -169,7 +169,11 @@ impl OwnVersions {
         let FarDoc::Site(peer) = &view.peer else { return Ok(()) };
         let (bucket, name) = (view.rule.bucket.clone(), &peer.name);
         if link.route.borrow().is_none() {
-            return Err(format!("this process does not own the link that resyncs bucket {bucket} from {name}"));
+            let report = link.report.borrow();
+            let blocked = report.last_error.clone().filter(|_| report.blocked_reason.is_some());
+            return Err(blocked.unwrap_or_else(|| {
+                format!("this process does not own the link that resyncs bucket {bucket} from {name}")
+            }));
         }
         if !peer.inbound.iter().any(|grant| grant.bucket == bucket) {
             return Err(format!(

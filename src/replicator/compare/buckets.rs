@@ -247,7 +247,8 @@ fn judge(
     bucket: &str,
 ) -> Vec<ConditionReport> {
     let Some(there) = there else {
-        let message = format!("bucket {bucket} does not exist at {peer}; create it there with versioning enabled");
+        let feature = if carries_lock && own.object_lock { "Object Lock" } else { "versioning" };
+        let message = format!("bucket {bucket} does not exist at {peer}; create it there with {feature} enabled");
         return vec![condition("BucketNotFound", message, true)];
     };
     let mut conditions = Vec::new();
@@ -283,6 +284,13 @@ mod tests {
             "{conditions:?}"
         );
         conditions.into_iter().map(|c| (c.reason, c.holds)).collect()
+    }
+
+    #[test]
+    fn a_missing_bucket_is_to_be_created_like_the_local_one() {
+        let own = BucketInfo { object_lock: true, ..BucketInfo::default() };
+        assert!(judge(&own, None, true, "ams", "logs")[0].message.ends_with("with Object Lock enabled"));
+        assert!(judge(&own, None, false, "ams", "logs")[0].message.ends_with("with versioning enabled"));
     }
 
     #[test]

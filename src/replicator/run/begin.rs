@@ -20,7 +20,9 @@ const COUNT_MAX: Duration = Duration::from_secs(2);
 /// Why a link could not start. Starting is retried until it succeeds or the rule changes.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Blocked {
-    #[error("bucket {0} does not exist at this site; create it with versioning enabled")]
+    #[error(
+        "bucket {0} does not exist at this site; create it with versioning enabled, and with Object Lock if its peers have that"
+    )]
     MissingBucket(String),
     #[error("bucket {0} does not exist at this site; create it, with versioning if its source has versions")]
     MissingImportBucket(String),
