@@ -56,7 +56,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for backlogs: a link's loop makes these requests and must not be held up.
 const BRIEF: Duration = Duration::from_secs(1);
-/// The time limit for reading or committing a feed position. It waits for the drives, and a link repeats one that times out, which adds to the load.
+/// The time limit for reading or committing a feed position. A link repeats a request that times out, which adds to the load.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time limit for a health report. A store whose drives hang needs up to 5 s for it.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
