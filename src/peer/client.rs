@@ -117,6 +117,10 @@ pub struct Connection {
     opener: Option<Opener>,
 }
 
+// These are part of the released API. The boxed futures and closures of the pool prevent their automatic implementation.
+impl std::panic::UnwindSafe for Connection {}
+impl std::panic::RefUnwindSafe for Connection {}
+
 /// One session of the protocol, over the main connection or over a pool.
 struct Shared {
     outbox: Outbox,
