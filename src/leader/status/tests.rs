@@ -455,6 +455,8 @@ async fn a_finalizer_holds_an_object_until_it_is_let_go_and_never_makes_one_anew
     assert!(mock.get("ReplicationRule", "a")["metadata"]["deletionTimestamp"].is_string(), "it is held");
     assert!(writer.set_finalizer(rule, false).await);
     assert_eq!(mock.get("ReplicationRule", "a"), Json::Null, "it went");
+    writer.set_finalizer(rule, true).await;
+    assert_eq!(mock.get("ReplicationRule", "a"), Json::Null, "a late finalizer does not create it again");
     mock.put("ReplicationRule", "a", specs::rule("other", "ams"));
     assert!(!writer.set_finalizer(rule, false).await, "that is another object");
 }

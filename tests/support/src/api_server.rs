@@ -214,6 +214,9 @@ impl Contents {
         match (method.as_str(), object) {
             ("PUT" | "POST", None) => self.write(key.clone(), body),
             ("POST", Some(_)) => return status(409, "it exists"),
+            ("PATCH", None) if body["kind"].is_string() && body["metadata"]["uid"].is_string() => {
+                return status(409, "uid mismatch: no existing object was found");
+            }
             // Only server-side apply sends a whole object.
             ("PATCH", None) if body["kind"].is_string() => self.write(key.clone(), body),
             (_, None) => return status(404, "it is not there"),
