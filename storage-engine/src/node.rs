@@ -27,7 +27,7 @@ use crate::worker::{self, Worker};
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use healers::Healers;
 use pools::ConfiguredPools;
-pub use pools::read_pool_map;
+pub use pools::{abandon_pools, read_pool_map, readable_pools};
 pub use standby::{Standby, TermStore};
 use std::collections::BTreeMap;
 use std::io;

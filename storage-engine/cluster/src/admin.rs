@@ -1,5 +1,5 @@
 //! The commands that an operator sends to a node. They use the node port, so they work without a primary or a replicator.
-pub use crate::net::Command;
+pub use crate::net::{Command, PoolCommand};
 
 use crate::net::{self, Hello, NodeTls, PROTOCOLS, Purpose};
 use futures::future::BoxFuture;
@@ -13,7 +13,7 @@ use storage_engine::release;
 use tokio::time::timeout;
 
 /// How long a command may take. The node gives up earlier.
-const COMMAND_MAX: Duration = Duration::from_secs(60);
+const COMMAND_MAX: Duration = Duration::from_secs(150);
 
 /// A node's answer to a command.
 #[derive(Serialize, Deserialize)]
@@ -44,11 +44,32 @@ pub fn send(
     files: IdentityFiles,
     command: Command,
 ) -> BoxFuture<'_, Result<ClusterReport, CommandError>> {
+    exchange(address, files, Purpose::Command(command))
+}
+
+/// Sends a command about pools, as [`send`] does.
+///
+/// # Errors
+/// [`CommandError`].
+pub fn send_for_pools(
+    address: &str,
+    files: IdentityFiles,
+    command: PoolCommand,
+) -> BoxFuture<'_, Result<ClusterReport, CommandError>> {
+    exchange(address, files, Purpose::Pools(command))
+}
+
+fn exchange(
+    address: &str,
+    files: IdentityFiles,
+    purpose: Purpose,
+) -> BoxFuture<'_, Result<ClusterReport, CommandError>> {
     Box::pin(async move {
         let tls = NodeTls { authorities: files.authorities.clone(), identity: Arc::new(Identity::load(files).await?) };
         let hello = Hello { protocols: PROTOCOLS, release: release::name().into(), agreement: None, purpose: None };
         let exchange = async {
-            let mut socket = net::connect(address, &tls, hello, Purpose::Command(command)).await?;
+            let addresses = Vec::from_iter(tokio::net::lookup_host(address).await?);
+            let mut socket = net::connect(&addresses, &tls, hello, purpose).await?;
             timeout(COMMAND_MAX, net::receive::<Answer>(&mut socket)).await?
         };
         match exchange.await {

@@ -2,18 +2,18 @@
 //!
 //! - `gossip` exchanges the nodes' states, and `directories` finds out what the drive directories contain.
 //! - `group` finds the node's store, and runs its part of the Raft group. `transport` carries that group's messages.
-//! - `commands` executes the operator's commands, and `audit` records them.
+//! - `commands` and `pools` execute the operator's commands, and `audit` records them.
 mod audit;
 mod commands;
 mod directories;
 mod gossip;
 mod group;
+mod pools;
 mod transport;
 
 use crate::net::{self, HELLO_MAX, Plane, Purpose};
 use crate::shared::Shared;
 use directories::Directories;
-use futures::future::join_all;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -49,11 +49,9 @@ pub fn start(
         let listener = TcpListener::from_std(listener)?;
         let directories = Arc::new(Directories::new(shared.clone(), drives));
         directories.survey().await;
-        let others = shared.topology.members().map(|(node, _)| node).filter(|node| *node != shared.node);
-        let watches: Vec<_> = others.map(|node| gossip::watch(&shared, node)).collect();
         tokio::select! {
             () = accept(&shared, listener, data, &stop) => {}
-            _ = join_all(watches) => {}
+            () = gossip::watch_all(&shared) => {}
             () = directories.keep_surveying() => {}
             () = group::run(&shared, &directories) => {}
         }
@@ -112,6 +110,9 @@ async fn serve(
         Purpose::State => gossip::publish(&shared, socket).await,
         Purpose::Raft(group) => transport::serve(&shared, group, socket).await,
         Purpose::Command(command) => net::send(&mut socket, &audit::execute(&shared, command, client).await).await,
+        Purpose::Pools(command) => {
+            net::send(&mut socket, &audit::execute_for_pools(&shared, command, client).await).await
+        }
         _ => Err(io::ErrorKind::Unsupported.into()),
     }
 }

@@ -21,6 +21,7 @@ mod output;
 mod serve;
 mod session;
 mod source;
+mod speed;
 mod takeover;
 
 pub use host::DriveHost;

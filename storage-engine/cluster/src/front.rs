@@ -10,15 +10,16 @@ mod health;
 mod s3;
 
 use crate::control::DataConnection;
+use crate::layout::NODES_MAX;
 use crate::net::{self, Purpose, Socket};
 use crate::reader::Readers;
-use crate::route::Route;
+use crate::route::{ClientUploads, Route};
 use crate::shared::Shared;
 use forward::Forwarder;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::listen::{Accepted, Acceptor, Activity, ListeningSocket, SlotLimits};
 use storage_engine::object::pools::SetId;
@@ -47,6 +48,9 @@ pub struct Front {
     pub route: watch::Sender<Route>,
     /// The number of S3 requests that were passed to another node.
     pub forwarded: AtomicU64,
+    pub uploads: ClientUploads,
+    /// Takes the connections from the replicators of other nodes.
+    pub to_replicator: OnceLock<mpsc::Sender<Socket>>,
     forwarder: Forwarder,
     transfers: direct::Transfers,
 }
@@ -66,9 +70,9 @@ impl ListeningSocket for HandedOver {
 impl Front {
     pub fn new(readers: Readers) -> Front {
         let shared = readers.shared.clone();
-        let (route, forwarded) = Default::default();
-        let transfers = direct::Transfers::new(&shared.topology);
-        Front { forwarder: Forwarder::new(shared.clone()), shared, readers, route, forwarded, transfers }
+        let (route, forwarded, uploads, to_replicator) = Default::default();
+        let (forwarder, transfers) = (Forwarder::new(shared.clone()), direct::Transfers::new());
+        Front { forwarder, shared, readers, route, forwarded, uploads, to_replicator, transfers }
     }
 
     /// Waits for a route that can be used. It is [`Route::Wait`] only if the request, which began at `begun`, has to give up.
@@ -99,8 +103,7 @@ impl Front {
         accepted: mpsc::Receiver<DataConnection>,
         s3: mpsc::Sender<(Socket, SocketAddr)>,
     ) {
-        let topology = &self.shared.topology;
-        let for_drives = CONNECTIONS_PER_SET * topology.members().count() * topology.sets_of(self.shared.node).count();
+        let for_drives = CONNECTIONS_PER_SET * NODES_MAX * self.shared.topology().sets_of(self.shared.node).count();
         let limits = SlotLimits { connections_max: LIMITS.connections_max + for_drives, ..LIMITS };
         let mut acceptor = Acceptor::new("node", HandedOver(Mutex::new(accepted)), limits);
         while let Some(Accepted { stream, client, slot }) = acceptor.accept(&CancellationToken::new()).await {
@@ -127,6 +130,9 @@ impl Front {
             (Purpose::Drives, Some(hosts)) => hosts.serve(SetId::FIRST, socket).await?,
             (Purpose::SetDrives(set), Some(hosts)) => hosts.serve(set, socket).await?,
             (Purpose::S3, _) => s3.send((socket, client)).await.map_err(|_| io::ErrorKind::BrokenPipe)?,
+            (Purpose::Replicator, _) if let Some(replicator) = self.to_replicator.get() => {
+                replicator.send(socket).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+            }
             (Purpose::Api, _) => self.serve_api_here(socket, client, activity).await,
             (Purpose::Transfer(ticket), _) => self.transfers.deliver(ticket, socket),
             (Purpose::Audit(file), _) => self.receive_audit_file(file, socket).await?,

@@ -1,7 +1,7 @@
 //! [`Hosts`]: this node's drives in each of its erasure sets, and its way to the drives of any set.
 use crate::NodeSet;
 use crate::drives::{DriveHost, DriveNetwork, Placement};
-use crate::net::{Purpose, Socket};
+use crate::net::{Purpose, Sign, Socket};
 use crate::shared::Shared;
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -25,7 +25,7 @@ impl Hosts {
     /// Reads the superblocks in this node's directories.
     pub async fn new(shared: Arc<Shared>, store: Uuid, paths: Arc<[PathBuf]>) -> Hosts {
         let mut opening = Vec::new();
-        for set in shared.topology.sets_of(shared.node) {
+        for set in shared.topology().sets_of(shared.node) {
             let by_drives = SharedByDrives::default();
             let slots = set.slots_of(shared.node);
             let mut sources: Vec<Arc<dyn LocalSource>> = Vec::new();
@@ -73,6 +73,11 @@ impl DriveNetwork for SetNetwork {
     }
 
     fn name(&self, node: usize) -> String {
-        self.shared.name(self.set.first_node + node).to_owned()
+        self.shared.name(self.set.first_node + node)
+    }
+
+    fn note_speed(&self, node: usize, is_slow: bool) {
+        let (quality, node) = (&self.shared.link_quality, self.set.first_node + node);
+        if is_slow { quality.note(node, Sign::SlowTransfer) } else { quality.clear(node, Sign::SlowTransfer) }
     }
 }

@@ -16,7 +16,7 @@ pub const NODES_MIN: usize = 4;
 /// The nodes of a pool must fit into one Raft group.
 const POOL_NODES_MAX: usize = 64;
 /// Every node exchanges heartbeats with every other.
-const NODES_MAX: usize = 128;
+pub const NODES_MAX: usize = 128;
 /// The pool with which every store begins.
 pub const FIRST_POOL: PoolId = 1;
 

@@ -9,6 +9,7 @@
 //! - `route` decides where requests go, and `front` sends them there.
 //! - `layout` says which nodes and directories form each pool and erasure set.
 //! - `net` makes the connections between nodes, `report` describes the nodes, and [`admin`] has the operator's commands.
+//! - [`replicator`] is what the site's replicator needs to run with the primary.
 pub mod admin;
 mod control;
 pub mod drives;
@@ -19,6 +20,7 @@ mod net;
 mod node;
 mod primary;
 mod reader;
+pub mod replicator;
 mod report;
 mod route;
 mod shared;
@@ -29,6 +31,7 @@ pub use layout::{
 };
 pub use net::{PROTOCOLS, Protocols};
 pub use node::{ClusterHandle, ClusterNode, StartError};
+pub use primary::HANDOVER_WAIT_MAX;
 pub use report::NotReady;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -3,19 +3,25 @@
 //! A node is recognised by the URI in its certificate, which all nodes of a store share. Host names are not checked, so nodes
 //! can move to other addresses.
 mod agreement;
+mod quality;
 mod read_ahead;
+mod resolver;
 mod tls;
 
 pub use agreement::Agreement;
+pub use quality::{LinkQuality, Sign};
+pub use resolver::Resolver;
 pub use tls::NodeTls;
 
+use crate::PoolSettings;
 use crate::state::GroupId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 use storage_engine::listen::Stream;
-use storage_engine::object::pools::SetId;
+use storage_engine::object::pools::{PoolId, SetId};
 use storage_engine::s3::ArchivedFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -24,7 +30,7 @@ use tokio::time::timeout;
 /// The versions of the node protocol that this release speaks. A release that changes the protocol must still speak the
 /// newest version of the release before it.
 pub const PROTOCOLS: Protocols = Protocols { oldest: 1, newest: 1 };
-/// How long it may take to resolve an address and connect. A short limit finds a node soon after a partition has ended.
+/// How long it may take to connect. A short limit finds a node soon after a partition has ended.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long the handshake and the hello may take.
 pub const HELLO_MAX: Duration = Duration::from_secs(10);
@@ -60,6 +66,19 @@ pub enum Command {
     Recover,
 }
 
+/// A command about the pools of a store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PoolCommand {
+    /// Add a pool to this node's configuration, and apply it without a restart.
+    Add(PoolSettings),
+    /// Delete a pool that was removed, or never attached, from this node's configuration.
+    Forget(PoolId),
+    /// Give up pools that cannot be read, and wait for a primary. Unless it is confirmed, only check that this is possible.
+    Abandon { pools: Vec<PoolId>, is_confirmed: bool },
+}
+
 /// What a connection is for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -68,6 +87,9 @@ pub enum Purpose {
     State,
     Raft(GroupId),
     Command(Command),
+    Pools(PoolCommand),
+    /// Whatever the replicators of two nodes have to exchange.
+    Replicator,
     /// The node's drives in the first set of pool 1.
     Drives,
     /// The node's drives in any other set.
@@ -84,7 +106,7 @@ pub enum Purpose {
 
 impl Purpose {
     fn plane(&self) -> Plane {
-        if matches!(self, Purpose::State | Purpose::Raft(_) | Purpose::Command(_)) {
+        if matches!(self, Purpose::State | Purpose::Raft(_) | Purpose::Command(_) | Purpose::Pools(_)) {
             Plane::Control
         } else {
             Plane::Data
@@ -120,9 +142,14 @@ pub fn refusal(why: String) -> io::Error {
 }
 
 /// Connects to a node. An error of the kind `InvalidData` means that the node answers, but does not match.
-pub async fn connect(address: &str, tls: &NodeTls, mut hello: Hello, purpose: Purpose) -> io::Result<Socket> {
+pub async fn connect(
+    addresses: &[SocketAddr],
+    tls: &NodeTls,
+    mut hello: Hello,
+    purpose: Purpose,
+) -> io::Result<Socket> {
     let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
-    let mut tcp = timeout(CONNECT_MAX, TcpStream::connect(address)).await.map_err(silent)??;
+    let mut tcp = timeout(CONNECT_MAX, TcpStream::connect(addresses)).await.map_err(silent)??;
     tcp.set_nodelay(true)?;
     let greet = async {
         tcp.write_u8(purpose.plane() as u8).await?;

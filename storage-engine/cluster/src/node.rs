@@ -1,14 +1,14 @@
 //! [`ClusterNode`]: starts the parts of one node, and stops them in order.
 use crate::front::Front;
 use crate::hosts::Hosts;
-use crate::net::{NodeTls, PROTOCOLS, Protocols};
+use crate::net::{NodeTls, PROTOCOLS, PoolCommand, Protocols};
 use crate::primary::{Leader, Primary};
 use crate::reader::Readers;
 use crate::report::{self, NotReady};
 use crate::route::{self, Route};
 use crate::shared::Shared;
 use crate::state::{NodeState, Nodes, Peer};
-use crate::{ClusterSettings, LayoutError, control};
+use crate::{ClusterSettings, LayoutError, Topology, control};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
@@ -90,11 +90,15 @@ impl ClusterNode {
             pools: topology.pools.iter().map(|pool| pool.id).collect(),
             ..NodeState::default()
         };
-        let silent = Peer::Down("it has not answered yet".into());
-        let mut peers: BTreeMap<_, _> = topology.members().map(|(node, _)| (node, silent.clone())).collect();
+        let mut peers: BTreeMap<_, _> = topology.members().map(|(node, _)| (node, Peer::silent())).collect();
         peers.insert(node, Peer::Up { state: Arc::new(state), clock_ahead_seconds: 0 });
         let shared = Arc::new(Shared {
-            topology: topology.clone(),
+            configured: watch::Sender::new(topology.clone()),
+            own_pool: topology.pool_with(node).clone(),
+            edit_pools: Default::default(),
+            resolver: Default::default(),
+            link_quality: Default::default(),
+            last_seen: Default::default(),
             node,
             site: standby.objects().origin().to_string(),
             protocols,
@@ -112,6 +116,16 @@ impl ClusterNode {
         let readers =
             Readers { shared, standby: Arc::new(standby), hosts: Default::default(), current: Default::default() };
         Ok(ClusterNode { front: Arc::new(Front::new(readers)), listener, s3, api })
+    }
+
+    /// Names the zone or rack of this node.
+    pub fn set_zone(&self, zone: Option<String>) {
+        self.front.shared.update(|state| state.zone = zone);
+    }
+
+    /// Lets commands add and forget pools. `edit` changes the configuration file, and returns its pools. It may block.
+    pub fn edit_pools_with(&self, edit: impl Fn(&PoolCommand) -> Result<Topology, String> + Send + Sync + 'static) {
+        _ = self.front.shared.edit_pools.set(Arc::new(edit));
     }
 
     /// Returns the address of the node port.
@@ -152,7 +166,7 @@ impl ClusterNode {
                 Box::pin(run_drives(&front.readers, serving, &stop)).await;
                 closing.cancel();
             };
-            let widest_set = shared.topology.sets().map(|set| set.layout.drives()).max().unwrap_or_default();
+            let widest_set = shared.topology().sets().map(|set| set.layout.drives()).max().unwrap_or_default();
             let s3 = standby.serve_s3(s3, widest_set, routed, &closing);
             tokio::join!(
                 announce,
@@ -168,7 +182,7 @@ impl ClusterNode {
         tokio::select! {
             () = in_order => {}
             () = front.serve_nodes(accepted, to_s3) => {}
-            () = route::follow(&front.readers, served, &front.route) => {}
+            () = route::follow(&front.readers, served, &front.route, &front.uploads) => {}
             () = route::review(shared, standby) => {}
             ended = &mut control => return ended.unwrap_or_else(|_| Err(io::Error::other("the control thread has panicked"))),
         }
@@ -185,9 +199,16 @@ async fn run_drives(readers: &Readers, serving: watch::Sender<Option<Arc<Primary
     let hosts = Hosts::new(shared.clone(), store, standby.settings().drives.clone().into()).await;
     let _opening: Vec<_> = hosts.by_set.values().map(|host| crate::spawn(host.clone().keep_open())).collect();
     let hosts = readers.hosts.get_or_init(|| hosts).clone();
-    Leader { shared: shared.clone(), standby: standby.clone(), hosts, serving, decided: Default::default() }
-        .run(stop)
-        .await;
+    Leader {
+        shared: shared.clone(),
+        standby: standby.clone(),
+        hosts,
+        serving,
+        decided: Default::default(),
+        yielded_at: Default::default(),
+    }
+    .run(stop)
+    .await;
     let is_handed_over = |nodes: &Nodes| {
         let has_successor = nodes.primary().is_some_and(|(primary, _)| primary != shared.node);
         has_successor || !nodes.has_majority(|state| !state.is_stopping)
@@ -197,7 +218,7 @@ async fn run_drives(readers: &Readers, serving: watch::Sender<Option<Arc<Primary
 
 /// A view of a running node, for probes and metrics. Cheap to clone.
 #[derive(Clone)]
-pub struct ClusterHandle(Arc<Front>);
+pub struct ClusterHandle(pub(crate) Arc<Front>);
 
 impl ClusterHandle {
     /// Returns the state of all nodes, as this one sees it.

@@ -6,16 +6,20 @@ use crate::hosts::Hosts;
 use crate::layout::position_of;
 use crate::shared::Shared;
 use crate::state::pools::{self, PoolStage, PoolStages, Unconfigured};
-use crate::state::{ClusterMap, GroupId, Nodes, Primacy, Stage};
+use crate::state::{ClusterMap, GroupId, Nodes, Primacy, Stage, links};
 use crate::{NodeSet, lock};
 use futures::future::try_join_all;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_consensus::Consensus;
+use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::slot::SlotState;
+use storage_engine::drive::{DriveSlot, Space};
 use storage_engine::node::{Standby, TermStore};
 use storage_engine::object::Completeness;
-use storage_engine::object::pools::PoolId;
+use storage_engine::object::cluster::ClusterView;
+use storage_engine::object::pools::{PoolId, PoolState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +38,13 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 const SETTLE_MAX: Duration = Duration::from_millis(300);
 /// How long a conversion keeps clients waiting, in the hope that it ends at once.
 const CONVERSION_WAIT: Duration = Duration::from_secs(3);
+/// How long a primary that is stopped or moved waits for uploads. Service managers usually allow 90 seconds for a stop.
+pub const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(70);
+/// How long a change of the pools waits for uploads. A store that is filling up needs its new pool.
+const POOLS_WAIT_MAX: Duration = Duration::from_secs(130);
+/// How long another node must be better connected before it gets the role, and how long that is remembered.
+const WORSE_LINKS_MAX: Duration = Duration::from_secs(4);
+const YIELD_REMEMBERED: Duration = Duration::from_secs(600);
 
 /// This node as the primary of one term.
 pub struct Primary {
@@ -41,10 +52,16 @@ pub struct Primary {
     /// The S3 requests in progress.
     pub requests: TaskTracker,
     pub uploads: Uploads,
-    /// The drives of each attached set.
+    /// Cancelled when the term takes no new requests.
+    pub closing: CancellationToken,
+    /// Cancelled when its last requests have ended or are given up.
+    pub ended: CancellationToken,
+    sets: Vec<NodeSet>,
+    /// The drives of each of those sets.
     drives: Vec<ClusterDrives>,
     /// The new pools whose nodes may format their directories.
     formatting: Mutex<Vec<PoolId>>,
+    drained: Mutex<Vec<PoolId>>,
     term: u64,
     consensus: Consensus,
     raft_term: u64,
@@ -59,13 +76,30 @@ impl Primary {
     pub fn primacy(&self) -> Primacy {
         let is_unchecked = self.store.objects().completeness() == Some(Completeness::Unchecked);
         let in_sync = self.drives.iter().flat_map(ClusterDrives::in_sync).collect();
-        Primacy { term: self.term, in_sync, is_unchecked, formatting: lock(&self.formatting).clone() }
+        let (formatting, drained) = (lock(&self.formatting).clone(), lock(&self.drained).clone());
+        let mut unwritable = BTreeMap::new();
+        for (set, drives) in self.sets.iter().zip(&self.drives) {
+            let slots = drives.term.slots.iter();
+            unwritable.extend(slots.filter_map(|slot| Some((set.drive_number(slot.slot()), why_unwritable(slot)?))));
+        }
+        Primacy { term: self.term, in_sync, is_unchecked, formatting, drained, unwritable }
     }
 
     fn has_missed_nothing(&self) -> bool {
         let mut slots = self.drives.iter().flat_map(|drives| &drives.term.slots);
         slots.all(|slot| matches!(slot.state(), SlotState::Voting { healing: None, .. }))
     }
+}
+
+fn why_unwritable(slot: &DriveSlot) -> Option<String> {
+    if !slot.takes_writes() {
+        return Some(format!("is offline: {}", slot.health().offline.unwrap_or_default()));
+    }
+    Space::from(slot.space()).is_full().then(|| "is full".to_owned())
+}
+
+fn drained_among(stored: &BTreeMap<PoolId, PoolState>) -> Vec<PoolId> {
+    stored.iter().filter(|(_, state)| **state == PoolState::Drained).map(|(id, _)| *id).collect()
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -84,6 +118,8 @@ enum TermError {
     Unconfigured(#[from] Unconfigured),
     #[error("the elections are moving to another pool, which needs a majority of its voting nodes")]
     MovingElections,
+    #[error("pool {0} is being abandoned, for which all other pools must take writes")]
+    Abandoning(PoolId),
 }
 
 /// Why a term ends.
@@ -106,6 +142,8 @@ pub struct Leader {
     pub hosts: Hosts,
     /// The changes to pools that this node has decided. Every takeover repeats them, because a failed write may take effect.
     pub decided: Mutex<PoolStages>,
+    /// When this node last gave up the role because of its links.
+    pub yielded_at: Mutex<Option<Instant>>,
     /// The primary, while it accepts new requests.
     pub serving: watch::Sender<Option<Arc<Primary>>>,
 }
@@ -122,7 +160,8 @@ impl Leader {
             {
                 (problem, pause) = (Some(error.to_string()), RETRY_PAUSE);
             }
-            self.shared.update(|state| state.takeover_problem = problem);
+            let has_yielded = lock(&self.yielded_at).is_some_and(|at| at.elapsed() < YIELD_REMEMBERED);
+            self.shared.update(|state| (state.takeover_problem, state.has_yielded) = (problem, has_yielded));
             stop.run_until_cancelled(sleep(pause)).await;
         }
         if let Some(successor) = self.shared.nodes().successor() {
@@ -153,6 +192,7 @@ impl Leader {
     async fn run_term(&self, consensus: Consensus, raft_term: u64, stop: &CancellationToken) -> Result<(), TermError> {
         let Some(begun) = stop.run_until_cancelled(self.begin(consensus, raft_term)).await else { return Ok(()) };
         let (primary, map) = begun?;
+        let ended = primary.ended.clone().drop_guard();
         tracing::info!(term = primary.term, "This node is the primary.");
         self.shared.update(|state| state.takeover_problem = None);
         self.shared.move_to.send_replace(None);
@@ -161,7 +201,7 @@ impl Leader {
         let mut workers = crate::spawn(async move { working.store.run_workers(&until).await });
         let end = tokio::select! {
             end = self.serve(&primary, map.stage, stop) => end,
-            end = self.watch_pools(&primary, &map) => end,
+            end = self.watch_pools(&primary, &map), if map.stage == Stage::Running => end,
             // A panic ends the process, as it does on one machine.
             Err(error) = &mut workers => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -169,6 +209,7 @@ impl Leader {
             },
         };
         self.serving.send_replace(None);
+        primary.closing.cancel();
         stop_working.cancel();
         tracing::info!(term = primary.term, reason = ?end, "This node is no longer the primary.");
         if end == End::Deposed {
@@ -176,6 +217,7 @@ impl Leader {
         }
         primary.requests.close();
         drop(timeout(DRAIN_MAX, async { tokio::join!(primary.requests.wait(), workers) }).await);
+        drop(ended);
         drop(timeout(SETTLE_MAX, primary.store.objects().settle()).await);
         match end {
             End::MovedTo(node) => self.transfer(node).await,
@@ -224,8 +266,28 @@ impl Leader {
         let drives = try_join_all(takeovers).await?;
         let pools = pool_terms(sets.iter().map(|set| set.id).zip(&drives));
         let store = self.standby.begin_pools(&pools).await;
-        let (requests, uploads, formatting) = Default::default();
-        let primary = Primary { store, requests, uploads, drives, formatting, term: map.term, consensus, raft_term };
+        let stored = store.objects().pools().into_iter().map(|pool| (pool.id, pool.state)).collect::<BTreeMap<_, _>>();
+        let is_loaded = map.abandoned.is_empty() || store.objects().load_pools().await.is_ok();
+        let is_pending = |id: &&PoolId| !is_loaded || stored.get(id).is_some_and(|state| state.holds_data());
+        if let Some(pool) = map.abandoned.iter().find(is_pending) {
+            return Err(TermError::Abandoning(*pool));
+        }
+        let (requests, uploads, formatting, closing, ended) = Default::default();
+        let (drained, term) = (drained_among(&stored).into(), map.term);
+        let primary = Primary {
+            store,
+            requests,
+            uploads,
+            closing,
+            ended,
+            sets,
+            drives,
+            formatting,
+            drained,
+            term,
+            consensus,
+            raft_term,
+        };
         Ok((Arc::new(primary), map))
     }
 
@@ -249,23 +311,29 @@ impl Leader {
     /// Lets the nodes of new pools format their drives, and returns once a pool can be attached or released.
     async fn watch_pools(&self, primary: &Primary, map: &ClusterMap) -> End {
         let objects = primary.store.objects();
-        while self.shared.topology.pools.len() > 1 && map.stage == Stage::Running {
+        drop(self.shared.configured.subscribe().wait_for(|topology| topology.has_added_pools()).await);
+        let mut is_waiting = false;
+        loop {
             sleep(POOLS_INTERVAL).await;
+            if let Some(pool) = self.shared.abandoned_pools().into_iter().find(|pool| !map.abandoned.contains(pool)) {
+                return End::PoolChanges(pool, PoolStage::Removed);
+            }
             let stored = objects.load_pools().await;
+            *lock(&primary.drained) = stored.as_ref().map(drained_among).unwrap_or_default();
             let plan = stored.map(|stored| pools::plan(&self.shared.nodes(), &map.pools, &stored)).unwrap_or_default();
             *lock(&primary.formatting) = plan.format;
             match plan.change {
-                Some((pool, stage)) if primary.uploads.try_end() => return End::PoolChanges(pool, stage),
-                Some(_) => {}
-                None => primary.uploads.resume(),
+                Some((pool, stage)) if primary.uploads.try_end(POOLS_WAIT_MAX) => return End::PoolChanges(pool, stage),
+                None if is_waiting => primary.uploads.resume(),
+                _ => {}
             }
+            is_waiting = plan.change.is_some();
         }
-        std::future::pending().await
     }
 
     /// Offers the primary to requests until its term has to end.
     async fn serve(&self, primary: &Arc<Primary>, stage: Stage, stop: &CancellationToken) -> End {
-        let (begun, mut leased_at) = (Instant::now(), Instant::now());
+        let [begun, mut leased_at, mut best_connected_at] = [Instant::now(); 3];
         loop {
             if primary.has_lease() {
                 leased_at = Instant::now();
@@ -278,8 +346,21 @@ impl Leader {
             if primary.store.objects().has_stale_caches() {
                 return End::StaleCaches;
             }
-            if let Some(node) = self.shared.move_to.send_replace(None) {
-                return End::MovedTo(node);
+            let nodes = self.shared.nodes();
+            let planned =
+                if stop.is_cancelled() { Some(End::Stopping) } else { self.shared.move_to.borrow().map(End::MovedTo) };
+            let is_shutdown = || !nodes.has_majority(|state| !state.is_stopping);
+            if let Some(end) = planned.filter(|_| primary.uploads.try_end(HANDOVER_WAIT_MAX) || is_shutdown()) {
+                return end;
+            }
+            match links::better_primary(&nodes) {
+                Some(node) if best_connected_at.elapsed() > WORSE_LINKS_MAX => {
+                    tracing::warn!(node = self.shared.name(node), "Handing over to a node with better network links.");
+                    *lock(&self.yielded_at) = Some(Instant::now());
+                    return End::MovedTo(node);
+                }
+                Some(_) => {}
+                None => best_connected_at = Instant::now(),
             }
             if stage == Stage::Converting && primary.has_missed_nothing() {
                 return End::Converted;
@@ -287,9 +368,7 @@ impl Leader {
             if stage != Stage::Converting || begun.elapsed() > CONVERSION_WAIT {
                 self.serving.send_if_modified(|serving| serving.replace(primary.clone()).is_none());
             }
-            if stop.run_until_cancelled(sleep(TICK)).await.is_none() {
-                return End::Stopping;
-            }
+            sleep(TICK).await;
         }
     }
 }

@@ -1,8 +1,12 @@
 //! Describes the nodes for operators, and decides whether this one is ready for requests. Pure.
+mod zones;
+
+pub use zones::locations;
+
 use crate::layout::pool_of;
-use crate::state::founding;
 use crate::state::pools::{self, PoolStage, Unconfigured};
 use crate::state::{NodeState, Nodes, Peer, Stage};
+use crate::state::{founding, links};
 use crate::{Member, NodePool, NodeSet};
 use std::collections::BTreeSet;
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
@@ -15,9 +19,9 @@ pub enum NotReady {
     Stopping,
     #[error("waiting for the replicator to check for data loss")]
     Unchecked,
-    #[error("waiting for this node's drives to catch up")]
+    #[error("waiting for this node's drives to catch up, and for the uploads that began without them")]
     CatchingUp,
-    #[error("a drive of this node has failed or is being rebuilt, so stopping another node would stop writes")]
+    #[error("a drive of this node has failed, is full or is being rebuilt, so stopping another node would stop writes")]
     DriveMissing,
     #[error("waiting for the other nodes")]
     NoPrimary,
@@ -41,9 +45,11 @@ pub fn readiness(nodes: &Nodes) -> Result<(), NotReady> {
         _ if own.is_stopping => Err(NotReady::Stopping),
         None if own.store.is_none() => Err(NotReady::NoPrimary),
         _ if stage.is_none() => Err(NotReady::PoolNotAttached),
-        _ if stage == Some(PoolStage::Removed) => Err(NotReady::PoolRemoved),
+        _ if nodes.is_removed(nodes.own) => Err(NotReady::PoolRemoved),
         _ if nodes.attached_sets().is_err() => Err(NotReady::PoolUnconfigured),
         Some((_, primacy)) if primacy.is_unchecked => Err(NotReady::Unchecked),
+        Some(_) if !nodes.has_readable_sets() => Err(NotReady::NoPrimary),
+        Some(_) if stage == Some(PoolStage::Removed) => Ok(()),
         Some(_) if !has_caught_up => Err(NotReady::CatchingUp),
         Some(_) => drives,
         // Requests wait for the end of an election.
@@ -56,14 +62,14 @@ pub fn readiness(nodes: &Nodes) -> Result<(), NotReady> {
 /// Whether this node must count as the one that may be down, which keeps a PodDisruptionBudget from evicting another.
 /// It stays ready if no intact node is left to take the requests.
 fn uses_up_redundancy(nodes: &Nodes) -> bool {
-    let is_intact =
-        |node, state: &NodeState| state.voting_drives == nodes.topology.pool_with(node).layout.drives_per_node;
+    let lacks_drive = |node, set: NodeSet| nodes.writable_in(node, set) < set.layout.drives_per_node;
+    let is_intact = |node| !nodes.topology.sets_of(node).any(|set| lacks_drive(node, set));
     let is_short = |set: NodeSet| {
-        nodes.own().voting_in(set) < set.layout.drives_per_node
-            && nodes.voting_drives(set) < set.layout.quorum().write() + set.layout.drives_per_node
+        let writable: usize = set.nodes().map(|node| nodes.writable_in(node, set)).sum();
+        lacks_drive(nodes.own, set) && writable < set.layout.quorum().write() + set.layout.drives_per_node
     };
     nodes.topology.sets_of(nodes.own).any(is_short)
-        && nodes.serving().any(|(node, state)| is_intact(node, state) && state.has_caught_up && !state.is_stopping)
+        && nodes.serving().any(|(node, state)| is_intact(node) && state.has_caught_up && !state.is_stopping)
 }
 
 /// Whether the store has ever had a primary.
@@ -73,11 +79,10 @@ pub fn has_served(nodes: &Nodes) -> bool {
 
 pub fn describe(nodes: &Nodes) -> ClusterReport {
     let topology = &nodes.topology;
-    let stages = nodes.stages();
     let node = |(node, member): (usize, &Member)| {
         let Member { name, address } = member.clone();
         let (role, problems) = match &nodes.peers[&node] {
-            _ if stages.of(pool_of(node)) == Some(PoolStage::Removed) => (NodeRole::Removed, Vec::new()),
+            _ if nodes.is_removed(node) => (NodeRole::Removed, Vec::new()),
             Peer::Up { state, .. } => (state.role, node_problems(nodes, node, state)),
             Peer::Down(why) => (NodeRole::Down, vec![why.clone()]),
             Peer::Refused(why) => (NodeRole::Refused, vec![why.clone()]),
@@ -118,8 +123,34 @@ fn pool_problem(nodes: &Nodes, pool: &NodePool) -> Option<String> {
             Ok(()) => format!("pool {id} is not attached yet: it waits for the primary to set up its drives"),
         }),
         Some(PoolStage::Leaving) => Some(format!("pool {id} is handing the elections over; keep its nodes running")),
+        Some(PoolStage::Attached) if nodes.primary().is_some() && !is_readable(nodes, pool) => {
+            Some(format!("pool {id} has too few drives online, so no object can be read{}", if_pool_is_lost(nodes)))
+        }
         Some(PoolStage::Attached | PoolStage::Removed) => None,
     }
+}
+
+fn is_readable(nodes: &Nodes, pool: &NodePool) -> bool {
+    pool.sets().all(|set| nodes.voting_drives(set) >= set.layout.quorum().k)
+}
+
+/// Returns the advice to append to a message, if some pools can be read and others cannot.
+pub fn if_pool_is_lost(nodes: &Nodes) -> String {
+    let attached = nodes.stages().all_in(PoolStage::Attached);
+    let pools = || attached.iter().filter_map(|id| nodes.topology.pool(*id));
+    let lost = pools().find(|pool| !is_readable(nodes, pool)).filter(|_| pools().any(|pool| is_readable(nodes, pool)));
+    let advice =
+        |pool: &NodePool| format!("; if pool {0} is permanently lost, run `isthmus store pool abandon {0}`", pool.id);
+    lost.map(advice).unwrap_or_default()
+}
+
+/// Describes the drives of a node on which the primary cannot write.
+fn unwritable_drives(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
+    let Some((_, primacy)) = nodes.primary() else { return Vec::new() };
+    let drives = nodes.topology.drives_of(node).map(|(set, slot)| set.drive_number(slot)).zip(&state.directories);
+    drives
+        .filter_map(|(drive, at)| Some(format!("drive {drive} ({}) {}", at.path, primacy.unwritable.get(&drive)?)))
+        .collect()
 }
 
 fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
@@ -145,6 +176,14 @@ fn node_problems(nodes: &Nodes, node: usize, state: &NodeState) -> Vec<String> {
     if voting < all && problems.is_empty() && has_served(nodes) && attached.contains(&pool_of(node)) {
         problems.push(format!("drives offline or being rebuilt: {} of {all}", all - voting));
     }
+    if voting == all {
+        problems.extend(unwritable_drives(nodes, node, state));
+    }
+    if links::has_bad_link(nodes, node) {
+        problems.push("its network link is slow or loses packets".into());
+    }
+    problems.extend(state.resolver_problem.clone());
+    problems.extend(state.replicator.iter().flat_map(|replicator| replicator.problems.values().cloned()));
     if let Some(seconds) = nodes.clock_error(node) {
         let (seconds, direction) = (seconds.unsigned_abs(), if seconds > 0 { "ahead of" } else { "behind" });
         problems.push(format!("its clock is {seconds} s {direction} the other nodes, so it cannot be the primary"));
@@ -187,12 +226,18 @@ pub fn why_no_primary(nodes: &Nodes) -> String {
         problem
     } else if !nodes.stages().all_in(PoolStage::Leaving).is_empty() {
         "the elections are moving to another pool".into()
+    } else if !nodes.has_majority(|state| state.raft_problem.is_none()) {
+        let hindered = nodes.up().filter(|(node, _)| nodes.voters().contains(node));
+        let hindered = hindered.filter_map(|(node, state)| {
+            Some(format!("{}: {}", nodes.topology.member(node).name, state.raft_problem.as_ref()?))
+        });
+        format!("too few nodes can vote, so check their disks ({})", hindered.collect::<Vec<_>>().join("; "))
     } else if has_served(nodes) && !nodes.has_majority(|state| state.is_voter || state.group.is_none()) {
         "too many nodes have lost their drives; if those cannot be brought back, run `isthmus store recover`".into()
     } else {
         "an election is in progress".into()
     };
-    format!("the store has no primary: {why}")
+    format!("the store has no primary: {why}{}", if_pool_is_lost(nodes))
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
 //! Decides where this node sends requests, and tells the other nodes about its role and its drives.
+mod uploads;
+
+pub use uploads::ClientUploads;
+
 use crate::primary::Primary;
 use crate::reader::Readers;
 use crate::shared::Shared;
@@ -66,6 +70,7 @@ pub async fn follow(
     readers: &Readers,
     mut serving: watch::Receiver<Option<Arc<Primary>>>,
     route: &watch::Sender<Route>,
+    uploads: &ClientUploads,
 ) {
     let shared = &readers.shared;
     let (mut changes, mut vacant_since) = (shared.nodes.subscribe(), None);
@@ -88,11 +93,13 @@ pub async fn follow(
         // Missing directories have nothing to catch up with, but those of a new pool are about to be created.
         let has_caught_up = !voting_by_set.is_empty()
             && nodes.stages().of(shared.pool().id).is_some()
+            && nodes.up().all(|(_, state)| !state.missed_by_uploads.contains(&shared.node))
             && nodes.primary().is_some_and(|(_, primacy)| hosts().all(|host| host.has_caught_up(&primacy.in_sync)));
         shared.update(|state| {
             (state.role, state.primacy) = (role, primacy);
             (state.fenced_term, state.voting_drives) = (fenced_term, voting_by_set.iter().sum());
             state.voting_by_set = voting_by_set;
+            state.missed_by_uploads = uploads.missing(&nodes);
             state.has_caught_up |= has_caught_up;
         });
         tokio::select! {

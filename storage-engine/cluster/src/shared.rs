@@ -1,19 +1,31 @@
 //! [`Shared`]: the settings and the state that the control thread and the request tasks of a node both use.
-use crate::net::{self, Agreement, Hello, NodeTls, Protocols, Purpose, Socket};
+use crate::net::{self, Agreement, Hello, LinkQuality, NodeTls, PoolCommand, Protocols, Purpose, Resolver, Socket};
 use crate::state::{GroupId, NodeState, Nodes, Peer, key_id};
-use crate::{NodePool, Topology, report};
+use crate::{Member, NodePool, Topology, lock, report};
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
 use storage_consensus::Consensus;
 use storage_engine::clock::Clock;
 use storage_engine::object::Objects;
 use storage_engine::object::cluster::{ClusterReport, ClusterView};
+use storage_engine::object::locations::Locations;
+use storage_engine::object::pools::PoolId;
 use storage_engine::release;
 use tokio::sync::{Notify, watch};
 
+/// Applies a command to the node's configuration file, and returns the pools that the file has afterwards. It may block.
+pub type EditPools = Arc<dyn Fn(&PoolCommand) -> Result<Topology, String> + Send + Sync>;
+
 pub struct Shared {
-    pub topology: Arc<Topology>,
+    pub configured: watch::Sender<Arc<Topology>>,
+    pub own_pool: NodePool,
+    pub edit_pools: OnceLock<EditPools>,
+    pub resolver: Resolver,
+    pub link_quality: LinkQuality,
+    /// The last state of each node that has answered.
+    pub last_seen: Mutex<BTreeMap<usize, Arc<NodeState>>>,
     /// This node's ID.
     pub node: usize,
     pub site: String,
@@ -36,12 +48,33 @@ pub struct Shared {
 impl Shared {
     /// Returns this node's pool.
     pub fn pool(&self) -> &NodePool {
-        self.topology.pool_with(self.node)
+        &self.own_pool
+    }
+
+    pub fn topology(&self) -> Arc<Topology> {
+        self.configured.borrow().clone()
+    }
+
+    /// Replaces the configured pools. Those that are attached must stay as they are.
+    pub fn set_topology(&self, topology: Topology) {
+        let topology = Arc::new(topology);
+        self.nodes.send_modify(|nodes| {
+            let peer = |(node, _)| (node, nodes.peers.remove(&node).unwrap_or_else(Peer::silent));
+            nodes.peers = topology.members().map(peer).collect();
+            nodes.topology = topology.clone();
+        });
+        self.configured.send_replace(topology.clone());
+        self.update(|state| state.pools = topology.pools.iter().map(|pool| pool.id).collect());
+    }
+
+    /// Returns a node's entry, unless its pool is not configured here.
+    fn member(&self, node: usize) -> Option<Member> {
+        self.topology().members().find(|(id, _)| *id == node).map(|(_, member)| member.clone())
     }
 
     /// Returns the name of a configured node.
-    pub fn name(&self, node: usize) -> &str {
-        &self.topology.member(node).name
+    pub fn name(&self, node: usize) -> String {
+        self.member(node).map(|member| member.name).unwrap_or_default()
     }
 
     /// Returns the current state of all nodes.
@@ -84,14 +117,13 @@ impl Shared {
     /// Returns the hello for a connection to the node `called`.
     pub fn hello(&self, called: usize) -> Hello {
         let store = self.nodes.borrow().own().store;
-        let agreement = Agreement::new(self.site.clone(), &self.topology, self.node, called, store);
+        let agreement = Agreement::new(self.site.clone(), &self.topology(), self.node, self.name(called), store);
         Hello { protocols: self.protocols, release: release::name().into(), agreement: Some(agreement), purpose: None }
     }
 
     pub async fn dial(&self, node: usize, purpose: Purpose) -> io::Result<Socket> {
-        // A request can come from a node whose pool is not configured here.
-        let (_, member) = self.topology.members().find(|(id, _)| *id == node).ok_or(io::ErrorKind::NotFound)?;
-        Box::pin(net::connect(&member.address, &self.tls, self.hello(node), purpose)).await
+        let addresses = self.resolver.addresses(&self.member(node).ok_or(io::ErrorKind::NotFound)?.address).await?;
+        Box::pin(net::connect(&addresses, &self.tls, self.hello(node), purpose)).await
     }
 
     /// Connects to a node, but gives up as soon as it is known to be down.
@@ -112,6 +144,17 @@ impl ClusterView for Shared {
     fn nodes_without_key(&self, name: &str, fingerprint: &str) -> Vec<String> {
         let (nodes, key) = (self.nodes(), key_id(name, fingerprint));
         let lacking = nodes.serving().filter(|(node, state)| *node != self.node && !state.master_keys.contains(&key));
-        lacking.map(|(node, _)| self.name(node).to_owned()).collect()
+        lacking.map(|(node, _)| self.name(node)).collect()
+    }
+
+    fn locations(&self) -> Locations {
+        let nodes = self.nodes();
+        let mut states = lock(&self.last_seen).clone();
+        states.insert(self.node, nodes.own().clone());
+        report::locations(&nodes, &states)
+    }
+
+    fn abandoned_pools(&self) -> Vec<PoolId> {
+        self.nodes().latest_group().into_iter().flat_map(|group| group.map.abandoned).collect()
     }
 }

@@ -2,12 +2,14 @@
 //!
 //! These types are sent and saved as JSON. Adjacent releases ignore the fields that they do not know.
 pub mod founding;
+pub mod links;
 pub mod pools;
 
 use crate::layout::{FIRST_POOL, pool_of};
 use crate::{Layout, NodePool, NodeSet, Topology};
 use pools::{PoolStage, PoolStages};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_engine::clock::SKEW_MAX_MILLIS;
@@ -27,6 +29,9 @@ pub struct ClusterMap {
     /// The Raft group to which a leaving pool has last handed the elections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<GroupId>,
+    /// The pools that were removed without a drain, because their drives are lost.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub abandoned: BTreeSet<PoolId>,
     /// The fields of a later release, which are preserved.
     #[serde(flatten)]
     pub unknown: serde_json::Map<String, serde_json::Value>,
@@ -45,7 +50,8 @@ pub enum Stage {
 
 impl ClusterMap {
     pub fn new(stage: Stage) -> ClusterMap {
-        ClusterMap { term: 0, stage, pools: PoolStages::default(), successor: None, unknown: Default::default() }
+        let (pools, abandoned, unknown) = Default::default();
+        ClusterMap { term: 0, stage, pools, successor: None, abandoned, unknown }
     }
 
     pub fn quorum(&self, layout: Layout) -> SetQuorum {
@@ -57,6 +63,7 @@ impl ClusterMap {
         let (mut later, earlier) =
             if (other.stage, other.term) > (self.stage, self.term) { (other, self) } else { (self, other) };
         later.pools.merge(&earlier.pools);
+        later.abandoned.extend(earlier.abandoned);
         later.successor = later.successor.max(earlier.successor);
         later
     }
@@ -110,6 +117,25 @@ pub struct Primacy {
     pub is_unchecked: bool,
     /// The new pools whose nodes may format their empty directories.
     pub formatting: Vec<PoolId>,
+    /// The pools that are drained, and that the operator has not removed yet.
+    pub drained: Vec<PoolId>,
+    /// By drive number, why a drive takes no writes.
+    pub unwritable: BTreeMap<usize, String>,
+}
+
+/// What a node says about its part in running the site's replicator.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReplicatorState {
+    /// Whether a replicator on this node accepts connections.
+    pub is_running: bool,
+    /// Whether that replicator has a journal outside the store.
+    pub is_independent: bool,
+    /// The port on which the node accepts peers.
+    pub peer_port: Option<u16>,
+    /// What an operator must fix, by subject.
+    pub problems: BTreeMap<String, String>,
 }
 
 /// What a node tells the others.
@@ -146,6 +172,16 @@ pub struct NodeState {
     pub accounts_digest: String,
     pub raft_problem: Option<String>,
     pub takeover_problem: Option<String>,
+    pub resolver_problem: Option<String>,
+    pub zone: Option<String>,
+    /// The nodes to which the link is slow or loses packets.
+    pub bad_links: BTreeSet<usize>,
+    /// Whether the node has recently given up the primary role because of its links.
+    pub has_yielded: bool,
+    /// The nodes that started while an upload that is still running here had already begun.
+    pub missed_by_uploads: BTreeSet<usize>,
+    /// `None` on a node that cannot run the replicator.
+    pub replicator: Option<ReplicatorState>,
 }
 
 impl NodeState {
@@ -170,6 +206,12 @@ pub enum Peer {
     },
     Down(String),
     Refused(String),
+}
+
+impl Peer {
+    pub fn silent() -> Peer {
+        Peer::Down("it has not answered yet".into())
+    }
 }
 
 /// All nodes, as one of them sees them.
@@ -263,6 +305,19 @@ impl Nodes {
         set.nodes().filter_map(|node| self.state(node)).map(|state| state.voting_in(set)).sum()
     }
 
+    /// Returns the drives of a node in one of its sets that take writes, in its own view and in that of the primary.
+    pub fn writable_in(&self, node: usize, set: NodeSet) -> usize {
+        let primacy = self.primary().map(|(_, primacy)| primacy);
+        let is_writable = |slot: &usize| primacy.is_none_or(|it| !it.unwritable.contains_key(&set.drive_number(*slot)));
+        self.state(node).map_or(0, |state| state.voting_in(set).min(set.slots_of(node).filter(is_writable).count()))
+    }
+
+    /// Whether a node's pool has left the store. The nodes of a drained pool take requests until the operator removes it.
+    pub fn is_removed(&self, node: usize) -> bool {
+        let is_drained = self.primary().is_some_and(|(_, primacy)| primacy.drained.contains(&pool_of(node)));
+        self.stages().of(pool_of(node)) == Some(PoolStage::Removed) && !(is_drained && self.state(node).is_some())
+    }
+
     /// Whether every attached set has enough voting drives to decode its objects.
     pub fn has_readable_sets(&self) -> bool {
         self.attached_sets().is_ok_and(|sets| sets.iter().all(|set| self.voting_drives(*set) >= set.layout.quorum().k))
@@ -307,7 +362,15 @@ impl Nodes {
         let candidates =
             self.up().filter(|(node, state)| *node != self.own && state.is_candidate && !state.is_stopping);
         let candidates = candidates.filter(|(node, _)| pool_of(*node) == pool_of(self.own));
-        candidates.max_by_key(|(_, state)| (state.has_caught_up, state.started_millis)).map(|(node, _)| node)
+        let rank = |(node, state): &(usize, &NodeState)| {
+            (
+                !links::has_bad_link(self, *node),
+                Reverse(state.unreachable.len()),
+                state.has_caught_up,
+                state.started_millis,
+            )
+        };
+        candidates.max_by_key(rank).map(|(node, _)| node)
     }
 }
 

@@ -28,6 +28,13 @@ pub(crate) struct Saved {
     pub log: Vec<Entry>,
 }
 
+/// Returns a value by which the saved states of one node can be compared: first by their vote, and then by their log.
+pub fn progress_of(state: &Value) -> impl Ord + use<> {
+    let saved = Saved::decode(state.clone()).ok()?;
+    let last = saved.log.last().map(|entry| entry.id).or(saved.applied.last);
+    Some((saved.vote.map(|vote| (vote.term, vote.node, vote.committed))?, last.map(|id| (id.term, id.node, id.index))))
+}
+
 impl Saved {
     pub(crate) fn decode(state: Value) -> Result<Self, Error> {
         if state["version"] != VERSION {

@@ -18,6 +18,8 @@ mod storage;
 mod tests;
 mod types;
 
+pub use format::progress_of;
+
 use std::io;
 use std::sync::Arc;
 

@@ -30,6 +30,8 @@ pub const COLD_COPIES: &str = "cold/";
 pub const PACKS: &str = "packed/";
 /// The key of the system object that lists the store's pools.
 pub const POOL_MAP: &str = "pools";
+/// The prefix of the system objects that hold the replicator's journal.
+pub const JOURNAL: &str = "journal/";
 /// The [`Record::traceparent`] of a record whose last change was a move between pools, and no request.
 pub const MOVED: &str = "moved";
 /// The optional field of a [`Blob`] with the ID that it had before it was first moved.
@@ -209,7 +211,13 @@ impl Record {
     /// Whether a full drive stores the record, because it frees space or leads to more.
     pub fn may_use_reserve(&self) -> bool {
         let version = &self.version;
-        version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map()
+        // Deleted data is only freed once it is replicated, and the replicator cannot work without its journal.
+        let is_journal = self.bucket == BucketId::SYSTEM && self.key().starts_with(JOURNAL);
+        version.purged().is_some()
+            || version.is_delete_marker()
+            || version.is_stub()
+            || self.is_pool_map()
+            || is_journal
     }
 
     /// Whether this attempt, once committed, replaces an earlier one because the version has left the set or returned (commit

@@ -14,9 +14,8 @@ use super::message::{
 };
 use super::remote::RemoteReads;
 use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
-use crate::account::{Accounts, sharing};
+use crate::account::Accounts;
 use crate::clock::Clock;
-use crate::feed::activity;
 use crate::identity::{self, Identity, ServerCertificate};
 use crate::listen::{
     Accepted, Acceptor, Activity, DRAIN_MAX, HANDSHAKE_MAX, OpenFileLimit, ReadError, SlotLimits, Stream, read_limited,
@@ -262,8 +261,9 @@ impl ApiServer {
 
     async fn dispatch(self: Arc<Self>, request: hyper::Request<Incoming>, leaving: CancellationToken) -> HttpAnswer {
         match request.uri().path().strip_prefix(PATH_PREFIX) {
-            Some(sharing::OPERATION) => json::answer(&self, sharing::OPERATION, request.into_body()).await,
-            Some(activity::OPERATION) => json::answer(&self, activity::OPERATION, request.into_body()).await,
+            Some(name) if let Some(name) = json::OPERATIONS.into_iter().find(|known| *known == name) => {
+                json::answer(&self, name, request.into_body()).await
+            }
             Some(AUDIT_OPERATION) => audit::record(&self, request.into_body()).await,
             // These changes have several steps, so they finish even if the caller goes away.
             Some("Accounts" | "Provision" | "Pools" | "Lifecycle") => {

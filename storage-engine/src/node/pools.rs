@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::config::{PoolSettings, Settings};
 use crate::drive::{OpenError, OpenedStore, descriptors, permissions};
 use crate::object::Objects;
-use crate::object::pools::{Pool, PoolId, PoolState, PoolStatus};
+use crate::object::pools::{Pool, PoolId, PoolState, PoolStatus, SetStatus};
 use crate::version::Origin;
 use crate::worker::{self, Worker};
 use directories::{ExistingPools, blocking};
@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 /// How often the configuration is read for new pools.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+const IF_LOST: &str = "If the pool is permanently lost, see `isthmus store pool abandon --help`";
 
 type States = BTreeMap<PoolId, PoolState>;
 
@@ -106,7 +107,7 @@ impl ConfiguredPools {
         };
         self.apply(objects, &self.at_start, &states).await?;
         warn_of_removed(&self.at_start, &states);
-        let missing = |why| StartError::Pools(format!("{why}; check store.drives and store.pools"));
+        let missing = |why| StartError::Pools(format!("{why}; check store.drives and store.pools. {IF_LOST}"));
         objects.pools_problem().map(missing).map_or(Ok(()), Err)
     }
 
@@ -171,7 +172,10 @@ impl ConfiguredPools {
                 let pool = pool.clone();
                 let opened = blocking(move || directories::open_pool(&pool, store, need == Need::OpenOrFormat)).await;
                 let failed = |why: String| StartError::Pools(format!("cannot use pool {id}: {why}"));
-                let opened = opened.map_err(|error| failed(error.reason()))?;
+                let opened = opened.map_err(|error| match need {
+                    Need::Open => failed(format!("{}. {IF_LOST}", error.reason())),
+                    _ => failed(error.reason()),
+                })?;
                 objects.attach_pool(opened).map_err(|error| failed(error.to_string()))?;
             }
         }
@@ -198,8 +202,49 @@ fn warn_of_removed(pools: &[PoolSettings], states: &States) {
 /// [`StartError::Drives`] with [`OpenError::Busy`] if the store is running. Also fails if the drives belong to another user,
 /// whose store could not use the files that opening them creates.
 pub async fn read_pool_map(settings: &Settings, clock: Arc<dyn Clock>) -> Result<States, StartError> {
+    let Some(objects) = open_stopped(settings, clock, &[]).await? else { return Ok(States::new()) };
+    let states = objects.load_pools().await.map_err(|error| format!("cannot read the pool map: {error}"));
+    close(&objects).await;
+    objects.pools_problem().map_or(states, Err).map_err(StartError::Pools)
+}
+
+/// Returns the pools that hold data in a stopped store on one machine, and whether each has enough drives to be read.
+///
+/// # Errors
+/// Those of [`read_pool_map`], except that pools may be missing.
+pub async fn readable_pools(settings: &Settings, clock: Arc<dyn Clock>) -> Result<BTreeMap<PoolId, bool>, StartError> {
+    let Some(objects) = open_stopped(settings, clock, &[]).await? else { return Ok(BTreeMap::new()) };
+    let loaded = objects.load_pools().await;
+    let is_readable =
+        |set: &SetStatus| set.drives.iter().filter_map(|drive| drive.incarnation()).count() >= set.quorum.k;
+    let pools = objects.pools().into_iter().filter(|pool| pool.state.holds_data());
+    let pools = pools.map(|pool| (pool.id, !pool.sets.is_empty() && pool.sets.iter().all(is_readable))).collect();
+    close(&objects).await;
+    loaded.map(|_| pools).map_err(|error| StartError::Pools(format!("cannot read the pool map: {error}")))
+}
+
+/// Removes pools from a stopped store on one machine without moving their data, which is lost.
+///
+/// # Errors
+/// Those of [`read_pool_map`]. It also fails unless all other pools take writes, and can then be repeated.
+pub async fn abandon_pools(settings: &Settings, clock: Arc<dyn Clock>, lost: &[PoolId]) -> Result<(), StartError> {
+    let objects = open_stopped(settings, clock, lost).await?;
+    let objects =
+        objects.ok_or_else(|| StartError::Pools("no other pool holds data, so nothing would be left".into()))?;
+    let abandoned = Box::pin(objects.abandon_pools(lost)).await;
+    close(&objects).await;
+    abandoned.map_err(|error| StartError::Pools(error.to_string()))
+}
+
+/// Opens the pools that have drives, except the `skipped` ones. Returns `None` if there are none.
+async fn open_stopped(
+    settings: &Settings,
+    clock: Arc<dyn Clock>,
+    skipped: &[PoolId],
+) -> Result<Option<Objects>, StartError> {
     settings.check()?;
-    let (pools, drives) = (settings.all_pools(), settings.all_drives());
+    let (mut pools, drives) = (settings.all_pools(), settings.all_drives());
+    pools.retain(|pool| !skipped.contains(&pool.id));
     let open = move || match drives.iter().find(|dir| permissions::is_drive_of_another_user(dir)) {
         Some(dir) => Err(StartError::Pools(format!(
             "the drive {} belongs to another user; run the command as the user that runs the store",
@@ -207,13 +252,13 @@ pub async fn read_pool_map(settings: &Settings, clock: Arc<dyn Clock>) -> Result
         ))),
         None => directories::open_existing(&pools).map_err(|error: OpenError| error.into()),
     };
-    let Some(existing) = blocking(open).await? else { return Ok(States::new()) };
-    let objects = Objects::over_pools(existing.pools, clock, Origin::new("offline"));
-    let states = objects.load_pools().await.map_err(|error| format!("cannot read the pool map: {error}"));
+    Ok(blocking(open).await?.map(|existing| Objects::over_pools(existing.pools, clock, Origin::new("offline"))))
+}
+
+async fn close(objects: &Objects) {
     objects.settle().await;
     let drives: Vec<_> = objects.pools().into_iter().flat_map(|pool| pool.sets).flat_map(|set| set.drives).collect();
     join_all(drives.iter().filter_map(|drive| drive.maintenance()).map(|drive| drive.close())).await;
-    objects.pools_problem().map_or(states, Err).map_err(StartError::Pools)
 }
 
 #[cfg(test)]

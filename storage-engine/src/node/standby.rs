@@ -195,6 +195,9 @@ impl Standby {
             let current = reloaded.as_ref().unwrap_or(&self.settings);
             let mut node = self.store_for(pools).with_healing(&self.settings);
             drop(node.objects.load_pools().await);
+            if let Err(error) = node.objects.abandon_pools_of_nodes().await {
+                tracing::warn!(%error, "Cannot abandon a pool yet.");
+            }
             node.send_events_to(&self.settings, &self.node.event_connections);
             node.events.set_allowed_buckets(&current.event_receivers);
             volumes::wait_if_empty(&node.objects).await;

@@ -1,4 +1,5 @@
 //! What the object layer knows about the nodes of a store that spans several.
+use super::locations::Locations;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +9,14 @@ pub trait ClusterView: Send + Sync + 'static {
     fn report(&self) -> ClusterReport;
     /// Returns the running nodes whose master key file has no key with this name and fingerprint.
     fn nodes_without_key(&self, name: &str, fingerprint: &str) -> Vec<String>;
+    /// Returns the nodes, directories and zones of the drives.
+    fn locations(&self) -> Locations {
+        Locations::default()
+    }
+    /// Returns the pools that an operator has given up.
+    fn abandoned_pools(&self) -> Vec<u8> {
+        Vec::new()
+    }
 }
 
 /// The state of a store's nodes, as one of them sees it.

@@ -9,6 +9,7 @@ use super::set::blob::BodyCipher;
 use super::{Body, BodyClaims, Error, Objects, OpenedVersion};
 use crate::record::EncodedRecord;
 use crate::seal::{CustomerKey, DataKey};
+use futures::future::BoxFuture;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -57,6 +58,31 @@ impl Objects {
             BodyClaims { md5: order.md5, checksums: order.checksums, size_bytes: Some(order.size_bytes), ..trailer };
         let stored = set.store_body_as(order.blob, body, expect, cipher.as_ref(), order.skips_cache).await;
         Some(stored.map(WrittenBody::from))
+    }
+
+    /// Writes the shard files of `order` from those that `source` has written for an `earlier` order of the same request. The
+    /// garbage collector may take those at any time, so they are copied instead of being committed.
+    ///
+    /// # Errors
+    /// [`Error::Full`], or else [`Error::Unavailable`].
+    pub fn store_again<'a>(
+        &'a self,
+        order: WriteOrder,
+        source: &'a Objects,
+        earlier: &'a (WriteOrder, WrittenBody),
+    ) -> BoxFuture<'a, Result<WrittenBody, Error>> {
+        let stored = async move {
+            let set = source.0.sets.view().of_blob(earlier.0.blob).ok()?.clone();
+            let (body, BodyClaims { md5, checksums, .. }) = set.read_written(&earlier.0, &earlier.1)?;
+            let checksums = order.checksums.clone().into_iter().chain(checksums).collect();
+            self.store_ordered(WriteOrder { md5, checksums, ..order }, BodyClaims::default(), body).await
+        };
+        Box::pin(async move {
+            match stored.await {
+                Some(result @ (Ok(_) | Err(Error::Full))) => result,
+                _ => Err(Error::Unavailable("the primary node changed during the upload; retry the request".into())),
+            }
+        })
     }
 
     /// Removes and returns the damage that reads have met, for the primary's healer.

@@ -6,8 +6,9 @@
 //! - `map` is the list of pools and their states, `stored` reads and writes it, and `view` pairs it with the drives.
 //! - `read` merges what the sets return, and `deletes` tells it when to read again.
 //! - `placement` chooses the set for new data, and `write` commits records there.
-//! - `relocate` moves one version, and `drain` all versions of a pool.
-//! - `admin` has the operator's commands, and `keeper` carries them out in the background.
+//! - `relocate` moves one version, and `drain` all versions of a pool. `split` removes outdated records.
+//! - `admin` and `abandon` have the operator's commands, and `keeper` carries them out in the background.
+mod abandon;
 mod admin;
 mod deletes;
 mod drain;
@@ -18,6 +19,7 @@ mod read;
 mod relocate;
 mod report;
 mod shape;
+mod split;
 mod stored;
 mod view;
 mod write;
@@ -82,6 +84,7 @@ pub(crate) struct Sets {
     locks: relocate::VersionLocks,
     deletes: deletes::Deletes,
     drains: drain::Drains,
+    split: split::SplitVersions,
     /// The number of client requests that involved several pools.
     client_requests: AtomicU64,
 }
@@ -101,6 +104,7 @@ impl Sets {
             locks: Default::default(),
             deletes: Default::default(),
             drains: Default::default(),
+            split: Default::default(),
             client_requests: AtomicU64::default(),
             clock,
             metrics,

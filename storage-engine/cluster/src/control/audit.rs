@@ -1,6 +1,6 @@
 //! Audits the commands that an operator sends to the node port.
-use super::commands;
-use crate::admin::{Answer, Command};
+use super::{commands, pools};
+use crate::admin::{Answer, Command, PoolCommand};
 use crate::shared::Shared;
 use std::net::SocketAddr;
 use storage_engine::object::audit::AuditEntry;
@@ -13,9 +13,32 @@ pub async fn execute(shared: &Shared, command: Command, client: SocketAddr) -> A
         Command::MovePrimary { to } => ("MovePrimary", to.as_deref()),
         Command::Recover => ("RecoverNodes", None),
     };
+    let target = node.map(|node| format!("node={}", encode_component(node))).unwrap_or_default();
+    audited(shared, client, operation, target, commands::execute(shared, command)).await
+}
+
+/// Runs a command about pools like [`execute`].
+pub async fn execute_for_pools(shared: &Shared, command: PoolCommand, client: SocketAddr) -> Answer {
+    let (operation, ids) = match &command {
+        PoolCommand::Abandon { is_confirmed: false, .. } => return pools::execute(shared, command).await,
+        PoolCommand::Abandon { pools, .. } => ("AbandonPool", pools.clone()),
+        PoolCommand::Add(pool) => ("AddPool", vec![pool.id]),
+        PoolCommand::Forget(id) => ("ForgetPool", vec![*id]),
+    };
+    let target = Vec::from_iter(ids.iter().map(|id| format!("id={id}"))).join("&");
+    audited(shared, client, operation, target, pools::execute(shared, command)).await
+}
+
+async fn audited(
+    shared: &Shared,
+    client: SocketAddr,
+    operation: &str,
+    target: String,
+    command: impl Future<Output = Answer>,
+) -> Answer {
     let mut entry = AuditEntry::new(&format!("node port from {}", client.ip()), operation, shared.clock.now_millis());
-    entry.target = node.map(|node| format!("node={}", encode_component(node))).unwrap_or_default();
-    let answer = commands::execute(shared, command).await;
+    entry.target = target;
+    let answer = command.await;
     if !matches!(answer, Answer::Done(_)) {
         (entry.status, entry.error) = (503, "Unavailable".into());
     }

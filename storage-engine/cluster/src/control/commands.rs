@@ -1,6 +1,7 @@
 //! Executes the operator's commands. Each one succeeds only when its result can be seen.
 use crate::admin::{Answer, Command};
 use crate::net::{self, Purpose};
+use crate::report;
 use crate::shared::Shared;
 use crate::state::Nodes;
 use std::time::Duration;
@@ -9,12 +10,14 @@ use tokio::time::timeout;
 
 /// How long a command waits for its result.
 const RESULT_MAX: Duration = Duration::from_secs(30);
-/// How long a recovery waits for the other nodes to follow the new primary, before it reports them as they are.
+/// How long a command waits for the other nodes and their drives to follow a new primary, before it reports them as they are.
 const FOLLOW_MAX: Duration = Duration::from_secs(5);
 /// How long a move waits for its target to become a candidate. After a restart, the other nodes must first reconnect to it.
 const CANDIDATE_MAX: Duration = Duration::from_secs(5);
 
 pub async fn execute(shared: &Shared, command: Command) -> Answer {
+    let is_move = matches!(command, Command::MovePrimary { .. });
+    let limit = if is_move { RESULT_MAX + crate::HANDOVER_WAIT_MAX } else { RESULT_MAX };
     let running = async {
         match command {
             Command::Status => Answer::Done(shared.report()),
@@ -22,14 +25,15 @@ pub async fn execute(shared: &Shared, command: Command) -> Answer {
             Command::Recover => recover(shared).await,
         }
     };
-    timeout(RESULT_MAX, running).await.unwrap_or_else(|_| {
-        let late = format!("the expected node has not become the primary within {} s", RESULT_MAX.as_secs());
+    timeout(limit, running).await.unwrap_or_else(|_| {
+        let late = format!("the expected node has not become the primary within {} s", limit.as_secs());
         Answer::Failed([vec![late], shared.report().problems].concat().join("; "))
     })
 }
 
 async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
-    let names: Vec<&str> = shared.topology.members().map(|(_, member)| member.name.as_str()).collect();
+    let topology = shared.topology();
+    let names: Vec<&str> = topology.members().map(|(_, member)| member.name.as_str()).collect();
     if let Some(unknown) = to.as_deref().filter(|to| !names.contains(to)) {
         return Answer::Failed(format!("no node is named {unknown:?}; the nodes are {}", names.join(", ")));
     }
@@ -38,7 +42,7 @@ async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
     };
     let name = |node: usize| shared.name(node);
     let target = |nodes: &Nodes| match &to {
-        Some(to) => candidates(nodes).into_iter().find(|node| name(*node) == to),
+        Some(to) => candidates(nodes).into_iter().find(|node| name(*node) == *to),
         None => nodes.successor(),
     };
     let can_decide =
@@ -54,7 +58,7 @@ async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
         return passed_on.await.unwrap_or_else(|error| Answer::Failed(format!("cannot reach the primary: {error}")));
     }
     let Some(target) = target(&nodes) else {
-        let names: Vec<&str> = candidates(&nodes).into_iter().map(name).collect();
+        let names: Vec<String> = candidates(&nodes).into_iter().map(name).collect();
         let who = to.map_or_else(|| "no other node can".to_owned(), |name| format!("{name:?} cannot"));
         let others = if names.is_empty() {
             "see `isthmus store nodes`".into()
@@ -66,6 +70,11 @@ async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
     if target != primary {
         shared.move_to.send_replace(Some(target));
         shared.until(&|nodes| nodes.primary().is_some_and(|(node, _)| node == target) && is_settled(nodes)).await;
+        let is_compared = |nodes: &Nodes| {
+            let voting: usize = nodes.serving().map(|(_, state)| state.voting_drives).sum();
+            nodes.primary().is_some_and(|(_, primacy)| primacy.in_sync.len() >= voting)
+        };
+        drop(timeout(FOLLOW_MAX, shared.until(&is_compared)).await);
     }
     Answer::Done(shared.report())
 }
@@ -98,9 +107,15 @@ fn recovery_obstacle(nodes: &Nodes, is_running: bool) -> Option<String> {
     Some(if nodes.up().any(|(_, state)| matches!(state.role, NodeRole::Primary | NodeRole::Follower)) {
         "the store has a primary, and needs no recovery".into()
     } else if !nodes.has_majority(|state| state.store.is_some()) {
-        "too few nodes are up; start a replacement with empty drives for each lost node first".into()
+        format!(
+            "too few nodes are up; start a replacement with empty drives for each lost node first{}",
+            report::if_pool_is_lost(nodes)
+        )
     } else if let Some((found, needed)) = drives.find(|(found, needed)| found < needed) {
-        format!("only {found} of the {needed} drives needed to rebuild the data are left")
+        format!(
+            "only {found} of the {needed} drives needed to rebuild the data are left{}",
+            report::if_pool_is_lost(nodes)
+        )
     } else if !is_running || !nodes.voters().contains(&nodes.own) || nodes.clock_error(nodes.own).is_some() {
         let others = nodes.voters().filter(|node| *node != nodes.own);
         let names: Vec<&str> = others.map(|node| nodes.topology.member(node).name.as_str()).collect();

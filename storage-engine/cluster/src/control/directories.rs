@@ -1,6 +1,6 @@
 //! [`Directories`]: surveys a node's drive directories, formats those of a new pool, and keeps the Raft state in each.
 //!
-//! The state is `cluster/state.json`. Of its copies, the one with the latest group and the highest serial number counts.
+//! The state is `cluster/state.json`. Of its copies, the most advanced one counts, also if its disk is mounted late.
 use crate::shared::Shared;
 use crate::state::{Directory, Group};
 use crate::{NodeSet, lock};
@@ -29,7 +29,7 @@ const SAVE_MAX: Duration = Duration::from_secs(30);
 const COPIES_GRACE: Duration = Duration::from_millis(20);
 
 /// The content of the state file.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Saved {
     /// The node's ID. The state of another node is never used.
     pub node: usize,
@@ -40,6 +40,13 @@ pub struct Saved {
     pub raft: Option<serde_json::Value>,
 }
 
+impl Saved {
+    /// Orders the states of one node. Serial numbers cannot, because a node that finds no state counts from zero.
+    fn progress(&self) -> impl Ord + use<> {
+        (self.group.id, storage_consensus::progress_of(self.raft.as_ref().unwrap_or_default()), self.group.map.term)
+    }
+}
+
 /// One drive directory. Its methods block.
 struct Place {
     path: PathBuf,
@@ -48,6 +55,8 @@ struct Place {
     /// Held while a thread uses the directory, so that a hung one takes only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
     saved: Mutex<Option<Saved>>,
+    /// What this process has last written there.
+    written: Mutex<Option<Saved>>,
     warning: Once,
 }
 
@@ -95,15 +104,28 @@ impl Place {
         }
     }
 
+    /// Returns the state that an earlier process has left here, if it is ahead of `own`.
+    fn ahead_of(&self, own: &Saved) -> Option<Saved> {
+        let (found, written) = (lock(&self.saved), lock(&self.written));
+        let is_own = |found: &&Saved| (found.node, found.group.store) == (own.node, own.group.store);
+        found.as_ref().filter(is_own).filter(|it| *found != *written && it.progress() > own.progress()).cloned()
+    }
+
     fn save(&self, saved: &Saved, creates: bool) -> io::Result<()> {
         self.check(saved.group.store)?;
+        if self.ahead_of(saved).is_some() {
+            return Err(io::Error::other("it has a later state, which is about to be used"));
+        }
         let directory = self.path.join(CLUSTER);
         if creates {
             durable::create_dir_all(&directory)?;
         } else if !directory.exists() {
             durable::create_dir(&directory)?;
         }
-        durable::write(&directory.join(STATE_FILE), serde_json::to_vec(saved)?, durable::ORDINARY)
+        durable::write(&directory.join(STATE_FILE), serde_json::to_vec(saved)?, durable::ORDINARY)?;
+        let (mut found, mut written) = (lock(&self.saved), lock(&self.written));
+        (*found, *written) = (Some(saved.clone()), Some(saved.clone()));
+        Ok(())
     }
 
     fn format(&self, store: Uuid) -> io::Result<()> {
@@ -133,9 +155,17 @@ pub struct Directories {
 impl Directories {
     pub fn new(shared: Arc<Shared>, paths: Vec<PathBuf>) -> Directories {
         let place = |(path, (set, slot))| {
-            Arc::new(Place { path, slot, set, turn: Arc::default(), saved: Mutex::default(), warning: Once::new() })
+            Arc::new(Place {
+                path,
+                slot,
+                set,
+                turn: Arc::default(),
+                saved: Mutex::default(),
+                written: Mutex::default(),
+                warning: Once::new(),
+            })
         };
-        let places = paths.into_iter().zip(shared.topology.drives_of(shared.node)).map(place).collect();
+        let places = paths.into_iter().zip(shared.topology().drives_of(shared.node)).map(place).collect();
         Directories { shared, places, latest: Arc::default() }
     }
 
@@ -159,10 +189,9 @@ impl Directories {
         loop {
             sleep(SURVEY_INTERVAL).await;
             self.survey().await;
-            let version = |saved: &Saved| (saved.group.id, saved.serial);
-            let latest = lock(&self.latest).as_ref().map(|(saved, _)| version(saved));
+            let latest = lock(&self.latest).as_ref().map(|(saved, _)| saved.clone());
             for place in &self.places {
-                if lock(&place.saved).as_ref().map(version) < latest {
+                if *lock(&place.saved) != latest {
                     // The survey reports a directory that cannot be used.
                     drop(timeout(SURVEY_MAX, self.write_latest(place)).await);
                 }
@@ -174,7 +203,12 @@ impl Directories {
     pub fn load(&self, store: Uuid) -> Option<Saved> {
         let copies = self.places.iter().filter_map(|place| lock(&place.saved).clone());
         let own = copies.filter(|saved| saved.group.store == store && saved.node == self.shared.node);
-        own.max_by_key(|saved| (saved.group.id, saved.serial))
+        own.max_by_key(|saved| (saved.progress(), saved.serial))
+    }
+
+    /// Returns a state that is ahead of `own`, from a directory that has appeared since the node started.
+    pub fn ahead_of(&self, own: &Saved) -> Option<Saved> {
+        self.places.iter().filter_map(|place| place.ahead_of(own)).max_by_key(Saved::progress)
     }
 
     async fn write_latest(&self, place: &Arc<Place>) -> io::Result<()> {

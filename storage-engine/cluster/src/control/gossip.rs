@@ -1,8 +1,10 @@
 //! Every node sends its state directly to every other, on each change and as a heartbeat.
-use crate::net::{self, Purpose, Socket};
+use crate::net::{self, Purpose, Sign, Socket};
 use crate::shared::Shared;
 use crate::state::{NodeState, Peer};
+use futures::future::OptionFuture;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
@@ -11,8 +13,14 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
-/// A node is down after this many missed heartbeats. They are counted singly, so a pause of this node blames nobody.
-const MISSED_MAX: u32 = 6;
+/// Silence is counted in ticks, so a pause of this node blames nobody.
+const TICK: Duration = Duration::from_millis(125);
+/// A node is down after this many ticks without a heartbeat.
+const SILENT_TICKS_MAX: u32 = 12;
+/// A heartbeat is late if the network has delayed it this much more than the one before.
+const LATE: Duration = Duration::from_millis(100);
+/// How often the name of a node that is up is resolved again.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a node that was refused is asked again.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// How long a node may leave its heartbeats unread.
@@ -38,8 +46,37 @@ pub async fn publish(shared: &Shared, mut socket: Socket) -> io::Result<()> {
     }
 }
 
+/// Follows the addresses and states of the configured nodes.
+pub async fn watch_all(shared: &Arc<Shared>) {
+    let (mut changes, mut tasks) = (shared.configured.subscribe(), BTreeMap::new());
+    loop {
+        let topology = changes.borrow_and_update().clone();
+        let mut earlier = std::mem::take(&mut tasks);
+        for key in topology.members().map(|(node, member)| (node, member.address.clone())) {
+            let (shared, (node, address)) = (shared.clone(), key.clone());
+            let both = async move {
+                let watching = OptionFuture::from((node != shared.node).then(|| watch(&shared, node)));
+                tokio::join!(resolve(&shared, node, &address), watching);
+            };
+            let task = earlier.remove(&key).unwrap_or_else(|| crate::spawn(both));
+            tasks.insert(key, task);
+        }
+        drop(earlier);
+        _ = changes.changed().await;
+    }
+}
+
+/// Keeps a node's address current. One that is down may have moved.
+async fn resolve(shared: &Shared, node: usize, address: &str) {
+    loop {
+        let interval = if shared.resolver.refresh(address).await { RESOLVE_INTERVAL } else { REFUSED_PAUSE };
+        sleep(HEARTBEAT).await;
+        drop(timeout(interval, shared.until_down(node)).await);
+    }
+}
+
 /// Follows the state of another node.
-pub async fn watch(shared: &Shared, node: usize) {
+async fn watch(shared: &Shared, node: usize) {
     loop {
         let Err(error) = follow(shared, node).await;
         let is_refused = error.kind() == io::ErrorKind::InvalidData;
@@ -51,8 +88,13 @@ pub async fn watch(shared: &Shared, node: usize) {
 async fn follow(shared: &Shared, node: usize) -> io::Result<Infallible> {
     let mut socket = shared.dial(node, Purpose::State).await?;
     let mut state = Arc::<NodeState>::default();
+    let mut last_sent_millis = 0;
     loop {
-        let heartbeat = next_heartbeat(&mut socket).await?;
+        let (heartbeat, waited) = next_heartbeat(&mut socket).await?;
+        if waited >= Duration::from_millis(heartbeat.now_millis.abs_diff(last_sent_millis)) + LATE {
+            shared.link_quality.note(node, Sign::LateHeartbeat);
+        }
+        last_sent_millis = heartbeat.now_millis;
         state = heartbeat.state.map_or(state, Arc::new);
         let stores = state.store.zip(shared.nodes.borrow().own().store);
         if let Some((its, own)) = stores.filter(|(its, own)| its != own) {
@@ -63,20 +105,23 @@ async fn follow(shared: &Shared, node: usize) -> io::Result<Infallible> {
     }
 }
 
-async fn next_heartbeat(socket: &mut Socket) -> io::Result<Heartbeat> {
+/// Returns the next heartbeat, and for how long at least nothing had arrived.
+async fn next_heartbeat(socket: &mut Socket) -> io::Result<(Heartbeat, Duration)> {
     let mut next = pin!(net::receive(socket));
-    for _ in 0..MISSED_MAX {
-        if let Ok(heartbeat) = timeout(HEARTBEAT, &mut next).await {
-            return heartbeat;
+    for ticks in 0..SILENT_TICKS_MAX {
+        if let Ok(heartbeat) = timeout(TICK, &mut next).await {
+            return Ok((heartbeat?, TICK * ticks));
         }
     }
     Err(io::Error::new(io::ErrorKind::TimedOut, "it does not answer"))
 }
 
 fn set(shared: &Shared, index: usize, peer: Peer) {
-    let before = shared.nodes.borrow().peers[&index].clone();
-    if before == peer {
+    let Some(before) = shared.nodes.borrow().peers.get(&index).filter(|before| **before != peer).cloned() else {
         return;
+    };
+    if let Peer::Up { state, .. } = &peer {
+        crate::lock(&shared.last_seen).insert(index, state.clone());
     }
     let node = shared.name(index);
     match (&before, &peer) {

@@ -32,6 +32,7 @@ const FOUNDER_TICKS: usize = 10;
 pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
     let mut saved = first_state(shared, directories).await;
     loop {
+        saved = directories.ahead_of(&saved).unwrap_or(saved);
         let is_member = saved.group.id.pool == shared.pool().id;
         let file = Arc::new(StateFile { directories: directories.clone(), saved: Mutex::new(saved) });
         let ended = if is_member { take_part(shared, &file).await } else { observe(shared, &file).await };
@@ -89,6 +90,9 @@ fn publish(shared: &Shared, nodes: &Nodes, group: &Group) {
             state.learn(&previous.map);
         }
         state.raft_problem = None;
+        state.bad_links = shared.link_quality.bad_links();
+        state.resolver_problem =
+            nodes.up().find_map(|(node, _)| shared.resolver.problem(&nodes.topology.member(node).address));
         state.unreachable = nodes.peers.keys().copied().filter(|node| nodes.state(*node).is_none()).collect();
     });
 }
@@ -103,7 +107,7 @@ async fn observe(shared: &Shared, file: &StateFile) -> io::Result<Saved> {
             saved.group.map = saved.group.map.later(latest.map);
         }
         publish(shared, &nodes, &saved.group);
-        if let Some(later) = later_group(shared, saved.group.id) {
+        if let Some(later) = later_group(shared, saved.group.id).or_else(|| file.directories.ahead_of(&saved)) {
             return Ok(later);
         }
         // The node of a new pool writes nothing until the primary asks for it.
@@ -120,8 +124,19 @@ async fn observe(shared: &Shared, file: &StateFile) -> io::Result<Saved> {
             file.directories.save(saved.clone(), false).await?;
             written = Some(saved.group.clone());
         }
-        sleep(TICK).await;
+        if let Some(founder) = tick_or_recover(shared).await {
+            return Ok(founder);
+        }
     }
+}
+
+/// Waits for a tick. Returns this node's state as the founder of a new group, if an operator asks for one meanwhile.
+async fn tick_or_recover(shared: &Shared) -> Option<Saved> {
+    timeout(TICK, shared.recover.notified()).await.ok()?;
+    tracing::warn!("Recovering the store with a new Raft group.");
+    let latest = shared.nodes().latest_group()?;
+    let id = GroupId { generation: latest.id.generation + 1, id: entropy::id(), pool: shared.pool().id };
+    Some(blank(shared, Group { id, ..latest }, true))
 }
 
 /// Whether a leaving pool has handed the elections to `group`, which has had no term yet and could elect a leader now.
@@ -192,11 +207,12 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
             }
             return Ok(later);
         }
-        if timeout(TICK, shared.recover.notified()).await.is_ok() {
-            tracing::warn!("Recovering the store with a new Raft group.");
-            let latest = shared.nodes().latest_group().unwrap_or(group);
-            let id = GroupId { generation: latest.id.generation + 1, id: entropy::id(), pool: shared.pool().id };
-            return Ok(blank(shared, Group { id, ..latest }, true));
+        if let Some(found) = file.directories.ahead_of(&lock(&file.saved)) {
+            tracing::info!("A drive has appeared with this node's Raft state, which is used from now on.");
+            return Ok(found);
+        }
+        if let Some(founder) = tick_or_recover(shared).await {
+            return Ok(founder);
         }
     }
 }

@@ -179,6 +179,7 @@ impl DriveRequests for NodeDrive {
     }
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError> {
         expect!(self, self.read(ReadOp::Shard { blob, range }), Reply::Bytes(bytes) => bytes)
+            .inspect(|bytes| self.link.speed.count(bytes.len()))
     }
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError> {
         expect!(self, self.read(ReadOp::ShardBytes(blob)), Reply::Number(bytes) => bytes)
@@ -242,7 +243,8 @@ impl DriveRequests for NodeDrive {
         expect!(self, self.change(ChangeOp::Forget { floor, versions }), Reply::Number(count) => count as usize)
     }
     async fn probe(&self, probe: Probe) -> Result<(), RequestError> {
-        expect!(self, self.change(ChangeOp::Probe(probe)), Reply::Done => ())
+        let both = async { tokio::join!(self.change(ChangeOp::Probe(probe)), self.link.test_speed()).0 };
+        expect!(self, both, Reply::Done => ())
     }
 }
 
@@ -330,7 +332,8 @@ struct NodeShard {
     stream: u64,
     window: Window,
     skip_cache: Option<u64>,
-    previous: Option<Awaited>,
+    /// The step in flight, and its bytes.
+    previous: Option<(Awaited, usize)>,
 }
 
 impl NodeShard {
@@ -341,15 +344,15 @@ impl NodeShard {
             Route::Local(session) => expect!(self, session.execute(request), Reply::Done => ()),
             Route::Remote { shards, .. } => {
                 let kept = UntilReply { window: self.window.reserve(bytes).await, mirror: None };
-                self.previous = Some(shards.send(&request, kept));
+                self.previous = Some((shards.send(&request, kept), bytes));
                 Ok(())
             }
         }
     }
 
     async fn flush(&mut self) -> Result<(), RequestError> {
-        let Some(previous) = self.previous.take() else { return Ok(()) };
-        expect!(self, previous.reply(), Reply::Done => ())
+        let Some((previous, bytes)) = self.previous.take() else { return Ok(()) };
+        expect!(self, previous.reply(), Reply::Done => self.link.speed.count(bytes))
     }
 }
 

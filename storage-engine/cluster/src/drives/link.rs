@@ -6,6 +6,7 @@ use super::members::TermMembers;
 use super::message::{Fence, Greeting, Reply, Request};
 use super::mirror::RemoteMirror;
 use super::session::Session;
+use super::speed::SpeedTest;
 use super::takeover::Placement;
 use crate::lock;
 use async_trait::async_trait;
@@ -34,6 +35,8 @@ pub trait DriveNetwork: Send + Sync + 'static {
     fn is_up(&self, node: usize) -> bool;
     /// Returns the node's name for messages.
     fn name(&self, node: usize) -> String;
+    /// Takes the result of a speed test of the link to the node.
+    fn note_speed(&self, _node: usize, _is_slow: bool) {}
 }
 
 /// How requests reach a node.
@@ -52,6 +55,8 @@ pub(super) struct Link {
     pub name: String,
     pub route: Route,
     pub takes_writes: bool,
+    pub speed: SpeedTest,
+    network: Arc<dyn DriveNetwork>,
     /// Why the session has ended.
     ended: OnceLock<String>,
     /// The mirrors that heartbeats update.
@@ -79,6 +84,15 @@ impl Link {
         match &self.route {
             Route::Local(session) => session.execute(request).await,
             Route::Remote { records, .. } => records.send(&request, UntilReply::default()).reply().await,
+        }
+    }
+
+    /// Tests the bandwidth to another node.
+    pub async fn test_speed(&self) {
+        if let Route::Remote { shards, .. } = &self.route
+            && let Some(is_slow) = self.speed.run(shards).await
+        {
+            self.network.note_speed(self.node, is_slow);
         }
     }
 
@@ -184,10 +198,11 @@ impl Links {
         } else {
             return Err(io::Error::other("it is down"));
         };
-        let (ended, mirrors) = Default::default();
+        let (ended, mirrors, speed) = Default::default();
+        let (name, network) = (network.name(node), network.clone());
         let members = self.fence.map(|_| self.members.clone());
         let takes_writes = self.fence.is_some() || self.is_for_shards;
-        Ok(Arc::new(Link { takes_writes, node, name: network.name(node), route, ended, mirrors, members }))
+        Ok(Arc::new(Link { takes_writes, node, name, network, speed, route, ended, mirrors, members }))
     }
 
     fn note_refusal(&self, reply: Reply) -> String {

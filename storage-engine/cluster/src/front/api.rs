@@ -68,7 +68,14 @@ impl Front {
     pub(super) async fn serve_api_here(&self, socket: Socket, client: SocketAddr, activity: Arc<Activity>) {
         let route = self.route.borrow().clone();
         if let Route::Here(primary) = &route {
-            serve_until(&primary.store, socket, client, activity, self.until_changed(&route)).await;
+            let ends = async {
+                self.until_changed(&route).await;
+                // The last requests of a term may wait for a peer, and so need the replicator.
+                if primary.closing.is_cancelled() && primary.has_lease() {
+                    primary.ended.cancelled().await;
+                }
+            };
+            serve_until(&primary.store, socket, client, activity, ends).await;
         }
     }
 }

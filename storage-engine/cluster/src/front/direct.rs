@@ -3,23 +3,22 @@
 //! The node forwards the request with a ticket, and holds a large request body back. The primary handles the request as usual.
 //! When it comes to the body, it connects back to the node and sends an [`Order`]. `delegate` is the primary's side.
 mod delegate;
+mod upload;
 
 use super::Front;
-use super::forward::{Forwarded, Origin, SharedBody};
+use super::forward::{Forwarded, Origin};
 use crate::drives::{ClusterDrives, pool_terms};
+use crate::lock;
 use crate::net::{self, HELLO_MAX, Socket};
-use crate::{Topology, lock};
-use delegate::{Failure, LENGTH, Order, Outcome};
+use delegate::{LENGTH, Order, Outcome};
 use futures::future::join_all;
 use http_body_util::BodyExt;
-use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONNECTION, CONTENT_LENGTH, EXPECT};
-use hyper::http::request::Parts;
+use hyper::header::{CONTENT_LENGTH, EXPECT};
 use hyper::{Method, Request, Version};
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use storage_engine::entropy;
 use storage_engine::object::Objects;
 use storage_engine::object::direct::DIRECT_BYTES_MIN;
@@ -33,14 +32,21 @@ pub struct Transfers {
     /// It starts at random, so that an order for a request of an earlier process finds no ticket.
     next_ticket: AtomicU64,
     offered: Mutex<BTreeMap<u64, oneshot::Sender<Socket>>>,
-    drives: BTreeMap<SetId, OnceCell<ClusterDrives>>,
+    drives: Mutex<BTreeMap<SetId, Arc<OnceCell<ClusterDrives>>>>,
 }
 
 impl Transfers {
-    pub fn new(topology: &Topology) -> Transfers {
+    pub fn new() -> Transfers {
         let next_ticket = u64::from_le_bytes(entropy::secret()).into();
-        let drives = topology.sets().map(|set| (set.id, OnceCell::new())).collect();
-        Transfers { next_ticket, offered: Mutex::default(), drives }
+        Transfers { next_ticket, offered: Mutex::default(), drives: Mutex::default() }
+    }
+
+    /// Issues a ticket, and returns the receiver of the primary's connection for it.
+    fn offer(&self) -> (Offer<'_>, oneshot::Receiver<Socket>) {
+        let offer = Offer(self, self.next_ticket.fetch_add(1, Ordering::Relaxed));
+        let (deliver, delivered) = oneshot::channel();
+        lock(&self.offered).insert(offer.1, deliver);
+        (offer, delivered)
     }
 
     /// Passes the primary's connection to the request with this ticket, if that is still waiting.
@@ -58,12 +64,6 @@ impl Drop for Offer<'_> {
     }
 }
 
-/// What this node has done for a request.
-enum Transferred {
-    Downloading(s3s::Body),
-    Uploaded,
-}
-
 fn is_large_upload(request: &Request<Incoming>) -> bool {
     let can_wait = request.version() > Version::HTTP_10
         && request.headers().get_all(EXPECT).iter().all(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
@@ -75,39 +75,32 @@ fn is_large_upload(request: &Request<Incoming>) -> bool {
 impl Front {
     /// Forwards a request to the primary on `node`, and transfers its body if the primary orders that.
     pub(super) async fn forward(&self, node: usize, request: Request<Incoming>, origin: Origin) -> Forwarded {
-        let is_upload = is_large_upload(&request);
-        if origin.hops > 0 || !(is_upload || request.method() == Method::GET) {
-            return self.forwarder.forward(node, request, origin, None).await;
+        if origin.hops == 0 && is_large_upload(&request) {
+            return Box::pin(self.forward_upload(node, request, origin)).await;
         }
-        let offer = Offer(&self.transfers, self.transfers.next_ticket.fetch_add(1, Ordering::Relaxed));
-        let (deliver, delivered) = oneshot::channel();
-        lock(&self.transfers.offered).insert(offer.1, deliver);
+        if origin.hops > 0 || request.method() != Method::GET {
+            return self.forwarder.forward(node, request, origin).await;
+        }
+        let (offer, delivered) = self.transfers.offer();
         let (head, body) = request.into_parts();
         direct::note_sender(&head);
-        let upload = is_upload.then(|| (head.clone(), SharedBody::default()));
         let origin = Origin { ticket: Some((self.shared.node, offer.1)), ..origin };
-        let held_back = upload.as_ref().map(|(_, body)| body);
-        let mut transferred = None;
+        let mut download = None;
         let transfer = async {
             if let Ok(socket) = delivered.await {
-                Box::pin(self.follow_order(socket, upload.clone(), &mut transferred)).await;
+                download = Box::pin(self.begin_download(socket)).await;
             }
             std::future::pending().await
         };
         let forwarded = tokio::select! {
-            forwarded = self.forwarder.forward(node, Request::from_parts(head, body), origin, held_back) => forwarded,
+            forwarded = self.forwarder.forward(node, Request::from_parts(head, body), origin) => forwarded,
             never = transfer => never,
         };
         let Forwarded::Answered(mut response) = forwarded else { return forwarded };
-        match (response.headers_mut().remove(&LENGTH), transferred) {
-            (Some(length), Some(Transferred::Downloading(body))) => {
-                response.headers_mut().insert(CONTENT_LENGTH, length);
-                *response.body_mut() = body;
-            }
-            (Some(_), _) => return Forwarded::Lost,
-            // The primary closes its connection because it has not read the body. The client's can stay open.
-            (None, Some(Transferred::Uploaded)) => drop(response.headers_mut().remove(CONNECTION)),
-            (None, _) => {}
+        if let Some(length) = response.headers_mut().remove(&LENGTH) {
+            let Some(body) = download else { return Forwarded::Lost };
+            response.headers_mut().insert(CONTENT_LENGTH, length);
+            *response.body_mut() = body;
         }
         Forwarded::Answered(response)
     }
@@ -116,9 +109,10 @@ impl Front {
     async fn objects_for_shards(&self) -> Option<Objects> {
         let hosts = self.readers.hosts.get()?;
         let sets = self.shared.nodes.borrow().attached_sets().ok()?;
+        let cells: Vec<_> =
+            sets.iter().map(|set| lock(&self.transfers.drives).entry(set.id).or_default().clone()).collect();
         let mut attaching = Vec::new();
-        for set in sets {
-            let drives = self.transfers.drives.get(&set.id)?;
+        for (set, drives) in sets.into_iter().zip(&cells) {
             attaching.push(async move {
                 (set.id, drives.get_or_init(|| ClusterDrives::for_shards(hosts.placement(set))).await)
             });
@@ -127,44 +121,18 @@ impl Front {
         Some(self.readers.standby.objects().for_pools(&pools))
     }
 
-    /// Carries out the primary's order. `transferred` is set before the primary learns of it, and so before it responds.
-    async fn follow_order(
-        &self,
-        mut socket: Socket,
-        upload: Option<(Parts, SharedBody)>,
-        transferred: &mut Option<Transferred>,
-    ) -> Option<()> {
-        let order = net::receive::<Order>(&mut socket).await.ok()?;
-        let Some(objects) = self.objects_for_shards().await else {
-            return net::send(&mut socket, &Outcome::Declined).await.ok();
-        };
-        match order {
-            Order::Read(order) => {
-                let body = direct::download(&objects, order).await?;
-                let (reading, ended) = oneshot::channel::<()>();
-                let body = body.map_frame(move |frame| (frame, &reading).0);
-                *transferred = Some(Transferred::Downloading(s3s::Body::http_body_unsync(body)));
-                // The primary protects the blobs for as long as this connection is open.
-                tokio::spawn(async move {
-                    net::send(&mut socket, &Outcome::Reading).await?;
-                    let _ = ended.await;
-                    timeout(HELLO_MAX, net::send(&mut socket, &objects.take_faults())).await?
-                });
-                Some(())
-            }
-            Order::Write { order, secret } => {
-                let request = upload.map(|(head, body)| Request::from_parts(head, UnsyncBoxBody::new(body)))?;
-                let domains = &self.readers.standby.settings().s3_domains;
-                let outcome = match direct::upload(&objects, domains, request, secret, order).await {
-                    None => Outcome::Declined,
-                    Some(Err(error)) => Outcome::Failed(Failure::from(error)),
-                    Some(Ok(written)) => {
-                        *transferred = Some(Transferred::Uploaded);
-                        Outcome::Written(written)
-                    }
-                };
-                net::send(&mut socket, &outcome).await.ok()
-            }
-        }
+    /// Carries out the primary's order to read, and returns the body of the response.
+    async fn begin_download(&self, mut socket: Socket) -> Option<s3s::Body> {
+        let Order::Read(order) = net::receive(&mut socket).await.ok()? else { return None };
+        let objects = self.objects_for_shards().await?;
+        let body = direct::download(&objects, order).await?;
+        let (reading, ended) = oneshot::channel::<()>();
+        // The primary protects the blobs for as long as this connection is open.
+        tokio::spawn(async move {
+            net::send(&mut socket, &Outcome::Reading).await?;
+            let _ = ended.await;
+            timeout(HELLO_MAX, net::send(&mut socket, &objects.take_faults())).await?
+        });
+        Some(s3s::Body::http_body_unsync(body.map_frame(move |frame| (frame, &reading).0)))
     }
 }

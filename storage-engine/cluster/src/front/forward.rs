@@ -9,6 +9,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{EXPECT, Entry, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
 use s3s::HttpResponse;
@@ -41,6 +42,8 @@ pub struct Origin {
     pub hops: u8,
     /// The node that has the client's connection, and its number for the request, if it offers a direct transfer.
     pub ticket: Option<(usize, u64)>,
+    /// Whether that node can repeat a direct upload at the next primary.
+    pub can_repeat: bool,
 }
 
 impl Origin {
@@ -55,12 +58,13 @@ impl Origin {
         let client = Connection { client: fields.next()?.parse().ok()?, is_encrypted: fields.next()? == "https" };
         let hops = fields.next()?.parse().ok()?;
         let ticket = fields.next().and_then(|node| Some((node.parse().ok()?, fields.next()?.parse().ok()?)));
-        Some(Origin { client, hops, ticket })
+        Some(Origin { client, hops, ticket, can_repeat: fields.next() == Some("repeat") })
     }
 
     fn put(self, headers: &mut HeaderMap) {
         let scheme = if self.client.is_encrypted { "https" } else { "http" };
-        let ticket = self.ticket.map(|(node, number)| format!(" {node} {number}")).unwrap_or_default();
+        let repeat = if self.can_repeat { " repeat" } else { "" };
+        let ticket = self.ticket.map(|(node, number)| format!(" {node} {number}{repeat}")).unwrap_or_default();
         let value = HeaderValue::try_from(format!("{} {scheme} {}{ticket}", self.client.client, self.hops + 1));
         headers.append(&ORIGIN, value.expect("an address and a number are a header value"));
     }
@@ -74,7 +78,8 @@ pub enum Forwarded {
     Lost,
 }
 
-struct Upstream {
+/// A connection to another node that is ready for a request.
+pub struct Upstream {
     node: usize,
     sender: SendRequest<RequestBody>,
     _task: AbortOnDropHandle<()>,
@@ -92,26 +97,29 @@ impl Forwarder {
         Forwarder { shared, idle: Pool::default() }
     }
 
-    /// Sends a request to `node`. If `held_back` is given, the request's body is put there, and is only sent if the primary
-    /// asks for it.
-    pub async fn forward(
-        &self,
-        node: usize,
-        request: Request<Incoming>,
-        origin: Origin,
-        held_back: Option<&SharedBody>,
-    ) -> Forwarded {
-        let Ok(mut upstream) = self.upstream(node).await else { return Forwarded::Repeatable(request) };
-        let (mut head, body) = request.into_parts();
+    /// Sends a request to `node`.
+    pub async fn forward(&self, node: usize, request: Request<Incoming>, origin: Origin) -> Forwarded {
+        let Ok(upstream) = self.upstream(node).await else { return Forwarded::Repeatable(request) };
+        let (head, body) = request.into_parts();
         let (again, body) = if head.method.is_safe() && body.is_end_stream() {
             (Some(Request::from_parts(head.clone(), body)), UnsyncBoxBody::default())
-        } else if let Some(shared) = held_back {
-            *lock(&shared.0) = UnsyncBoxBody::new(forwarded_body(body));
-            head.headers.entry(EXPECT).or_insert(HeaderValue::from_static("100-continue"));
-            (None, UnsyncBoxBody::new(shared.clone()))
         } else {
             (None, UnsyncBoxBody::new(forwarded_body(body)))
         };
+        match self.send(upstream, head, body, origin).await {
+            Some(response) => Forwarded::Answered(response),
+            None => again.map_or(Forwarded::Lost, Forwarded::Repeatable),
+        }
+    }
+
+    /// Sends a request. Returns `None` if the connection fails.
+    pub async fn send(
+        &self,
+        mut upstream: Upstream,
+        head: Parts,
+        body: UnsyncBoxBody<Bytes, io::Error>,
+        origin: Origin,
+    ) -> Option<HttpResponse> {
         let mut request = Request::from_parts(head, RequestBody { body, go_ahead: None });
         origin.put(request.headers_mut());
         if request.headers().get(EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"))
@@ -122,18 +130,13 @@ impl Forwarder {
             request.body_mut().go_ahead = Some(go_ahead);
             hyper::ext::on_informational(&mut request, move |_| _ = lock(&allow).take().map(|allow| allow.send(())));
         }
-        match upstream.sender.send_request(request).await {
-            Ok(response) => Forwarded::Answered(response.map(|body| {
-                s3s::Body::http_body_unsync(ResponseBody { body, upstream: Some(upstream), idle: self.idle.clone() })
-            })),
-            Err(error) => {
-                tracing::debug!(?error, "A forwarded request has failed.");
-                again.map_or(Forwarded::Lost, Forwarded::Repeatable)
-            }
-        }
+        let response = upstream.sender.send_request(request).await;
+        let response = response.inspect_err(|error| tracing::debug!(?error, "A forwarded request has failed.")).ok()?;
+        let (upstream, idle) = (Some(upstream), self.idle.clone());
+        Some(response.map(|body| s3s::Body::http_body_unsync(ResponseBody { body, upstream, idle })))
     }
 
-    async fn upstream(&self, node: usize) -> io::Result<Upstream> {
+    pub async fn upstream(&self, node: usize) -> io::Result<Upstream> {
         loop {
             let Some((since, mut upstream)) = lock(&self.idle).pop_front() else { break };
             let sender = &mut upstream.sender;
@@ -165,8 +168,14 @@ impl Forwarder {
 }
 
 /// A client's body that is read either by the connection to the primary or by a direct transfer, and never by both.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct SharedBody(Arc<Mutex<UnsyncBoxBody<Bytes, io::Error>>>);
+
+impl SharedBody {
+    pub fn new(body: Incoming) -> SharedBody {
+        SharedBody(Arc::new(Mutex::new(UnsyncBoxBody::new(forwarded_body(body)))))
+    }
+}
 
 impl Body for SharedBody {
     type Data = Bytes;

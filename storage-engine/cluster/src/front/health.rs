@@ -34,7 +34,11 @@ fn can_stop(nodes: &Nodes, check: HealthCheck) -> bool {
         let staying = nodes.up().filter(|(node, state)| set.nodes().contains(node) && stays(*node, state));
         let quorum = set.layout.quorum();
         let needed = if check == HealthCheck::Write { quorum.write() } else { quorum.k };
-        staying.map(|(_, state)| state.voting_in(set)).sum::<usize>() >= needed
+        let drives = |(node, state): (usize, &NodeState)| match check {
+            HealthCheck::Write => nodes.writable_in(node, set),
+            _ => state.voting_in(set),
+        };
+        staying.map(drives).sum::<usize>() >= needed
     };
     let can_elect = |pool| nodes.has_majority_in(pool, |node, state| stays(node, state) && state.is_voter);
     let is_enough = nodes.attached_sets().is_ok_and(|sets| sets.into_iter().all(has_drives))

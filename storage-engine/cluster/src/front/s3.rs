@@ -45,24 +45,24 @@ impl Front {
             return Ok(response);
         }
         let origin = client
-            .map(|client| Origin { client, hops: 0, ticket: None })
+            .map(|client| Origin { client, hops: 0, ticket: None, can_repeat: false })
             .or_else(|| Origin::take(request.headers_mut()));
         let Some(origin) = origin.filter(|origin| origin.hops <= HOPS_MAX) else {
             return self.refuse("the nodes disagree about their primary");
         };
+        let _upload = (client.is_some() && uploads::is_long(&request)).then(|| self.uploads.begin());
         let mut begun = Instant::now();
         loop {
             match self.usable_route(begun).await {
                 Route::Here(primary) => {
-                    let admission = uploads::is_long(&request).then(|| primary.uploads.admit());
-                    if matches!(admission, Some(None)) {
+                    let Ok(admission) = primary.uploads.admit(&request) else {
                         self.pause(&Route::Here(primary)).await;
                         // The pause has its own limit, and must not use up the wait for the next term.
                         begun = Instant::now();
                         continue;
-                    }
+                    };
                     let _in_progress = primary.requests.token();
-                    return self.answer_here(&primary.store, request, origin).await;
+                    return self.answer_here(&primary, request, origin, admission).await;
                 }
                 Route::To(node) => match self.forward(node, request, origin).await {
                     Forwarded::Answered(response) => {

@@ -34,7 +34,7 @@ pub struct PoolSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub name: String,
-    /// `host:port`. The host is resolved for each connection, and may change over time.
+    /// `host:port`. The host is resolved in the background, and its address may change over time.
     pub address: String,
 }
 

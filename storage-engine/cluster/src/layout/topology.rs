@@ -87,6 +87,16 @@ impl Topology {
         self.sets_of(node).flat_map(move |set| set.slots_of(node).map(move |slot| (set, slot)))
     }
 
+    /// Returns whether all data is still readable, and whether writes continue, without the nodes for which `is_lost` is true.
+    /// `electing` is the pool that elects the primary.
+    pub fn survives(&self, electing: PoolId, is_lost: impl Fn(usize) -> bool) -> (bool, bool) {
+        let left = |nodes: Range<usize>| nodes.filter(|node| !is_lost(*node)).count();
+        let drives = |set: NodeSet| left(set.nodes()) * set.layout.drives_per_node;
+        let can_elect = self.pool(electing).is_some_and(|pool| left(pool.voters()) * 2 > pool.voters().len());
+        let data = self.sets().all(|set| drives(set) >= set.layout.quorum().k);
+        (data, can_elect && self.sets().all(|set| drives(set) >= set.layout.quorum().write()))
+    }
+
     /// Whether any pool other than the first is configured.
     pub fn has_added_pools(&self) -> bool {
         self.pools.iter().any(|pool| pool.id != FIRST_POOL)

@@ -1,12 +1,13 @@
 //! [`Uploads`]: finds a moment at which a term can end without failing a large upload.
 //!
-//! An upload cannot be committed in a later term. A change of the pools is not urgent, so it waits until no upload is running.
+//! An upload whose body passes through the primary cannot be committed in a later term, so a planned end waits until none runs.
 //! A busy store has no such moment by itself, so new uploads are paused at intervals. All other requests are served meanwhile.
 use crate::lock;
 use hyper::body::Body;
 use hyper::{Method, Request};
 use std::sync::Mutex;
 use std::time::Duration;
+use storage_engine::s3::admin::RESERVED_PREFIX;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -17,8 +18,6 @@ const SMALL_BYTES_MAX: u64 = 256 << 10;
 const PAUSE_SECONDS: u64 = 10;
 /// The time from the start of one pause to the start of the next.
 const CYCLE_SECONDS: u64 = 40;
-/// The term ends after the fourth pause even if uploads are running, because a store that is filling up needs its new pool.
-const WAIT_MAX: Duration = Duration::from_secs(3 * CYCLE_SECONDS + PAUSE_SECONDS);
 
 /// Whether a request stores so much data that it may outlast the end of a term. The size of a copy is not known yet.
 pub fn is_long(request: &Request<impl Body>) -> bool {
@@ -27,36 +26,58 @@ pub fn is_long(request: &Request<impl Body>) -> bool {
         && (is_large() || request.headers().contains_key("x-amz-copy-source"))
 }
 
-/// The long uploads of one term.
+/// The uploads of one term.
 #[derive(Default)]
 pub struct Uploads {
-    running: TaskTracker,
-    /// Set while the term is waiting to end.
-    ending_since: Mutex<Option<Instant>>,
+    /// The uploads of any size that began before the term was due to end.
+    earlier: TaskTracker,
+    /// The long uploads that began afterwards.
+    later: TaskTracker,
+    ending: Mutex<Option<Ending>>,
 }
 
+struct Ending {
+    since: Instant,
+    /// Set once the earlier uploads have ended. Until then, a pause would achieve nothing.
+    pauses_since: Option<Instant>,
+}
+
+/// New long uploads must wait.
+pub struct Paused;
+
 impl Uploads {
-    /// Counts an upload as running until the token is dropped. Returns `None` while new uploads are paused.
-    pub fn admit(&self) -> Option<TaskTrackerToken> {
-        let ending_since = lock(&self.ending_since);
-        let is_paused = ending_since.is_some_and(|since| since.elapsed().as_secs() % CYCLE_SECONDS < PAUSE_SECONDS);
-        (!is_paused).then(|| self.running.token())
+    /// Admits a request. If the term should wait for it, it counts as running until the token is dropped.
+    pub fn admit(&self, request: &Request<impl Body>) -> Result<Option<TaskTrackerToken>, Paused> {
+        if !matches!(*request.method(), Method::PUT | Method::POST) || request.uri().path().starts_with(RESERVED_PREFIX)
+        {
+            return Ok(None);
+        }
+        match &*lock(&self.ending) {
+            None => Ok(Some(self.earlier.token())),
+            Some(_) if !is_long(request) => Ok(None),
+            Some(Ending { pauses_since: Some(since), .. })
+                if since.elapsed().as_secs() % CYCLE_SECONDS < PAUSE_SECONDS =>
+            {
+                Err(Paused)
+            }
+            Some(_) => Ok(Some(self.later.token())),
+        }
     }
 
     /// Notes that the term should end, and returns whether it may do so now.
-    pub fn try_end(&self) -> bool {
-        let mut ending_since = lock(&self.ending_since);
-        let waited = ending_since.get_or_insert_with(Instant::now).elapsed();
-        let may_end = self.running.is_empty() || waited >= WAIT_MAX;
-        if may_end {
-            // A new pause keeps uploads out until the route has changed.
-            *ending_since = Some(Instant::now());
+    pub fn try_end(&self, wait_max: Duration) -> bool {
+        let mut ending = lock(&self.ending);
+        let ending = ending.get_or_insert_with(|| Ending { since: Instant::now(), pauses_since: None });
+        let may_end = (self.earlier.is_empty() && self.later.is_empty()) || ending.since.elapsed() >= wait_max;
+        // A new pause keeps uploads out until the route has changed.
+        if may_end || (self.earlier.is_empty() && ending.pauses_since.is_none()) {
+            ending.pauses_since = Some(Instant::now());
         }
         may_end
     }
 
     /// Notes that the term need not end, and admits all uploads.
     pub fn resume(&self) {
-        *lock(&self.ending_since) = None;
+        *lock(&self.ending) = None;
     }
 }

@@ -8,6 +8,7 @@ use crate::{NodePool, NodeSet, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_engine::object::pools::{PoolId, PoolState};
+use storage_engine::quorum::SetQuorum;
 
 /// What the nodes of a pool do for the store. A pool without a stage is new, and has never held data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -123,7 +124,7 @@ pub fn plan(nodes: &Nodes, stages: &PoolStages, stored: &BTreeMap<PoolId, PoolSt
     let mut plan = Plan::default();
     for pool in &nodes.topology.pools {
         let stage = match (stages.of(pool.id), stored.get(&pool.id)) {
-            (None | Some(PoolStage::Attached), Some(PoolState::Removed)) => {
+            (None | Some(PoolStage::Attached), Some(PoolState::Drained | PoolState::Removed)) => {
                 if pool.nodes().contains(&nodes.own) && next_electing_pool(nodes).is_none() {
                     continue;
                 }
@@ -157,4 +158,31 @@ pub fn next_electing_pool(nodes: &Nodes) -> Option<PoolId> {
 /// Whether the nodes of a pool may format their empty directories. Only a primary knows that a pool has never held data.
 pub fn may_format(nodes: &Nodes, pool: PoolId) -> bool {
     nodes.stages().of(pool).is_none() && nodes.primary().is_some_and(|(_, primacy)| primacy.formatting.contains(&pool))
+}
+
+/// Says why these pools cannot be abandoned by this node, if they cannot.
+pub fn abandon_obstacle(nodes: &Nodes, lost: &[PoolId]) -> Option<String> {
+    let stages = nodes.stages();
+    let has = |pool: PoolId, needed: fn(SetQuorum) -> usize| {
+        let is_enough = |set: NodeSet| nodes.voting_drives(set) >= needed(set.layout.quorum());
+        nodes.topology.pool(pool).is_some_and(|pool| pool.sets().all(is_enough))
+    };
+    let (given_up, kept): (Vec<_>, Vec<_>) =
+        stages.all_in(PoolStage::Attached).into_iter().partition(|id| lost.contains(id));
+    let own = nodes.topology.pool_with(nodes.own);
+    Some(if nodes.own().group.is_none() {
+        "this node has not found its store yet".into()
+    } else if let Some(id) = lost.iter().find(|id| stages.of(**id).is_none()) {
+        format!("the store has never used a pool {id}")
+    } else if let Some(id) = given_up.iter().find(|id| has(**id, |quorum| quorum.k)) {
+        format!("pool {id} has enough drives to be read; replace its lost nodes and drives, or drain it")
+    } else if kept.is_empty() {
+        "no other pool holds data, so nothing would be left".into()
+    } else if let Some(id) = kept.iter().find(|id| !has(**id, |quorum| quorum.write())) {
+        format!("pool {id} has too few drives online; bring them back, or name that pool too if it is lost")
+    } else if !kept.contains(&own.id) || !own.voters().contains(&nodes.own) {
+        "run the command on one of the first five nodes of a remaining pool".into()
+    } else {
+        return None;
+    })
 }

@@ -5,18 +5,22 @@ use crate::account::sharing;
 use crate::api::framing::MessageReader;
 use crate::api::message::{ApiAnswer, UNKNOWN_OPERATION, status_of};
 use crate::feed::activity;
-use crate::object::Error;
+use crate::object::{Error, journal, locations};
+use crate::s3::admin::relay::SEND_OPERATION;
 use hyper::body::Incoming;
 use std::time::Duration;
 
-/// Answers the operation for shared accounts, or the one for changed buckets.
+pub(super) const OPERATIONS: [&str; 5] =
+    [sharing::OPERATION, activity::OPERATION, journal::OPERATION, locations::OPERATION, SEND_OPERATION];
+
+/// Answers one of the [`OPERATIONS`].
 pub(super) async fn answer(server: &ApiServer, operation: &str, body: Incoming) -> HttpAnswer {
     let outcome = Box::pin(run(server, operation, body)).await;
     respond(outcome.as_ref().map_or_else(status_of, |_| 200), outcome)
 }
 
 async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutcome {
-    if server.is_read_only {
+    if server.is_read_only && operation != locations::OPERATION {
         return Err(Error::Unavailable("the store has no primary node".into()));
     }
     let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
@@ -28,6 +32,16 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (sharing::OPERATION, Some(accounts)) => {
             serde_json::to_vec(&accounts.share(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (journal::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (locations::OPERATION, _) => serde_json::to_vec(&server.objects.locations()),
+        (SEND_OPERATION, _) => {
+            let (method, path, body) = serde_json::from_slice(&message).map_err(invalid)?;
+            let reply =
+                server.relay.send(method, path, body).await.map_err(|error| Error::Unavailable(error.to_string()))?;
+            serde_json::to_vec(&(reply.status, String::from_utf8_lossy(&reply.body)))
         }
         _ => return Err(Error::Invalid(format!("{operation} {UNKNOWN_OPERATION}"))),
     };

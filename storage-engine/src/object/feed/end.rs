@@ -15,7 +15,7 @@ impl Objects {
         let sets: Vec<_> = if view.map.is_some() { view.with_data().collect() } else { view.in_use().collect() };
         let end = StoreCursor {
             sets: sets.into_iter().map(|set| (set.id, set.end().to_cursor())).collect(),
-            retired: view.retired().collect(),
+            retired: view.passed_pools().collect(),
             first_rounds: 0,
             is_partial: view.map.is_none() || view.problem.is_some(),
         };
@@ -36,8 +36,11 @@ impl Resumed {
         let mut found = StoreCursor::parse(cursor).map_err(|_| Error::Expired)?;
         let position = |set: &Arc<ErasureSet>| Ok((set.clone(), set.position(found.sets.remove(&set.id).as_ref())?));
         let positions = view.with_data().map(position).collect::<Result<_, Error>>()?;
-        let rest =
-            StoreCursor { retired: view.retired().collect(), first_rounds: found.first_rounds, ..Default::default() };
+        let rest = StoreCursor {
+            retired: view.passed_pools().collect(),
+            first_rounds: found.first_rounds,
+            ..Default::default()
+        };
         let mut others = found.sets.keys().map(|set| &set.pool).chain(&found.retired);
         if others.all(|pool| rest.retired.contains(pool)) {
             Ok(Resumed { positions, rest })

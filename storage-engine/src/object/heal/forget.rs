@@ -13,7 +13,7 @@ use crate::object::system::document::DocumentContent;
 use crate::object::{Bucket, Error, damage};
 use crate::quorum::forget::{DeletedVersion, is_deleted};
 use crate::quorum::participant::KeyView;
-use crate::record::{BucketId, COLD_COPIES, PACKS};
+use crate::record::{BucketId, COLD_COPIES, JOURNAL, PACKS};
 use crate::version::{Ballot, Hlc, Version, VersionKind};
 use crate::worker;
 use futures::future::{join_all, try_join_all};
@@ -32,7 +32,8 @@ const PAGE: usize = 256;
 /// Changes whose tombstones are sorted together before they are packed. With keys of usual length their names take 3 MB.
 const BATCH_CHANGES: usize = 32_768;
 /// The prefixes of the system objects that come and go in large numbers, and whose delete markers are dropped.
-const PREFIXES: [&str; 8] = [COLD_COPIES, PACKS, damage::PREFIX, "upload/", "part/", "piece/", "lifecycle/", FORMER];
+const PREFIXES: [&str; 9] =
+    [COLD_COPIES, PACKS, JOURNAL, damage::PREFIX, "upload/", "part/", "piece/", "lifecycle/", FORMER];
 /// Documents that name deleted buckets with something left to forget.
 const FORMER: &str = "former-bucket/";
 

@@ -180,7 +180,11 @@ impl Objects {
         match sets.state_of(id).await? {
             PoolState::Drained | PoolState::Removed => {}
             PoolState::Draining => return Err(Error::Conflict(format!("pool {id} is still draining"))),
-            state => return Err(Error::Conflict(format!("pool {id} is {state}; drain it first"))),
+            state => {
+                return Err(Error::Conflict(format!(
+                    "pool {id} is {state}; drain it first, or abandon it if it is lost"
+                )));
+            }
         }
         sets.quiesce().await;
         let begun = Instant::now();

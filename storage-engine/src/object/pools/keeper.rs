@@ -1,4 +1,4 @@
-//! [`PoolKeeper`]: the background task that adds attached pools to the map, and runs drains.
+//! [`PoolKeeper`]: the background task that adds attached pools to the map, runs drains, and keeps the pools consistent.
 use super::drain::Pass;
 use super::map::PoolEntry;
 use super::{PoolState, SetId, Sets};
@@ -29,7 +29,15 @@ impl PoolKeeper {
     pub async fn run(&self, stop: &CancellationToken) {
         let add = self.repeat("pool-map", "Cannot update the pool map; it will be retried.", || self.add_pools());
         let drain = self.repeat("drain", "Cannot drain a pool; it will be retried.", || self.drain_pools(READERS_WAIT));
-        stop.run_until_cancelled(async { tokio::join!(add, drain) }).await;
+        let upkeep = async {
+            drop(self.sets().changes().wait_for(|view| view.entries().count() > 1).await);
+            let pass = || async {
+                let copied = Box::pin(self.0.0.system.update_spares()).await;
+                self.sets().consolidate_queued().await.and(copied)
+            };
+            self.repeat("pool-upkeep", "Cannot update the records in all pools; it will be retried.", pass).await;
+        };
+        stop.run_until_cancelled(async { tokio::join!(add, drain, upkeep) }).await;
     }
 
     /// Adds the attached pools to the map, and makes one pass over each pool that is draining.
@@ -78,6 +86,8 @@ impl PoolKeeper {
         let is_joining = |(_, pool): &(_, &PoolEntry)| pool.state == PoolState::Joining;
         let joining: Vec<_> = sets.view().entries().filter(is_joining).map(|(id, _)| id).collect();
         for id in joining {
+            // The pool must not get objects before it knows their buckets.
+            Box::pin(self.0.0.system.update_spares()).await?;
             sets.quiesce().await;
             if sets.first().spans_nodes() {
                 sleep(READERS_WAIT).await;

@@ -61,6 +61,9 @@ pub(super) struct PoolEntry {
     /// Whether each of its sets is known to have stored some generation of the map.
     pub(super) has_map: bool,
     pub(super) drain: Option<DrainStart>,
+    /// Whether the pool was removed without a drain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_lost: bool,
 }
 
 /// What a pool contained when its drain began.
@@ -74,7 +77,7 @@ pub(super) struct DrainStart {
 
 impl PoolEntry {
     pub(super) fn new(sets: usize, state: PoolState) -> PoolEntry {
-        PoolEntry { sets, state, has_map: false, drain: None }
+        PoolEntry { sets, state, has_map: false, drain: None, is_lost: false }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Moves one version between erasure sets, and leaves each version in only one (commit protocol rules 48 and 49).
 use super::placement::glance;
+use super::split::SplitVersions;
 use super::{KeyHash, SetId, Sets, View};
 use crate::drive::planted::{self, Planted};
 use crate::object::Error;
@@ -8,6 +9,7 @@ use crate::object::set::across::Elsewhere;
 use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::BlobSet;
 use crate::object::set::union::{merge_version, rank};
+use crate::object::system::SPARES;
 use crate::quorum::participant::{has_no_components, later_components};
 use crate::record::{BucketId, MOVED, POOL_MAP, Record};
 use crate::version::{Version, VersionId, merge};
@@ -94,17 +96,18 @@ impl<'a> VersionAt<'a> {
         Ok(Consolidated { home: Some((home.clone(), kept)), was_split })
     }
 
-    /// Consolidates after a write that is committed either way.
-    pub(super) async fn consolidate_or_log(self) {
+    /// Consolidates after a write that is committed either way. If that fails, the keeper tries again.
+    pub(super) async fn consolidate_or_queue(self, queue: &SplitVersions) {
         if let Err(error) = Box::pin(self.consolidate()).await {
             tracing::debug!(key = self.key, %error, "Cannot free a replaced version in another pool yet.");
+            queue.push((self.bucket, self.key.to_owned(), self.id));
         }
     }
 }
 
-/// Whether this is the one object that every set has a copy of.
-fn is_pool_map(record: &Record) -> bool {
-    record.bucket == BucketId::SYSTEM && record.key() == POOL_MAP
+/// Whether this is a copy that every set or pool keeps for itself.
+fn stays_in_set(record: &Record) -> bool {
+    record.bucket == BucketId::SYSTEM && (record.key() == POOL_MAP || record.key().starts_with(SPARES))
 }
 
 /// Writes a record that raises no event. A null version is only written while `seen` is the current one.
@@ -168,10 +171,10 @@ impl Sets {
     pub(crate) async fn free_duplicate(&self, record: &Record, slot: usize, slots: usize) {
         let Ok(view) = self.ready().await else { return };
         let is_responsible = record.version.is_live() && KeyHash::of(record.key()).set_index(slots) == slot;
-        if is_responsible && view.for_key(record.bucket, record.key()).len() > 1 && !is_pool_map(record) {
+        if is_responsible && view.for_key(record.bucket, record.key()).len() > 1 && !stays_in_set(record) {
             let at = VersionAt::of(&view, record);
             let _locked = self.locks.lock(at).await;
-            at.consolidate_or_log().await;
+            at.consolidate_or_queue(&self.split).await;
         }
     }
 

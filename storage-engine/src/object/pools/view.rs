@@ -27,6 +27,8 @@ impl View {
         attached.sort_by_key(|pool| pool.id);
         let mut view = View { attached, map, problem: None, only: None };
         view.problem = view.map.as_ref().and_then(|map| map.problem(|id| Some(view.pool(id)?.sets.len())));
+        let local: Vec<_> = view.in_use().filter(|set| !set.spans_nodes()).collect();
+        local.iter().for_each(|set| set.share_machine_with(local.iter().copied()));
         let only = view.with_data().next().filter(|_| view.with_data().count() == 1).cloned();
         View { only, ..view }
     }
@@ -55,7 +57,13 @@ impl View {
         self.state(set.id.pool) == Some(PoolState::Active)
     }
 
-    /// Returns the pools that were drained.
+    /// Returns the pools that a cursor may leave out. A lost pool is not among them, because its changes were not moved. The
+    /// ID 0 stands in for it, and tells readers that the store has had several pools.
+    pub(crate) fn passed_pools(&self) -> impl Iterator<Item = PoolId> {
+        self.retired().map(|id| if self.entry(id).is_some_and(|pool| pool.is_lost) { 0 } else { id })
+    }
+
+    /// Returns the pools that were drained or abandoned.
     pub(crate) fn retired(&self) -> impl Iterator<Item = PoolId> {
         self.entries().filter(|(_, entry)| !entry.state.holds_data()).map(|(id, _)| id)
     }

@@ -78,7 +78,7 @@ impl Sets {
                 let written = set.write_beside(draft, &elsewhere).await?;
                 if overwrites {
                     let _locked = self.locks.lock(at(VersionId::NULL)).await;
-                    at(VersionId::NULL).consolidate_or_log().await;
+                    at(VersionId::NULL).consolidate_or_queue(&self.split).await;
                 }
                 Ok(written)
             }
@@ -107,7 +107,7 @@ impl Sets {
         let (data, traceparent) = (draft.data.clone(), draft.traceparent.clone());
         let written = set.write_beside(&RecordDraft { make: &make, data, traceparent, ..*draft }, elsewhere).await?;
         if !held.is_empty() {
-            at.consolidate_or_log().await;
+            at.consolidate_or_queue(&self.split).await;
         }
         Ok(written)
     }

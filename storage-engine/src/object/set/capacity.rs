@@ -2,7 +2,7 @@
 use super::ErasureSet;
 use crate::drive::Space;
 use crate::quorum::SetQuorum;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -17,23 +17,43 @@ pub(crate) struct Capacity {
 }
 
 #[derive(Default)]
-pub(super) struct LastCapacity(Mutex<Option<(Instant, Capacity)>>);
+pub(super) struct LastCapacity {
+    measured: Mutex<Option<(Instant, Capacity)>>,
+    /// The other sets on this machine, whose drives may be on the same file systems.
+    neighbours: Mutex<Vec<Weak<ErasureSet>>>,
+}
 
 impl ErasureSet {
-    /// Measures the capacity.
+    pub(in crate::object) fn share_machine_with<'a>(&self, sets: impl Iterator<Item = &'a Arc<ErasureSet>>) {
+        let others = sets.filter(|set| set.id != self.id).map(Arc::downgrade).collect();
+        *self.last_capacity.neighbours.lock().unwrap_or_else(PoisonError::into_inner) = others;
+    }
+
+    fn devices(&self) -> Vec<Option<u64>> {
+        self.drives.iter().map(|drive| drive.health().device).collect()
+    }
+
+    /// Measures the capacity. The drives on one file system get equal parts of it.
     pub(crate) fn capacity(&self) -> Capacity {
-        let spaces = self.drives.iter().map(|drive| drive.space()).filter(|(_, total)| *total > 0);
-        let room = |(free, total)| (Space::from((total, total)).room_bytes(), Space::from((free, total)).room_bytes());
+        let own = self.devices();
+        let neighbours = self.last_capacity.neighbours.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let others: Vec<_> = neighbours.iter().filter_map(Weak::upgrade).flat_map(|set| set.devices()).collect();
+        let spaces = self.drives.iter().map(|drive| drive.space()).zip(&own).filter(|((_, total), _)| *total > 0);
+        let room = |((free, total), device): (_, &Option<u64>)| {
+            let sharers = own.iter().chain(&others).filter(|other| other.is_some() && *other == device).count().max(1);
+            let part = |bytes| Space::from((bytes, total)).room_bytes() / sharers as u64;
+            (part(total), part(free))
+        };
         let (usable, free): (Vec<u64>, Vec<u64>) = spaces.map(room).unzip();
         let capacity =
             Capacity { usable_bytes: data_bytes(self.quorum, usable), free_bytes: data_bytes(self.quorum, free) };
-        *self.last_capacity.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), capacity));
+        *self.last_capacity.measured.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), capacity));
         capacity
     }
 
     /// Returns the capacity of a moment ago.
     pub(crate) fn recent_capacity(&self) -> Capacity {
-        let last = *self.last_capacity.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last_capacity.measured.lock().unwrap_or_else(PoisonError::into_inner);
         last.filter(|(at, _)| at.elapsed() < RECENT).map_or_else(|| self.capacity(), |(_, capacity)| capacity)
     }
 }

@@ -188,8 +188,15 @@ impl SystemObjects {
         let data = content.map(|c| c.data.clone()).unwrap_or_default();
         let draft =
             RecordDraft { bucket: BucketId::SYSTEM, key, id: NewId::Null, make: &make, data, test, traceparent: None };
-        let record = self.sets.write(draft).await?;
+        let written = self.sets.write(draft).await;
+        self.spares.note_write(key);
+        let record = written?;
         Ok(record.version.birth.expect("a system object is written with its birth").order)
+    }
+
+    /// Deletes a system object unconditionally.
+    pub(in crate::object) async fn delete_key(&self, key: &str) -> Result<(), Error> {
+        self.write_document(key, None, None).await.map(drop)
     }
 
     /// Deletes a system object, unless it has changed since it was read.
@@ -201,7 +208,7 @@ impl SystemObjects {
     }
 }
 
-fn birth(order: Order, base: Option<Order>, content: Option<&DocumentContent>) -> Birth {
+pub(super) fn birth(order: Order, base: Option<Order>, content: Option<&DocumentContent>) -> Birth {
     let kind = if content.is_some() { VersionKind::Object } else { VersionKind::DeleteMarker };
     let content = content.cloned().unwrap_or_default();
     Birth {

@@ -15,6 +15,8 @@ use tokio::time::{Instant, timeout};
 
 /// The largest body of a reply.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
+/// The operation of the private API with which a standby replicator passes a command to the active one.
+pub const SEND_OPERATION: &str = "SendCommand";
 /// The most commands that are queued or running.
 const COMMANDS_MAX: usize = 128;
 /// How long one poll waits for a command.

@@ -1,7 +1,9 @@
 //! The primary's side of a direct transfer, and the messages of both sides.
 use crate::front::Front;
 use crate::front::forward::Origin;
+use crate::lock;
 use crate::net::{self, Purpose, Socket};
+use crate::primary::Primary;
 use crate::shared::Shared;
 use async_trait::async_trait;
 use hyper::body::Incoming;
@@ -10,17 +12,20 @@ use hyper::{Method, Request};
 use s3s::{HttpError, HttpResponse};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::api::message::{error_from_bytes, error_to_bytes};
-use storage_engine::node::TermStore;
 use storage_engine::object::Error;
 use storage_engine::object::direct::{BodyDelegate, ReadLease, ReadOrder, WriteOrder, WrittenBody, with_delegate};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// Replaces `Content-Length` in a response whose body the forwarding node adds.
 pub static LENGTH: HeaderName = HeaderName::from_static("x-isthmus-direct-length");
+/// Marks the response to an upload that was given up without effect, because the term has ended.
+pub static REPEAT: HeaderName = HeaderName::from_static("x-isthmus-direct-repeat");
 /// How long a node may take to read the first bytes of a download.
 const FIRST_BYTES_MAX: Duration = Duration::from_secs(15);
 /// The kinds of error that select the S3 error for a bad request body. Their positions are part of the protocol.
@@ -55,7 +60,7 @@ pub enum Outcome {
 }
 
 /// An error of the object layer.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Failure {
     error: Vec<u8>,
     body_error: Option<usize>,
@@ -85,6 +90,11 @@ struct Delegate {
     ticket: u64,
     secret: Option<String>,
     is_reading: AtomicBool,
+    /// Makes a planned end of the term wait for the request.
+    admission: Mutex<Option<TaskTrackerToken>>,
+    /// The end of the term, if the node can repeat its upload in the next one.
+    closing: Option<CancellationToken>,
+    is_interrupted: AtomicBool,
 }
 
 impl Delegate {
@@ -127,7 +137,13 @@ impl BodyDelegate for Delegate {
 
     async fn write(&self, order: WriteOrder) -> Option<Result<WrittenBody, Error>> {
         let mut socket = self.connect().await?;
-        match self.order(&mut socket, Order::Write { order, secret: self.secret.clone() }).await {
+        lock(&self.admission).take_if(|_| self.closing.is_some());
+        let ordered = self.order(&mut socket, Order::Write { order, secret: self.secret.clone() });
+        let Some(outcome) = self.closing.clone().unwrap_or_default().run_until_cancelled(ordered).await else {
+            self.is_interrupted.store(true, Ordering::Relaxed);
+            return Some(Err(Error::Unavailable("the primary node is handing over".into())));
+        };
+        match outcome {
             Ok(Outcome::Declined) => None,
             Ok(Outcome::Written(written)) => Some(Ok(written)),
             Ok(Outcome::Failed(failure)) => Some(Err(failure.into())),
@@ -143,15 +159,25 @@ impl Front {
     /// Answers a request as the primary, and leaves a large body to the node that has forwarded it.
     pub(in crate::front) async fn answer_here(
         &self,
-        store: &TermStore,
+        primary: &Primary,
         request: Request<Incoming>,
         origin: Origin,
+        admission: Option<TaskTrackerToken>,
     ) -> Result<HttpResponse, HttpError> {
+        let store = &primary.store;
         let Some((node, ticket)) = origin.ticket else { return store.answer(request, origin.client).await };
         let (head, body) = request.into_parts();
         let secret = if head.method == Method::PUT { store.secret_of(&head) } else { None };
-        let delegate =
-            Arc::new(Delegate { shared: self.shared.clone(), node, ticket, secret, is_reading: false.into() });
+        let delegate = Arc::new(Delegate {
+            shared: self.shared.clone(),
+            node,
+            ticket,
+            secret,
+            is_reading: false.into(),
+            admission: admission.into(),
+            closing: origin.can_repeat.then(|| primary.closing.clone()),
+            is_interrupted: false.into(),
+        });
         let mut response =
             with_delegate(delegate.clone(), store.answer(Request::from_parts(head, body), origin.client)).await?;
         if delegate.is_reading.load(Ordering::Relaxed)
@@ -159,6 +185,9 @@ impl Front {
             && let Some(length) = response.headers_mut().remove(CONTENT_LENGTH)
         {
             response.headers_mut().insert(&LENGTH, length);
+        }
+        if delegate.is_interrupted.load(Ordering::Relaxed) && response.status().is_server_error() {
+            response.headers_mut().insert(&REPEAT, 1.into());
         }
         Ok(response)
     }

@@ -69,7 +69,7 @@ impl ErasureSet {
         BlobSet { blobs: data.blobs.iter().map(rename).collect(), missing: 0, ..data.clone() }
     }
 
-    fn read_blob(&self, blob: &Blob, of: &BlobSet) -> Body {
+    pub(super) fn read_blob(&self, blob: &Blob, of: &BlobSet) -> Body {
         if let Some(bytes) = of.inline_bytes_of(blob) {
             return stream::once(ready(Ok(bytes))).boxed();
         }

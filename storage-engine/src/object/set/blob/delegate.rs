@@ -2,18 +2,21 @@
 //!
 //! The primary still authorizes the request, pins the blob and commits the record. The delegate belongs to the task of one
 //! request, because `s3s` lies between the listener and the operations.
+use super::write::stripes::StripeReader;
 use super::{BlobSet, BodyCipher, StoredBody, needs_files};
 use crate::object::set::ErasureSet;
 use crate::object::set::faults::{Fault, FaultReport, Faults};
 use crate::object::set::pins::Pin;
-use crate::object::{BodyClaims, Error};
+use crate::object::{Body, BodyClaims, Error};
 use crate::record::{Blob, EncodedRecord};
-use crate::seal::CustomerKey;
-use crate::seal::block::sealed_bytes;
+use crate::seal::block::{SEALED_BYTES, sealed_bytes};
+use crate::seal::{CustomerKey, DataKey};
 use async_trait::async_trait;
+use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -58,7 +61,7 @@ impl ReadLease {
 }
 
 /// What a node needs to verify a request body and write its shard files.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct WriteOrder {
     pub(crate) blob: Uuid,
     pub(crate) size_bytes: u64,
@@ -73,7 +76,7 @@ pub struct WriteOrder {
 }
 
 /// A body whose shard files another node has written.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct WrittenBody {
     missing: u32,
     etag: String,
@@ -134,6 +137,23 @@ impl ErasureSet {
         delegate.read(ReadOrder { record: hex::encode(record.bytes()), range, customer_key }, lease).await
     }
 
+    /// Reads the plaintext of a body that was written for `order`, and returns it with the checksums that it must have.
+    pub(in crate::object) fn read_written(
+        &self,
+        order: &WriteOrder,
+        written: &WrittenBody,
+    ) -> Option<(Body, BodyClaims)> {
+        let size_bytes = if order.cipher.is_some() { sealed_bytes(order.size_bytes) } else { order.size_bytes };
+        let blob = Blob { size_bytes, ..self.empty_blob_with(order.blob, written.data_shards?.into()) };
+        let mut body = self.read_blob(&blob, &BlobSet::held(vec![blob.clone()], written.missing));
+        if let Some((key, _)) = &order.cipher {
+            body = decrypted(body, DataKey::new(key.as_slice().try_into().ok()?));
+        }
+        let md5 = Some(hex::decode(&written.etag).ok()?.try_into().ok()?);
+        let checksums = written.checksums.iter().map(|(name, sum)| (name.clone(), Some(sum.clone()))).collect();
+        Some((body, BodyClaims { md5, checksums, ..BodyClaims::default() }))
+    }
+
     /// Returns the order for the request's body, if it can be delegated. Smaller shards are stored with their record.
     pub(super) fn write_order(&self, expect: &BodyClaims, cipher: Option<&BodyCipher>) -> Option<Box<WriteOrder>> {
         let size_bytes = expect.size_bytes.filter(|size| self.nodes.is_some() && needs_files(*size, self.quorum.k))?;
@@ -170,4 +190,17 @@ impl ErasureSet {
             StoredBody { data, size_bytes, etag, crc64nvme, checksums, sealed_crc }
         }))
     }
+}
+
+fn decrypted(sealed: Body, key: DataKey) -> Body {
+    let first = (StripeReader::new(sealed, None, SEALED_BYTES), key, 0);
+    let blocks = stream::try_unfold(first, |(mut reader, key, number)| async move {
+        let (block, mut plain) = (reader.gather().await.map_err(io::Error::other)?, Vec::new());
+        if block.is_empty() {
+            return Ok(None);
+        }
+        key.open(number, &block, &mut plain).map_err(io::Error::other)?;
+        Ok(Some((plain.into(), (reader, key, number + 1))))
+    });
+    blocks.boxed()
 }

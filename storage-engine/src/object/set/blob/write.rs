@@ -6,7 +6,7 @@
 //!
 //! A slow or hung drive is left out as long as a write quorum remains. The record marks its shard as missing.
 pub(super) mod spool;
-mod stripes;
+pub(super) mod stripes;
 pub(super) mod turns;
 
 use super::digest::{self, Checksums};

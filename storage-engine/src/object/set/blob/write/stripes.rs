@@ -7,7 +7,7 @@ use std::io;
 /// Until a client has sent more than this, no more is allocated for it, whatever size it has announced.
 pub(super) const UNPROVEN_BYTES: usize = 32 << 10;
 
-pub(super) struct StripeReader {
+pub(in crate::object::set::blob) struct StripeReader {
     body: Fuse<Body>,
     /// The part of the next stripe that has been collected.
     pub(super) collected: BytesMut,
@@ -20,7 +20,7 @@ pub(super) struct StripeReader {
 }
 
 impl StripeReader {
-    pub(super) fn new(body: Body, size_bytes: Option<u64>, stripe_bytes: usize) -> Self {
+    pub(in crate::object::set::blob) fn new(body: Body, size_bytes: Option<u64>, stripe_bytes: usize) -> Self {
         let (collected, rest) = Default::default();
         StripeReader { body: body.fuse(), collected, rest, received: 0, size_bytes, stripe_bytes }
     }
@@ -31,7 +31,7 @@ impl StripeReader {
     }
 
     /// Returns the next stripe. It is shorter only at the clean end, and empty after it.
-    pub(super) async fn gather(&mut self) -> Result<Bytes, Error> {
+    pub(in crate::object::set::blob) async fn gather(&mut self) -> Result<Bytes, Error> {
         if self.collected.is_empty() {
             if self.rest.is_empty() {
                 self.receive().await?;

@@ -1,0 +1,156 @@
+//! A direct upload, on the node that has the client's connection.
+//!
+//! The shard files belong to no term. If the primary changes while they are written, this node finishes them, repeats the request
+//! at the new primary, and reads the body back from them. That is safe as long as the old primary cannot have committed: either it
+//! has said so, or it was never told that the files are complete.
+use super::delegate::{Failure, Order, Outcome, REPEAT};
+use crate::front::Front;
+use crate::front::forward::{Forwarded, Origin, SharedBody, Upstream};
+use crate::lock;
+use crate::net::{self, Socket};
+use crate::route::Route;
+use futures::future::FusedFuture;
+use futures::{FutureExt, stream};
+use http_body_util::StreamBody;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, EXPECT, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Request, StatusCode};
+use std::io;
+use std::sync::Mutex;
+use storage_engine::object::Objects;
+use storage_engine::object::direct::{WriteOrder, WrittenBody};
+use storage_engine::s3::direct;
+use tokio::time::Instant;
+
+/// How many primaries one upload is sent to.
+const ATTEMPTS_MAX: usize = 4;
+
+struct Upload {
+    head: Parts,
+    body: SharedBody,
+    /// What has become of the body, once it has been read.
+    received: Option<Result<(Objects, (WriteOrder, WrittenBody)), Failure>>,
+}
+
+/// How far one attempt has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The primary may read the body itself.
+    Offered,
+    Writing,
+    /// The primary may know the outcome, and so may commit.
+    Reported,
+    /// The primary must not learn the outcome.
+    Withdrawn,
+}
+
+impl Front {
+    /// Forwards a large upload to the primary on `node`, and to its successors if that is safe.
+    pub(super) async fn forward_upload(&self, node: usize, request: Request<Incoming>, origin: Origin) -> Forwarded {
+        let Ok(mut upstream) = self.forwarder.upstream(node).await else { return Forwarded::Repeatable(request) };
+        let (head, body) = request.into_parts();
+        direct::note_sender(&head);
+        let mut upload = Upload { head, body: SharedBody::new(body), received: None };
+        for attempt in 0..ATTEMPTS_MAX {
+            match self.attempt(upstream, &mut upload, origin).await {
+                // The signature may have expired meanwhile, and clients do not retry after that error.
+                Some(Forwarded::Answered(response)) if attempt > 0 && response.status() == StatusCode::FORBIDDEN => {
+                    break;
+                }
+                Some(forwarded) => return forwarded,
+                None => {}
+            }
+            let Some(next) = self.connect_to_primary().await else { break };
+            upstream = next;
+        }
+        Forwarded::Lost
+    }
+
+    /// Waits for a primary, which may be this node.
+    async fn connect_to_primary(&self) -> Option<Upstream> {
+        let begun = Instant::now();
+        loop {
+            let route = self.usable_route(begun).await;
+            let node = match route {
+                Route::Here(_) => self.shared.node,
+                Route::To(node) => node,
+                Route::Wait | Route::ReadOnly => return None,
+            };
+            if let Ok(upstream) = self.forwarder.upstream(node).await {
+                return Some(upstream);
+            }
+            self.pause(&route).await;
+        }
+    }
+
+    /// Sends the request once. Returns `None` if that had no effect, and can be repeated.
+    async fn attempt(&self, upstream: Upstream, upload: &mut Upload, origin: Origin) -> Option<Forwarded> {
+        let (offer, delivered) = self.transfers.offer();
+        let origin = Origin { ticket: Some((self.shared.node, offer.1)), can_repeat: true, ..origin };
+        let mut head = upload.head.clone();
+        head.headers.entry(EXPECT).or_insert(HeaderValue::from_static("100-continue"));
+        let body = match upload.received {
+            None => UnsyncBoxBody::new(upload.body.clone()),
+            Some(_) => UnsyncBoxBody::new(StreamBody::new(stream::iter([Err(io::Error::other("the body is gone"))]))),
+        };
+        let phase = Mutex::new(Phase::Offered);
+        let mut transfer = async { self.store(delivered.await.ok()?, upload, &phase).await }.boxed().fuse();
+        let mut sending = self.forwarder.send(upstream, head, body, origin).boxed();
+        let response = tokio::select! {
+            response = &mut sending => response,
+            _ = &mut transfer => if *lock(&phase) == Phase::Withdrawn { return None } else { sending.await },
+        };
+        let reached = std::mem::replace(&mut *lock(&phase), Phase::Withdrawn);
+        match response {
+            Some(mut response) if !response.headers().contains_key(&REPEAT) => {
+                drop(transfer);
+                // The primary closes its connection because it has not read the body. The client's can stay open.
+                if matches!(upload.received, Some(Ok(_))) {
+                    response.headers_mut().remove(CONNECTION);
+                }
+                Some(Forwarded::Answered(response))
+            }
+            None if reached != Phase::Writing => Some(Forwarded::Lost),
+            _ => {
+                if reached == Phase::Writing && !transfer.is_terminated() {
+                    transfer.await;
+                }
+                None
+            }
+        }
+    }
+
+    /// Carries out the primary's order, and reports the outcome unless the primary has changed.
+    async fn store(&self, mut socket: Socket, upload: &mut Upload, phase: &Mutex<Phase>) -> Option<()> {
+        let Order::Write { order, secret } = net::receive(&mut socket).await.ok()? else { return None };
+        let term = || self.shared.nodes.borrow().primary().map(|(_, primacy)| primacy.term);
+        let ordered_in = term();
+        *lock(phase) = Phase::Writing;
+        let written = match (self.objects_for_shards().await, &upload.received) {
+            (_, Some(Err(failure))) => Some(Err(failure.clone())),
+            (None, _) => None,
+            (Some(objects), Some(Ok((source, earlier)))) => {
+                Some(objects.store_again(order, source, earlier).await.map_err(Failure::from))
+            }
+            (Some(objects), None) => {
+                let request = Request::from_parts(upload.head.clone(), UnsyncBoxBody::new(upload.body.clone()));
+                let domains = &self.readers.standby.settings().s3_domains;
+                let written = direct::upload(&objects, domains, request, secret, order.clone()).await;
+                let written = written.map(|written| written.map_err(Failure::from));
+                upload.received = written.clone().map(|written| Ok((objects, (order, written?))));
+                written
+            }
+        };
+        let is_withdrawn = *lock(phase) == Phase::Withdrawn || (ordered_in.is_some() && term() != ordered_in);
+        *lock(phase) = if is_withdrawn { Phase::Withdrawn } else { Phase::Reported };
+        let outcome = match written {
+            _ if is_withdrawn => return None,
+            None => Outcome::Declined,
+            Some(Ok(written)) => Outcome::Written(written),
+            Some(Err(failure)) => Outcome::Failed(failure),
+        };
+        net::send(&mut socket, &outcome).await.ok()
+    }
+}
