@@ -72,7 +72,7 @@ impl AdminService for AdminApi {
 pub async fn relayed(call: &AdminCall, method: Method, path_and_query: &str, body: Bytes) -> Result<Bytes, ApiError> {
     let body = String::from_utf8(body.into()).map_err(|_| ApiError::invalid("the request body is not UTF-8"))?;
     let reply = match call.relay.send(method.to_string(), path_and_query.to_owned(), body).await {
-        Err(RelayError::NoReplicator) => return Err(why_no_replicator(call).await),
+        Err(RelayError::NoReplicator) => return Err(why_no_replicator(call)),
         reply => reply?,
     };
     if reply.status == StatusCode::OK {
@@ -82,12 +82,10 @@ pub async fn relayed(call: &AdminCall, method: Method, path_and_query: &str, bod
     Err(serde_json::from_slice(&reply.body).unwrap_or_else(unknown))
 }
 
-/// A replicator can take commands only from a primary, so a store without one must not blame the replicator.
-async fn why_no_replicator(call: &AdminCall) -> ApiError {
-    if call.objects.health().await.cluster.is_some_and(|cluster| cluster.primary.is_none()) {
-        let message = "the store has no primary node, so it accepts no writes and cannot reach the replicator; \
-            `isthmus store nodes` shows which nodes are down";
-        return ApiError::new(ErrorCode::ReplicatorUnavailable, message);
+/// On several nodes, the cause is usually a node that is down.
+fn why_no_replicator(call: &AdminCall) -> ApiError {
+    match call.objects.cluster_report() {
+        Some(cluster) => ApiError::new(ErrorCode::ReplicatorUnavailable, crate::report::health::why_paused(&cluster)),
+        None => RelayError::NoReplicator.into(),
     }
-    RelayError::NoReplicator.into()
 }

@@ -8,11 +8,13 @@ pub(crate) mod edit;
 mod journal;
 mod kubernetes;
 mod no_effect;
+mod node_file;
 mod replicator;
 mod site;
 mod store;
 
 pub use crate::rule::watch_kube::cluster::Settings as Kubernetes;
+pub(crate) use node_file::NodeFile;
 pub use replicator::Settings as Replicator;
 pub use site::Settings as Site;
 pub use store::Settings as Store;
@@ -26,7 +28,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use storage_cluster::ClusterSettings;
 
@@ -92,13 +94,27 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
     }
 }
 
-/// Reads `compact_metrics` from the validated file of a site or replicator. [`Replicator`] has only public fields, so a new one
-/// would break its users.
-pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
-    const KEY: &str = "compact_metrics";
+/// Reads a value from a validated file. The released settings have only public fields, so a new one would break their users.
+fn value_of(path: &Path, pointer: &str) -> Result<serde_json::Value, String> {
     let text = read(path).map_err(|problems| listed(&problems))?;
     let nodes = document::parse(&text).map_err(|error| format!("{}: {}", path.display(), error.message))?;
-    Ok(nodes.first().and_then(|root| root.get(KEY)).is_some_and(|value| value.to_json() == true))
+    Ok(nodes.first().and_then(|root| root.to_json().pointer(pointer).cloned()).unwrap_or_default())
+}
+
+pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
+    Ok(value_of(path, "/compact_metrics")? == true)
+}
+
+pub(crate) fn keeps_journal_in_store(path: &Path) -> bool {
+    value_of(path, "/journal_in_store").is_ok_and(|value| value == true)
+}
+
+/// Returns the settings and `compact_metrics` of a node that lacks the file `path`, from the `text` of another node's file.
+pub(crate) fn inherited_replicator(path: &Path, text: &str) -> anyhow::Result<(Replicator, bool)> {
+    let parse = |text| parse::<replicator::File>(path, text).map_err(|problems| anyhow::anyhow!(listed(&problems)));
+    let (root, Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, .. }) = parse(text)?;
+    let settings = Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, ..parse("{}")?.1 };
+    Ok((settings, root.to_json()["compact_metrics"] == true))
 }
 
 /// Returns a function that reloads the `store` section of a running process's configuration file, to pick up changed
@@ -107,7 +123,7 @@ pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
 /// # Errors
 /// The function returns every problem in the file as one message.
 pub fn store_again(path: &Path, role: Role) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
-    reloader(path, role, None)
+    reloader(path, role, Arc::default())
 }
 
 /// Returns a function like that of [`store_again`] for a node that was started with the settings `running`.
@@ -115,13 +131,13 @@ pub fn node_again(
     path: &Path,
     running: ClusterSettings,
 ) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
-    reloader(path, Role::Store, Some(running))
+    NodeFile::new(path, running).reloader()
 }
 
 fn reloader(
     path: &Path,
     role: Role,
-    running: Option<ClusterSettings>,
+    running: Arc<Mutex<Option<ClusterSettings>>>,
 ) -> impl Fn() -> Result<storage_engine::config::Settings, String> + use<> {
     let (path, judged) = (path.to_owned(), Mutex::new(None));
     move || {
@@ -134,7 +150,7 @@ fn reloader(
             Role::Site => parse::<site::File>(&path, &text).map(|(_, site)| site.store),
             Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| {
                 // An error would also hold back changed users, and so keep a revoked key valid.
-                if store.cluster != running {
+                if store.cluster != *running.lock().unwrap_or_else(PoisonError::into_inner) {
                     tracing::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
                 }
                 store.store

@@ -44,6 +44,7 @@ pub use cluster::Objects;
 pub use documents::{Documents, Mode, RuleChange};
 use error::Error;
 pub use folder::Folder;
+pub(crate) use folder::managers;
 use message::{Answer, Introduction, Question};
 pub use message::{is_endpoint, is_site};
 use std::path::PathBuf;
@@ -51,6 +52,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::identity::Identity;
+use storage_engine::object::cluster::{NodeReport, NodeRole};
 pub use stored::{Inventory, StoredResource};
 use token::Secret;
 use tokio::sync::watch;
@@ -91,6 +93,14 @@ pub struct Joining {
     pub turn: tokio::sync::Mutex<()>,
 }
 
+/// Returns the same port on the primary's machine, if the endpoint is on that of a node that is gone.
+fn on_running_node(endpoint: &str, nodes: &[NodeReport]) -> Option<String> {
+    let (host, port) = endpoint.rsplit_once(':')?;
+    let hosts = || nodes.iter().filter_map(|node| Some((node.address.rsplit_once(':')?.0, node.role)));
+    hosts().find(|(own, role)| *own == host && matches!(role, NodeRole::Down | NodeRole::Removed))?;
+    hosts().find(|(_, role)| *role == NodeRole::Primary).map(|(host, _)| format!("{host}:{port}"))
+}
+
 impl Joining {
     fn own(&self) -> Result<SiteDoc, Error> {
         self.rules
@@ -125,7 +135,9 @@ impl Joining {
         let server_name = if has_own_name { own.trust_domain } else { host_of(&own.advertised_endpoint) };
         let identity =
             self.identity.uri().ok_or_else(|| Error::Unavailable("this site's certificate has no URI SAN".into()))?;
-        Ok(Introduction { site: own.site_id, endpoint: own.advertised_endpoint, server_name, identity, ca })
+        let nodes = (self.report)().store.and_then(|store| store.cluster).map(|it| it.nodes).unwrap_or_default();
+        let endpoint = on_running_node(&own.advertised_endpoint, &nodes).unwrap_or(own.advertised_endpoint);
+        Ok(Introduction { site: own.site_id, endpoint, server_name, identity, ca })
     }
 
     /// Sends a peer a request that every version supports.
@@ -148,7 +160,11 @@ impl Joining {
         let identity = Identity::load(files).await.map_err(Error::unavailable)?;
         let mut settings = (*identity.configs().client).clone();
         settings.alpn_protocols = vec![visit::ASK.into()];
-        let answer = visit::ask(&peer.endpoint, &peer.server_name, settings, |_| question).await;
+        // The replicator may be connected to another node of the peer.
+        let connected =
+            || (self.report)().peers.into_iter().find(|it| it.peer == peer.name && it.endpoint != peer.endpoint);
+        let others = std::iter::once_with(connected).filter_map(|report| Some(report?.endpoint));
+        let answer = visit::ask_any(&peer.endpoint, others, &peer.server_name, settings, |_| question).await;
         let (answer, host) = answer
             .map_err(|e| Error::Unreachable(format!("cannot reach peer {} at {}: {e}", peer.name, peer.endpoint)))?;
         let named =

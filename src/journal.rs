@@ -14,6 +14,7 @@ pub mod postgres;
 pub mod reach;
 mod sql;
 pub mod sqlite;
+pub(crate) mod stored;
 
 pub use foreign::{Mapped, Upload};
 

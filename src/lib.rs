@@ -36,5 +36,6 @@ pub mod role;
 pub mod rule;
 pub mod setup;
 pub mod shutdown;
+mod site_files;
 pub mod store;
 pub mod telemetry;

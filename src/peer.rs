@@ -6,10 +6,11 @@
 //! the same protocol over many connections (`peer/pool.rs`).
 pub mod client;
 pub mod connection;
+pub(crate) mod endpoints;
 pub mod frame;
 mod pool;
 pub mod server;
-mod socket;
+pub(crate) mod socket;
 pub mod visit;
 
 use crate::link::Why;

@@ -158,7 +158,8 @@ impl Replicator {
         let (tasks, replan, drills, health): (Tasks, Arc<Notify>, Arc<Drills>, Arc<Health>) = Default::default();
         let refill = Arc::new(Refill::new(store.clone(), journal.clone(), clock.clone()));
         let comparer = Comparer { store: store.clone(), clock: clock.clone(), refill: refill.clone() };
-        let connections = Arc::new(Connections::new(site, refs.clone(), listener.clone(), tasks.tracker.clone()));
+        let connections =
+            Arc::new(Connections::new(site, refs.clone(), listener.clone(), journal.clone(), tasks.tracker.clone()));
         let links = Links::new(
             name.clone(),
             shared.clone(),

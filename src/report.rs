@@ -10,6 +10,7 @@ pub mod job;
 pub mod labels;
 pub mod lateness;
 pub mod link;
+pub(crate) mod locations;
 pub mod lock;
 pub mod lost;
 pub mod migration;

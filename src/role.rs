@@ -5,7 +5,9 @@ mod audit_webhook;
 mod console;
 mod event_receivers;
 pub mod external;
+mod failover;
 mod issuer_keys;
+mod listener;
 mod private_files;
 pub mod replication;
 pub mod replicator;
@@ -35,6 +37,13 @@ enum Failed {
     Unprepared(anyhow::Error),
     /// Anything else.
     Internal(anyhow::Error),
+}
+
+impl Failed {
+    fn into_error(self) -> anyhow::Error {
+        let (Failed::Configuration(error) | Failed::Unprepared(error) | Failed::Internal(error)) = self;
+        error
+    }
 }
 
 /// Prints the error of a role, if any, and returns the exit code.

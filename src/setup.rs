@@ -11,6 +11,8 @@ pub mod ports;
 
 use crate::certificate::{self, spiffe_id, write};
 use anyhow::Context;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +26,8 @@ pub const CONFIGURATION: &str = "site.yaml";
 const UNFINISHED: &str = ".site.yaml.unfinished";
 /// The Secret with the site's own certificate.
 pub const OWN_TLS: &str = "own-tls";
+/// The file of a new site's master keys.
+pub(crate) const KEYS_FILE: &str = "encryption-keys";
 /// The default number of drives of a new site. With four drives, the data survives the loss of two. Each drive is a directory
 /// that can be moved to its own disk later.
 pub const DRIVES: usize = 4;
@@ -130,8 +134,17 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
     /// # Errors
     /// A file cannot be written.
     pub fn write_with(&self, console: Option<SocketAddr>) -> anyhow::Result<()> {
+        self.write_all(console, false)
+    }
+
+    pub(crate) fn write_all(&self, console: Option<SocketAddr>, has_master_key: bool) -> anyhow::Result<()> {
         let at = |path: &str| self.dir.join(path);
-        write(&at(UNFINISHED), &self.configuration_with(console), 0o644)?;
+        let keys = if has_master_key { format!("  encryption_keys_file: {KEYS_FILE}\n") } else { String::new() };
+        let text = self.configuration_with(console).replacen("\n  users:\n", &format!("\n{keys}  users:\n"), 1);
+        write(&at(UNFINISHED), &text, 0o644)?;
+        if has_master_key {
+            write(&at(KEYS_FILE), &new_master_key(), 0o600)?;
+        }
         write(&at("secret-key"), &self.secret_key, 0o600)?;
         write(&at(".gitignore"), GITIGNORE, 0o644)?;
 
@@ -152,6 +165,11 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
     }
 }
 
+/// Returns the text of a keys file with one new master key.
+pub(crate) fn new_master_key() -> String {
+    format!("first:{}\n", BASE64_STANDARD.encode(storage_engine::entropy::secret::<32>()))
+}
+
 /// The files that must stay out of Git: data, replication progress and secrets.
 const GITIGNORE: &str = "\
 /drives/
@@ -160,6 +178,7 @@ const GITIGNORE: &str = "\
 /drills/
 /invitations/
 /secret-key
+/encryption-keys
 tls.key
 .isthmus-tmp-*
 ";

@@ -26,6 +26,7 @@ pub use storage_engine::feed::delivery::{Destinations, Progress};
 pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
+use storage_engine::object::locations::Locations;
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 pub use storage_engine::object::{
     Applied, Body, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout,
@@ -103,6 +104,10 @@ pub trait Store: Send + Sync + 'static {
     /// Lists the buckets that may have changed since the response with this token, waiting up to `wait` for one. Returns `None`
     /// if the store cannot tell. It must fail while the change feed cannot be read.
     async fn activity(&self, _token: &str, _wait: Duration) -> Result<Option<Activity>, Error> {
+        Ok(None)
+    }
+    /// Returns where the drives are, or `None` if the store cannot tell.
+    async fn locations(&self) -> Result<Option<Locations>, Error> {
         Ok(None)
     }
     /// Replaces the replication destinations of all buckets, which the store reports to S3 clients.

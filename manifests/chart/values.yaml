@@ -20,7 +20,7 @@ image:
 externalStore: {}
 
 # The number of pods in pool 1, each on its own node: 1, or 4 to 64 to survive the loss of one. It cannot change after
-# installation. Several nodes require Kubernetes 1.30 or later.
+# installation. Several nodes require Kubernetes 1.30 or later. They are spread over zones, and a second replicator stands by.
 nodes: 1
 
 # The volumes of pool 1. None of these values can change after installation; to grow, add an entry to `pools`.

@@ -26,6 +26,7 @@ pub struct Plan {
 pub enum Work {
     Relay { query: String, body: Bytes },
     Store,
+    Locations,
     Pools(PoolRequest),
     ListAccounts,
     ChangeAccounts(AccountRequest),
@@ -85,6 +86,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             Work::CheckAccess { user: query.get("user").map(String::from), question: parse_body(&body, unknown)? }
         }
         Handler::Store => Work::Store,
+        Handler::Locations => Work::Locations,
         Handler::ListPools => Work::Pools(PoolRequest::List),
         Handler::ChangePool(request) => {
             let id = query.get("id").and_then(|id| id.parse().ok());

@@ -54,6 +54,7 @@ pub enum Handler {
     Migrate,
     CreateRule,
     Store,
+    Locations,
     ListPools,
     ChangePool(fn(PoolId) -> PoolRequest),
     ListAccounts,

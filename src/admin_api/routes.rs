@@ -30,6 +30,7 @@ use serde_json::Value;
 use std::sync::LazyLock;
 use storage_engine::account::{AccountList, AccountRequest};
 use storage_engine::api::{PoolList, PoolRequest};
+use storage_engine::object::locations::Locations;
 use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
 use storage_engine::s3::admin::{AccessQuestion, Decision};
 
@@ -54,6 +55,9 @@ fn store() -> Vec<Route> {
             .about("Get the state of the drives, nodes and buckets.")
             .hiding_keys::<StoreReport>()
             .handler(Handler::Store),
+        Route::new::<Locations>(Method::GET, "/locations", "GetLocations", INFO)
+            .about("Get the node, directory and zone of each drive, and which drives share a file system.")
+            .handler(Handler::Locations),
         Route::new::<AccountList>(Method::GET, "/accounts", "ListAccounts", accounts::LIST)
             .about("List the users, groups, policies and keys that the caller may list.")
             .handler(Handler::ListAccounts),

@@ -4,14 +4,16 @@
 use super::RequestArgs;
 use super::output::{self, Format};
 use super::socket::{self, Method};
-use super::status::FRESH_STATUS;
+use super::status::{self, FRESH_STATUS};
 use super::watch::Watch;
 use crate::exit;
+use crate::report::health::node_reasons;
 use crate::report::redundancy::Safety;
-use crate::report::{DriveReport, SiteReport, StoreReport};
+use crate::report::{DriveReport, SiteReport, StoreReport, locations};
 
 /// Arguments of the commands that show a state and support `--watch`.
 #[derive(clap::Args, Debug)]
+#[command(mut_arg("socket", |socket| socket.visible_alias("config")))]
 pub struct Args {
     #[command(flatten)]
     pub request: RequestArgs,
@@ -29,9 +31,19 @@ pub async fn run(request: &RequestArgs) -> u8 {
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &store.drives),
         Format::Table | Format::Wide => {
-            let head = ["DRIVE", "STATE", "DONE", "ETA", "FREE", "ERROR"];
-            let rows = store.drives.iter().map(|drive| row(&store, drive));
-            say!("{headline}\n\n{}", output::table(&head, rows.collect()));
+            let places = status::locations(&request.socket).await;
+            let mut head = vec!["DRIVE", "STATE", "DONE", "ETA", "FREE", "ERROR"];
+            let mut rows: Vec<_> = store.drives.iter().map(|drive| row(&store, drive)).collect();
+            if !places.drives.is_empty() {
+                head.splice(5..5, ["NODE", "PATH"]);
+                for (row, drive) in rows.iter_mut().zip(&store.drives) {
+                    let place =
+                        places.drives.iter().find(|place| place.drive == drive.drive).cloned().unwrap_or_default();
+                    row.splice(5..5, [place.node, place.path.unwrap_or("unknown".into())]);
+                }
+            }
+            let shared = locations::shared_disks(&places).map(|shared| format!("; but {shared}")).unwrap_or_default();
+            say!("{headline}{shared}\n\n{}", output::table(&head, rows));
         }
     }
     code
@@ -39,7 +51,10 @@ pub async fn run(request: &RequestArgs) -> u8 {
 
 /// Asks the site for the current state of its store. If that is unknown, prints why and returns the exit code.
 pub(super) async fn store_report(request: &RequestArgs) -> Result<StoreReport, u8> {
-    let report: SiteReport = socket::ask(&request.socket, Method::GET, FRESH_STATUS).await.map_err(|e| e.report())?;
+    let report: SiteReport = match socket::ask(&request.socket, Method::GET, FRESH_STATUS).await {
+        Ok(report) => report,
+        Err(error) => return status::store_alone(&request.socket).await.ok_or_else(|| error.report()),
+    };
     let external = report.external_store.map(|_| Safety::External.to_string());
     report.store.ok_or_else(|| unknown(external.or(report.store_error).or(report.store_unknown)))
 }
@@ -91,7 +106,9 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         Safety::Lost { .. } => format!("DEGRADED  {drives}{details}"),
         _ => format!("HEALING  {drives}{details}"),
     };
-    (exit::DEGRADED, headline)
+    let down = store.cluster.iter().flat_map(node_reasons).find(|reason| reason.word == "NodeDown");
+    let cause = down.map_or("  ".into(), |down| format!("  {}; ", down.message));
+    (exit::DEGRADED, headline.replacen("  ", &cause, 1))
 }
 
 fn lacks_primary(store: &StoreReport) -> bool {

@@ -19,8 +19,9 @@ use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Connect to the node that runs with this YAML configuration file, or in this directory. Default: store.yaml.
-    #[arg(long, value_name = "FILE")]
+    /// Connect to the node that runs with this YAML configuration file, or in this directory. The default finds a node in or directly
+    /// below the current directory.
+    #[arg(long, visible_alias = "socket", value_name = "FILE")]
     config: Option<PathBuf>,
     /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
@@ -93,7 +94,9 @@ pub async fn recover(args: &Args) -> u8 {
 
 /// Sends a command and prints its result. The error is the exit code.
 async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
-    let given = args.config.clone().unwrap_or(STORE.into());
+    let nearby = || socket::find(".").ok().filter(|_| !fs::exists(STORE).unwrap_or_default());
+    let given = args.config.clone().or_else(nearby).unwrap_or(STORE.into());
+    let given = if given.ends_with(socket::SOCKET) { given.with_file_name(STORE) } else { given };
     let file = if given.is_dir() { given.join(STORE) } else { given.clone() };
     let site_file = if !file.exists() && file.ends_with(STORE) { &file.with_file_name(CONFIGURATION) } else { &file };
     if fs::read_to_string(site_file).is_ok_and(|text| config::site_text(site_file, &text).is_ok()) {
@@ -131,8 +134,7 @@ fn print(report: &ClusterReport, format: Format) {
     let primary = report.primary.iter().map(|name| format!("{name} is the primary in term {}", report.term));
     let removed: Vec<&str> =
         report.nodes.iter().filter(|node| node.role == NodeRole::Removed).map(|node| node.name.as_str()).collect();
-    let removed = (!removed.is_empty())
-        .then(|| format!("{} can be switched off and dropped from the configuration", removed.join(", ")));
+    let removed = (!removed.is_empty()).then(|| format!("{} can be switched off", removed.join(", ")));
     let summary = reasons.into_iter().chain(primary).chain(removed).collect::<Vec<_>>().join("; ");
     say!("{verdict}  {summary}");
     say_all!(format_args!("\n{}\n", table(report)));

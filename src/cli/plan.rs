@@ -2,12 +2,14 @@
 use super::output::{self, Format, count};
 use super::socket;
 use crate::exit;
+use crate::report::locations::zone_verdict;
 use crate::rule::accept::parse_bytes;
 use crate::rule::resource::shared::Bytes;
 use serde::Serialize;
-use storage_cluster::PoolLayout;
+use storage_cluster::{Member, PoolLayout, Topology};
 use storage_engine::config::drives_per_set;
 use storage_engine::drive::open;
+use storage_engine::object::locations::Zone;
 use storage_engine::quorum::{Quorum, SetQuorum};
 
 /// The largest drive. The space of a pool of them still fits into 64 bits.
@@ -28,6 +30,9 @@ pub struct Args {
     /// Use this many parity shards in each erasure set. Default: what the store would choose.
     #[arg(long, value_name = "N")]
     parity: Option<u8>,
+    /// Spread the machines over this many zones or racks in turn, and say what the loss of one does.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    zones: Option<u16>,
     /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
@@ -56,6 +61,8 @@ struct Plan {
     writes_continue: Failures,
     /// Set if objects get more parity while a node is down.
     data_shards_while_node_down: Option<usize>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    zones: Vec<Zone>,
 }
 
 /// Prints the plan. Exit code: 0, or 64 if no such pool can exist.
@@ -95,7 +102,26 @@ fn plan(args: &Args) -> anyhow::Result<Plan> {
         // Writes also need a primary, which a majority of the voters elects.
         writes_continue: Failures { nodes: writes.nodes.min((voters - 1) / 2), ..writes },
         data_shards_while_node_down: quorum.adapts_code().then(|| quorum.data_shards_for(n - per_node)),
+        zones: args.zones.map_or(Ok(Vec::new()), |count| zones(args, count.into()))?,
     })
+}
+
+/// Puts the first node into zone 1, the second into zone 2, and so on.
+fn zones(args: &Args, count: usize) -> anyhow::Result<Vec<Zone>> {
+    anyhow::ensure!(
+        args.nodes > 1 && count <= args.nodes.into(),
+        "--zones needs --nodes with at least one node for each zone"
+    );
+    let members: Vec<_> =
+        (0..args.nodes).map(|node| Member { name: format!("n{node}"), address: format!("n{node}:1") }).collect();
+    let topology = Topology::new(&members, args.drives.into(), args.parity, &[])?;
+    let zone = |index: usize| {
+        let mut zone = Zone::default();
+        (zone.data_survives, zone.writes_continue) = topology.survives(1, |node| node % count == index);
+        zone.name = (index + 1).to_string();
+        zone
+    };
+    Ok((0..count).map(zone).collect())
 }
 
 fn percent(part: usize, whole: usize) -> f64 {
@@ -139,6 +165,7 @@ fn lines(plan: &Plan) -> Vec<(&'static str, String)> {
         let code = format!("{k} data + {} parity ({}% usable)", width - k, percent(k, width));
         ("Node down", format!("new objects are stored as {code}, and keep that size"))
     }));
+    lines.extend(zone_verdict(&plan.zones).map(|verdict| ("Zones", verdict)));
     lines
 }
 

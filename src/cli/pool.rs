@@ -1,7 +1,9 @@
 //! `isthmus store pool`: lists, drains and removes the pools of a store. `pool/add.rs` adds one.
+mod abandon;
 mod add;
 mod disks;
 mod file;
+mod nodes;
 
 use super::output::{self, Format};
 use super::socket::{self, Error, Method};
@@ -28,13 +30,15 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
 /// How often `--wait` prints the progress if standard error is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+const TAKEOVER_MAX: Duration = Duration::from_secs(5);
 const NODES_PAGE: &str = "docs/operations/pools-on-nodes.md";
 
 /// The subcommands of `isthmus store pool`.
 #[derive(clap::Subcommand, Debug)]
 pub enum PoolVerb {
-    /// Add a pool of drives to a store on this machine, and wait until it takes objects.
-    Add(add::Args),
+    /// The commands that work on the configuration file and the drives. They share a variant, because this type is released.
+    #[command(flatten)]
+    Add(FileVerb),
     /// List the pools, with their space and the progress of drains.
     List {
         #[command(flatten)]
@@ -54,6 +58,17 @@ pub enum PoolVerb {
     Cancel(PoolArgs),
     /// Remove a drained pool from the store and from its configuration file.
     Remove(PoolArgs),
+}
+
+/// The subcommands of `isthmus store pool` that need the store's configuration file.
+#[derive(clap::Subcommand, Debug)]
+#[non_exhaustive]
+pub enum FileVerb {
+    /// Add a pool of drives to a store on this machine, or a pool of nodes to a store on several.
+    Add(add::Args),
+    /// Give up a pool whose drives are permanently lost, and serve the other pools again.
+    #[command(display_order = 100)]
+    Abandon(abandon::Args),
 }
 
 /// The options of all commands for pools.
@@ -110,7 +125,8 @@ impl StoreArgs {
 pub async fn run(verb: &PoolVerb) -> u8 {
     let code = |outcome: Result<u8, Error>| outcome.unwrap_or_else(|error| error.report());
     match verb {
-        PoolVerb::Add(args) => code(add::run(args).await),
+        PoolVerb::Add(FileVerb::Add(args)) => code(add::run(args).await),
+        PoolVerb::Add(FileVerb::Abandon(args)) => code(abandon::run(args).await),
         PoolVerb::List { store, watch } => watch.run(async || code(show(store).await)).await,
         PoolVerb::Drain { pool, wait } => code(drain(pool, *wait).await),
         PoolVerb::Cancel(pool) => code(cancel(pool).await),
@@ -173,6 +189,9 @@ async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Erro
         let ended = follow_drain(&site, *id, list).await;
         output::progress("");
         list = ended?;
+        if list.spans_nodes && find(&list, *id).is_some_and(|pool| pool.state == PoolState::Drained) {
+            nodes::until_primary_leaves(&site, *id).await?;
+        }
     }
     let (code, headline) = match find(&list, *id).map(|pool| pool.state) {
         Some(PoolState::Draining) => {
@@ -228,8 +247,26 @@ async fn cancel(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
 
 async fn remove(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
     let site = store.site()?;
-    let list = change(&site, "/pools/remove", *id).await?;
-    let next = if list.spans_nodes {
+    let node = store.file(&site).ok().flatten().as_ref().and_then(nodes::Node::of);
+    if let Some(node) = node.as_ref().filter(|node| node.cluster.pools.iter().any(|pool| pool.id == *id)) {
+        let list = list(&site).await?;
+        if find(&list, *id).is_none() {
+            node.withdraw(*id).await?;
+            store.print(&format!("REMOVED  pool {id} was never attached, and no node lists it any more"), &list);
+            return Ok(exit::OK);
+        }
+    }
+    let begun = Instant::now();
+    let list = loop {
+        match change(&site, "/pools/remove", *id).await {
+            // A new term begins as soon as a pool of nodes is drained.
+            Err(Error::Unknown(_)) if begun.elapsed() < TAKEOVER_MAX => sleep(POLL_INTERVAL).await,
+            changed => break changed?,
+        }
+    };
+    let next = if let Some(node) = node {
+        node.release(*id).await?
+    } else if list.spans_nodes {
         format!(
             "switch its nodes off once `isthmus store nodes` shows them as removed, and then delete it from the configuration \
              ({NODES_PAGE})"

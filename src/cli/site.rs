@@ -6,7 +6,7 @@
 mod again;
 mod external;
 pub mod lines;
-mod node;
+pub(super) mod node;
 
 use crate::config::{self, Problem};
 use crate::exit;
@@ -65,6 +65,9 @@ pub struct Args {
     /// Create these buckets in the new site, with versioning enabled.
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "config")]
     bucket: Vec<String>,
+    /// Create a master key for the new site, so that its buckets and objects can be encrypted at rest.
+    #[arg(long, conflicts_with_all = ["config", "convert", "store"])]
+    encryption: bool,
     #[command(flatten)]
     cluster: node::NodeArgs,
     #[command(flatten)]
@@ -185,7 +188,7 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
     if !problems.is_empty() {
         return Err(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("; "));
     }
-    new.write_with(console).map_err(|e| format!("{e:#}"))?;
+    new.write_all(console, args.encryption).map_err(|e| format!("{e:#}"))?;
     Ok(listeners.into())
 }
 
@@ -226,7 +229,8 @@ fn credentials() -> Result<(String, String), String> {
 
 /// A problem of the configuration under the name of the option that it comes from.
 fn in_words_of_options(problem: &Problem) -> String {
-    const OPTIONS: [(&str, &str); 4] = [
+    const OPTIONS: [(&str, &str); 5] = [
+        ("cluster.zone", "--zone"),
         ("store.buckets", "--bucket"),
         ("store.drives", "--drives"),
         ("store.users", ACCESS_KEY_VARIABLE),

@@ -2,7 +2,8 @@
 //! `replicator/admin.rs`. Requests for an endpoint or a profile go through `remote.rs` instead.
 use super::target;
 use crate::exit;
-use anyhow::{Context, bail};
+use crate::setup::node::REPLICATOR;
+use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 pub use hyper::Method;
@@ -17,7 +18,6 @@ use tokio::net::UnixStream;
 
 /// Longest wait for an answer. The process answers from memory, or after asking its store with a shorter timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const NODE_HINT: &str = "only the first node answers this command, once the store is set up; try `isthmus store nodes`";
 
 /// Why a request to the admin socket failed.
 #[derive(Debug)]
@@ -51,12 +51,18 @@ pub const SOCKET: &str = "admin.sock";
 pub(super) const MEASURED_STATUS: &str = "/status?measure=true";
 
 /// Converts the value of `--socket` to the path of an admin socket. If the value is a directory, returns the socket of
-/// the site that runs in it, or else that of the only site that runs in one of its direct subdirectories.
+/// the site that runs in it, or else that of the only site that runs in one of its direct subdirectories. A configuration
+/// file stands for the socket of its site or node.
 ///
 /// # Errors
 /// Fails if several sites are running there, and lists them.
 pub fn find(typed: &str) -> Result<PathBuf, String> {
     let dir = Path::new(typed);
+    if dir.is_file() && crate::rule::watch_directory::is_manifest(dir) {
+        let site = crate::config::site(dir).map(|site| site.replicator);
+        let replicator = site.or_else(|_| crate::config::replicator(Some(&dir.with_file_name(REPLICATOR)), None));
+        return Ok(replicator.map_or_else(|_| dir.with_file_name(SOCKET), |replicator| replicator.admin_socket));
+    }
     let own = if dir == Path::new(".") { SOCKET.into() } else { dir.join(SOCKET) };
     if !dir.is_dir() {
         return Ok(dir.into());
@@ -129,9 +135,7 @@ async fn read<T: DeserializeOwned>(
     let text = || String::from_utf8_lossy(&body).trim().to_string();
     match () {
         () if status.is_client_error() => Err(Error::Refused(text())),
-        () if !status.is_success() => {
-            Err(Error::Unknown(anyhow::anyhow!("{}: {status}: {}", socket.display(), text())))
-        }
+        () if !status.is_success() => Err(Error::Unknown(failure(socket, status, &text()))),
         () => serde_json::from_slice(&body).context("cannot parse the response").map_err(Error::Unknown),
     }
 }
@@ -145,7 +149,7 @@ pub async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Resu
         .await
         .map_err(|_| timeout_error(socket, TIMEOUT))??;
     if !status.is_success() {
-        bail!("{}: {status}: {}", socket.display(), String::from_utf8_lossy(&body).trim());
+        return Err(failure(socket, status, String::from_utf8_lossy(&body).trim()));
     }
     serde_json::from_slice(&body).context("cannot parse the response")
 }
@@ -182,21 +186,20 @@ async fn fetch(
     }
 }
 
-fn is_of_node(socket: &Path) -> bool {
-    !target::is_remote(socket) && socket.parent().is_some_and(crate::setup::node::exists)
+/// Describes an error response, beginning with its cause.
+fn failure(socket: &Path, status: hyper::StatusCode, why: &str) -> anyhow::Error {
+    anyhow::anyhow!("{why} ({}: {status})", socket.display())
 }
 
 fn timeout_error(socket: &Path, timeout: Duration) -> anyhow::Error {
-    let hint = if is_of_node(socket) { format!(" ({NODE_HINT})") } else { String::new() };
-    anyhow::anyhow!("no response from {} within {}s{hint}", socket.display(), timeout.as_secs())
+    anyhow::anyhow!("no response from {} within {}s", socket.display(), timeout.as_secs())
 }
 
 /// Adds the socket's path and the likely remedy to the error of a connection attempt.
 fn connect_error(socket: &Path, error: io::Error) -> anyhow::Error {
     let hint = match error.kind() {
-        io::ErrorKind::PermissionDenied => "run the command as the user that runs the process".into(),
-        _ if is_of_node(socket) => format!("is the process running? {NODE_HINT}"),
-        _ => "is the process running?".into(),
+        io::ErrorKind::PermissionDenied => "run the command as the user that runs the process",
+        _ => "is the process running?",
     };
     anyhow::Error::new(error).context(format!("cannot connect to {} ({hint})", socket.display()))
 }
@@ -216,17 +219,6 @@ pub fn with_query(path: &str, query: &[(&str, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_missing_socket_on_another_node_points_to_the_first_node() {
-        let node = tempfile::tempdir().unwrap();
-        std::fs::create_dir(node.path().join("node-tls")).unwrap();
-        for file in ["store.yaml", "node-tls/ca.key"] {
-            std::fs::write(node.path().join(file), "").unwrap();
-        }
-        let error = connect_error(&node.path().join("admin.sock"), io::ErrorKind::NotFound.into());
-        assert!(error.to_string().contains("only the first node"), "{error}");
-    }
 
     #[test]
     fn a_socket_that_denies_access_is_not_blamed_on_a_missing_process() {

@@ -10,6 +10,8 @@ use super::output::{self, Format};
 use super::socket;
 use crate::exit;
 use crate::joining::access::PeerAccess;
+use crate::report::health::node_reasons;
+use crate::report::locations::{shared_disks, zones};
 use crate::report::software::SoftwareReport;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
@@ -20,6 +22,7 @@ use crate::words::{printable, some_of};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
+use storage_engine::object::locations::Locations;
 
 /// The request for a status report for which the store is asked again. An older process ignores the parameter.
 pub(super) const FRESH_STATUS: &str = "/status?fresh=true";
@@ -33,22 +36,21 @@ struct Status<'a> {
     peer_access: Option<Vec<PeerAccess>>,
     /// `None` if the process does not say.
     software: Option<SoftwareReport>,
+    locations: Locations,
 }
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
 pub async fn run(path: &Path, format: Format) -> u8 {
     let mut report: SiteReport = match socket::get(path, FRESH_STATUS).await {
         Ok(report) => report,
-        Err(e) => {
-            eprintln!("UNKNOWN  {e:#}");
-            return exit::UNKNOWN;
-        }
+        Err(error) => return without_replicator(path, format, &error).await,
     };
     let peer_access: Option<Vec<PeerAccess>> = socket::get(path, "/peer-access").await.ok();
     let software: Option<SoftwareReport> = socket::get(path, "/software").await.ok();
+    let locations = locations(path).await;
     let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
-        output::data(format, &Status { report: &report, peer_access, software });
+        output::data(format, &Status { report: &report, peer_access, software, locations });
     } else {
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
@@ -57,9 +59,49 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         let mut links = std::mem::take(&mut report.links);
         links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
         let report = SiteReport { links, ..output::escaped(&report) };
-        say_all!(render(&report, format) + &format!("\nRELEASE  {releases}\n{access}"));
+        say_all!(render(&report, format) + &location_lines(&locations) + &format!("\nRELEASE  {releases}\n{access}"));
     }
     code
+}
+
+/// Asks for the state of a store whose replicator has not answered.
+pub(super) async fn store_alone(site: &Path) -> Option<StoreReport> {
+    socket::get(site, "/store").await.ok()
+}
+
+/// Asks where the drives are. An older process does not say.
+pub(super) async fn locations(site: &Path) -> Locations {
+    socket::get(site, "/locations").await.unwrap_or_default()
+}
+
+/// Prints why the replicator has not answered, and the state of the store if that is known. Returns the exit code.
+async fn without_replicator(site: &Path, format: Format, error: &anyhow::Error) -> u8 {
+    let store = store_alone(site).await;
+    let is_degraded = store.iter().flat_map(|store| &store.cluster).any(|cluster| !node_reasons(cluster).is_empty());
+    let why = format!("{error:#}");
+    match (is_degraded, format.is_data()) {
+        (true, true) => output::data(format, &serde_json::json!({ "store": store, "replication_unknown": why })),
+        (true, false) => say!("DEGRADED  {why}"),
+        (false, _) => eprintln!("UNKNOWN  {why}"),
+    }
+    if let Some(store) = store.filter(|_| !format.is_data()) {
+        say_all!(store_lines(&output::escaped(&store)));
+    }
+    if is_degraded { exit::DEGRADED } else { exit::UNKNOWN }
+}
+
+fn store_lines(store: &StoreReport) -> String {
+    let mut out =
+        store.cluster.as_ref().map(|cluster| format!("\n{}\n", super::nodes::table(cluster))).unwrap_or_default();
+    if store.has_several_sets() {
+        out += &format!("\n{}\n", pools::table(&store.pools));
+    }
+    out + &format!("\nSTORE  {}\n\nSAFETY  {}\n", store_line(store), store.redundancy_details())
+}
+
+fn location_lines(places: &Locations) -> String {
+    let lines = [("DISKS", shared_disks(places)), ("ZONES", zones(places))];
+    lines.into_iter().filter_map(|(heading, line)| Some(format!("\n{heading}  {}\n", printable(&line?)))).collect()
 }
 
 /// Formats the report as text, with the verdict first.
@@ -222,16 +264,7 @@ fn render(report: &SiteReport, format: Format) -> String {
     let head = [&head, more, &["WHY"]].concat();
     out += &long_list::links(format, &head, &report.links, row);
     out.push('\n');
-    if let Some(store) = &report.store {
-        if let Some(cluster) = &store.cluster {
-            out += &format!("\n{}\n", super::nodes::table(cluster));
-        }
-        if store.has_several_sets() {
-            out += &format!("\n{}\n", pools::table(&store.pools));
-        }
-        out += &format!("\nSTORE  {}\n", store_line(store));
-        out += &format!("\nSAFETY  {}\n", store.redundancy_details());
-    }
+    out.extend(report.store.as_ref().map(store_lines));
     if let Some((url, safety)) = report.external_store.as_ref().zip(report.safety()) {
         out += &format!("\nSTORE  external, at {url}\n\nSAFETY  {safety}\n");
     }

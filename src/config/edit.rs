@@ -3,9 +3,13 @@
 //! The edits work on lines, which does not suit all YAML. Each result is therefore parsed, and dropped unless it means exactly
 //! what was intended.
 use crate::document::{self, Node};
+use anyhow::ensure;
 use serde_json::{Value, json};
+use std::fs::{self, File};
 use std::ops::Range;
+use std::path::Path;
 use storage_engine::config::PoolSettings;
+use storage_engine::durable;
 use storage_engine::object::pools::{PoolId, SetId};
 
 /// Formats a pool as an item of `store.pools`.
@@ -46,6 +50,36 @@ pub fn without_pool(text: &str, id: PoolId) -> Option<String> {
     file.finish(&[], pools)
 }
 
+/// Returns the text with one key of a section replaced, or deleted for a null value. `None` if it cannot be edited.
+pub(crate) fn with_key(text: &str, section: &str, key: &str, value: Value) -> Option<String> {
+    let mut file = Lines::of(text)?;
+    let mut intended = file.root.to_json();
+    let keys = intended.get_mut(section)?.as_object_mut()?;
+    if keys.remove(key).unwrap_or_default() == value {
+        return Some(text.to_owned());
+    }
+    let old = file.block_in(section, key);
+    if !value.is_null() {
+        let last = keys.keys().filter_map(|other| file.block_in(section, other)).max_by_key(|block| block.end);
+        let new = serde_saphyr::to_string(&json!({ key: value })).ok()?;
+        file.insert_after(old.clone().or(last)?, &Vec::from_iter(new.lines().map(String::from)));
+        keys.insert(key.to_owned(), value);
+    }
+    file.lines.drain(old.unwrap_or_default());
+    file.text_of(&intended)
+}
+
+/// Replaces a file that still has the text `old`, atomically and durably. Its owner and mode, and links to it, stay.
+pub(crate) fn replace(path: &Path, old: &str, new: &str) -> anyhow::Result<()> {
+    let path = path.canonicalize()?;
+    let file = File::options().write(true).open(&path)?;
+    // Of two commands that run at once, the second must not undo the edit of the first.
+    ensure!(file.try_lock().is_ok() && fs::read_to_string(&path)? == old, "another program is changing it");
+    let metadata = file.metadata()?;
+    ensure!(!metadata.permissions().readonly(), "it is read-only");
+    Ok(durable::write_keeping_owner(&path, new, &metadata)?)
+}
+
 fn parse(text: &str) -> Option<Node> {
     document::parse(text).ok()?.pop()
 }
@@ -76,8 +110,12 @@ impl Lines<'_> {
 
     /// Returns the lines of a key of `store` and its value.
     fn block(&self, key: &str) -> Option<Range<usize>> {
-        self.root.get("store")?.get(key)?;
-        let start = (self.root.line_of(&format!("store.{key}")) as usize).checked_sub(1)?;
+        self.block_in("store", key)
+    }
+
+    fn block_in(&self, section: &str, key: &str) -> Option<Range<usize>> {
+        self.root.get(section)?.get(key)?;
+        let start = (self.root.line_of(&format!("{section}.{key}")) as usize).checked_sub(1)?;
         let depth = indent(self.lines.get(start)?);
         let continues = |line: &str| indent(line) > depth || line.trim_start().starts_with(['-', ']']);
         let following = (start + 1..self.lines.len()).filter(|at| has_content(&self.lines[*at]));
@@ -124,13 +162,18 @@ impl Lines<'_> {
         let store = intended.get_mut("store")?.as_object_mut()?;
         store.retain(|key, _| key != "pools" && !removed.contains(&key.as_str()));
         store.extend((!pools.is_empty()).then(|| ("pools".to_owned(), pools.into())));
+        self.text_of(&intended)
+    }
+
+    /// Returns the new text if it has this content.
+    fn text_of(self, intended: &Value) -> Option<String> {
         // JSON has no comments to keep.
         if serde_json::from_str::<Value>(self.original).is_ok() {
             return Some(format!("{intended:#}\n"));
         }
         let newline = if self.original.contains("\r\n") { "\r\n" } else { "\n" };
         let text = self.lines.join(newline) + newline;
-        (parse(&text)?.to_json() == intended).then_some(text)
+        (parse(&text)?.to_json() == *intended).then_some(text)
     }
 }
 

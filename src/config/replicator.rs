@@ -59,6 +59,11 @@ pub struct File {
     #[serde(default)]
     #[schemars(schema_with = "journal::schema")]
     pub(super) journal: JournalFile,
+    /// Keeps the journal in the bundled store, and uses the SQLite file as a working copy. Of several replicators with this
+    /// setting, one is active, and another takes over if it fails. Only for `isthmus replicator`, because the nodes of
+    /// `isthmus site` always do that. Default: false.
+    #[serde(default)]
+    pub(super) journal_in_store: bool,
     /// Path of the Unix socket that administrative commands connect to. Default: `admin.sock` next to the SQLite
     /// journal, or else next to this file.
     pub(super) admin_socket: Option<PathBuf>,
@@ -92,6 +97,9 @@ impl File {
     /// Converts the file into settings. The caller checks that listen addresses are distinct, because a site has one
     /// more listener.
     pub(super) fn settings(self, base: &Path, problems: &mut Problems<'_>) -> Settings {
+        if self.journal_in_store && !matches!(self.journal, JournalFile::Sqlite(_)) {
+            problems.add("journal_in_store", "the journal is in PostgreSQL; remove one of the two settings".into());
+        }
         let journal = self.journal.resolve(base);
         Settings {
             site_name: self.site_name,

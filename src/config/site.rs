@@ -79,6 +79,7 @@ impl super::File for File {
             kubernetes: self.kubernetes,
             refs_dir: self.refs_dir,
             journal: self.journal,
+            journal_in_store: false,
             admin_socket: self.admin_socket,
             join_token_file: self.join_token_file,
             peer_listen: self.peer_listen,

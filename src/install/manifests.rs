@@ -9,7 +9,7 @@ macro_rules! files {
 }
 
 /// Every file that a kustomization may read. `tests/manifests/install.rs` fails if one is missing here.
-const FILES: [(&str, &str); 37] = files! {
+const FILES: [(&str, &str); 39] = files! {
     "base/config/replicator.yaml"
     "base/kustomization.yaml"
     "base/namespace.yaml"
@@ -47,6 +47,8 @@ const FILES: [(&str, &str); 37] = files! {
     "components/samples/rule.yaml"
     "components/self-signed-ca/ca.yaml"
     "components/self-signed-ca/kustomization.yaml"
+    "components/standby/config/replicator.yaml"
+    "components/standby/kustomization.yaml"
 };
 
 /// Returns all embedded files.

@@ -3,12 +3,13 @@
 mod git;
 mod grant;
 mod inventory;
+pub(crate) mod managers;
 
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE};
 use crate::document::{self, Node, Value, section};
-use crate::rule::watch_directory::{list, read_text};
+use crate::rule::watch_directory::{ACTIVE_DIR, list, read_text, shown};
 use crate::rule::watch_kube::secrets;
 use crate::setup::documents;
 use async_trait::async_trait;
@@ -82,7 +83,7 @@ impl Documents for Folder {
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
         let Place { file, line, among, .. } = self.rule(name)?;
         if among > 1 {
-            return Err(format!("{}:{line}: the file has other resources; remove the rule by hand", file.display()));
+            return Err(format!("{}:{line}: the file has other resources; remove the rule by hand", shown(&file)));
         }
         self.told(durable::remove_file(&file).map_err(|e| format!("cannot remove {}: {e}", file.display())))?;
         Ok(shown(&file))
@@ -115,6 +116,10 @@ impl Documents for Folder {
             write(&secrets.join(".gitignore"), &(patterns + &ignored))?;
         }
         let directory = secrets.join(name);
+        // A primary node gets every Secret as a plain directory, which a link cannot replace.
+        if self.refs.parent().is_some_and(|parent| parent.ends_with(ACTIVE_DIR)) && !directory.is_symlink() {
+            _ = durable::remove_dir_all(&directory);
+        }
         secrets::write(&directory, data).map(drop).map_err(|e| format!("cannot write {}: {e}", directory.display()))
     }
 }
@@ -132,7 +137,7 @@ impl Folder {
             };
         };
         if place.among > 1 || !read_text(&place.file).is_ok_and(|text| !text.contains('#')) {
-            let (file, line) = (place.file.display(), place.line);
+            let (file, line) = (shown(&place.file), place.line);
             return Err(format!(
                 "{file}:{line}: the file has comments or other resources; set the phase there by hand"
             ));
@@ -164,7 +169,7 @@ impl Folder {
     fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
         let site = &other.site;
         if let Ok(place) = self.peer(site) {
-            return Err(format!("{} already defines this peer; remove it, then join again", place.file.display()));
+            return Err(format!("{} already defines this peer; remove it, then join again", shown(&place.file)));
         }
         // The rule for a bucket whose name begins with `peer` may have the usual file name.
         let stem = free_name(&format!("peer-{site}"), |stem| self.file(stem).exists());
@@ -192,7 +197,7 @@ impl Folder {
     /// Adds or widens an inbound entry; returns the file.
     fn write_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
         let place = self.peer(peer)?;
-        let file = place.file.display();
+        let file = shown(&place.file);
         let text = read_text(&place.file).map_err(|e| format!("cannot read {file}: {e}"))?;
         let entry = grant::entry(bucket, version_deletes);
         let changed = grant::put(&text, peer, bucket, version_deletes).ok_or_else(|| {
@@ -219,7 +224,7 @@ impl Folder {
                 })
         };
         if let Some(place) = rules().find(is_same) {
-            let (file, directory) = (place.file.display(), self.rules.display());
+            let (file, directory) = (shown(&place.file), shown(&self.rules));
             return Err(format!(
                 "{file} already has a rule for this bucket and peer, but it is not active; run `isthmus check \
                  {directory}` to see why"
@@ -236,7 +241,7 @@ impl Folder {
         if place.holds_only(name, rule) {
             return Ok(place.file);
         }
-        let (file, line, setting) = (place.file.display(), place.line, rule.by_hand());
+        let (file, line, setting) = (shown(&place.file), place.line, rule.by_hand());
         Err(format!("{file}:{line}: rule {name} was edited by hand; set {setting} there, then try again"))
     }
 
@@ -256,7 +261,7 @@ impl Folder {
             None => Ok(()),
             Some(place) => Err(format!(
                 "{}:{}: the file also has other resources or destinations; remove {peer} from it manually, then try again",
-                place.file.display(),
+                shown(&place.file),
                 place.line
             )),
         }
@@ -302,7 +307,7 @@ impl Folder {
         });
         match invalid {
             Some(why) => format!("{resource} may be in a file that cannot be parsed; fix it first: {why}"),
-            None => format!("no file in {} has {resource}", self.rules.display()),
+            None => format!("no file in {} has {resource}", shown(&self.rules)),
         }
     }
 
@@ -322,7 +327,7 @@ impl Folder {
     }
 
     fn read_places(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Place>, String> {
-        let files = list(&self.rules).map_err(|e| format!("cannot read {}: {e}", self.rules.display()))?;
+        let files = list(&self.rules).map_err(|e| format!("cannot read {}: {e}", shown(&self.rules)))?;
         let mut found = Vec::new();
         for file in files {
             // Skip files that are unreadable or have invalid YAML; `isthmus status` reports them.
@@ -363,10 +368,6 @@ fn sends_elsewhere(node: &Node, peer: &str) -> Option<bool> {
 /// Name of the Secret with the CA of a peer.
 fn secret(site: &str) -> String {
     format!("peer-{site}")
-}
-
-fn shown(file: &Path) -> String {
-    file.display().to_string()
 }
 
 /// Replaces a file atomically, so that a reader sees either the old or the new contents.

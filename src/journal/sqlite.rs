@@ -4,11 +4,13 @@
 //! transaction still checks the link's epoch. Queries run on the connection's own thread and never block the async
 //! runtime. A cancelled call takes effect entirely or not at all.
 mod foreign;
+mod working_copy;
 mod writes;
 
 use super::catalog::Catalogs;
 use super::catalog::sql::SqliteCatalogs;
 use super::sql::{self, int};
+use super::stored::Writer;
 use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use crate::link::{Checkpoint, Reason, Record, Row, RowState};
 use crate::report::JournalReport;
@@ -53,6 +55,8 @@ pub struct SqliteJournal {
     path: PathBuf,
     connection: Arc<Mutex<SqliteConnection>>,
     writes: Writes,
+    /// Set if the file is the working copy of a journal in the store.
+    writer: Option<Writer>,
     /// The epochs of the links that are claimed, which spare each renewal a query per link.
     epochs: std::sync::Mutex<HashMap<LinkId, u64>>,
     /// The epochs of incoming links that are known to be durable.
@@ -66,7 +70,11 @@ impl SqliteJournal {
     /// [`Error::Unusable`]: another process holds it, it is not a journal, or a newer version wrote it.
     /// [`Error::Unavailable`]: it cannot be read or written right now.
     pub async fn open(path: &Path) -> Result<Self, Error> {
-        let options = SqliteConnectOptions::new()
+        SqliteJournal::open_as(path, false).await
+    }
+
+    async fn open_as(path: &Path, is_working_copy: bool) -> Result<Self, Error> {
+        let mut options = SqliteConnectOptions::new()
             .filename(path)
             .create_if_missing(true)
             .locking_mode(SqliteLockingMode::Exclusive)
@@ -77,20 +85,25 @@ impl SqliteJournal {
             // A page of catalog rows fits, so a busy caller does not hold the connection for many turns.
             .row_buffer_size(1024)
             .busy_timeout(OPEN_WAIT);
+        if is_working_copy {
+            options = options.synchronous(SqliteSynchronous::Off).pragma("wal_autocheckpoint", "0");
+        }
         let with_path = |e: sqlx::Error| open_error(path, e);
         let mut connection = SqliteConnection::connect_with(&options).await.map_err(with_path)?;
         // With locking_mode=EXCLUSIVE this lock is kept until the connection ends.
         sqlx::query("BEGIN EXCLUSIVE").execute(&mut connection).await.map_err(with_path)?;
         sqlx::query("COMMIT").execute(&mut connection).await.map_err(with_path)?;
-        let mut migrated = sql::migrator(&MIGRATIONS).run(&mut connection).await;
+        // The future of `run` is not Send.
+        let mut migrated = sql::migrator(&MIGRATIONS).run_direct(None, &mut connection, false).await;
         if migrated.is_ok() {
-            migrated = SqliteCatalogs::migrator().run(&mut connection).await;
+            migrated = SqliteCatalogs::migrator().run_direct(None, &mut connection, false).await;
         }
         match migrated {
             Ok(()) => Ok(SqliteJournal {
                 path: path.to_owned(),
                 connection: Arc::new(Mutex::new(connection)),
                 writes: Writes::default(),
+                writer: None,
                 epochs: Default::default(),
                 incoming: Default::default(),
             }),
@@ -100,7 +113,8 @@ impl SqliteJournal {
     }
 
     async fn write(&self, write: Write) -> Result<u64, Error> {
-        self.writes.run(&self.connection, write).await
+        let result = self.writes.run(&self.connection, write).await?;
+        self.save().await.map(|()| result)
     }
 
     fn epochs(&self) -> MutexGuard<'_, HashMap<LinkId, u64>> {
@@ -304,7 +318,11 @@ impl Journal for SqliteJournal {
     }
 
     async fn record(&self, link: &LinkId, epoch: u64, record: &Record) -> Result<(), Error> {
-        self.write(Write::Record { link: link.clone(), epoch, record: Box::new(record.clone()) }).await.map(drop)
+        match self.write(Write::Record { link: link.clone(), epoch, record: Box::new(record.clone()) }).await {
+            // The next owner of the journal claims every link.
+            Err(_) if self.ended().is_cancelled() => Err(Error::Fenced { ours: epoch, current: epoch + 1 }),
+            result => result.map(drop),
+        }
     }
 
     async fn release(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
@@ -320,7 +338,8 @@ impl Journal for SqliteJournal {
             sqlx::query(forget).bind(id).execute(&mut *tx).await?;
         }
         tx.commit().await?;
-        Ok(())
+        drop(db);
+        self.save().await
     }
 
     async fn links(&self, rule: Option<&str>) -> Result<Vec<(LinkId, Checkpoint)>, Error> {
@@ -360,8 +379,8 @@ impl Journal for SqliteJournal {
         upserts: &[Mapped],
         deletes: &[(String, VersionId)],
     ) -> Result<(), Error> {
-        let mut db = self.connection.lock().await;
-        foreign::remap(&mut db, link, epoch, upserts, deletes).await
+        foreign::remap(&mut *self.connection.lock().await, link, epoch, upserts, deletes).await?;
+        self.save().await
     }
 
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error> {
@@ -376,8 +395,8 @@ impl Journal for SqliteJournal {
         version: (&str, VersionId),
         upload_id: Option<&str>,
     ) -> Result<(), Error> {
-        let mut db = self.connection.lock().await;
-        foreign::set_upload(&mut db, link, epoch, version, upload_id).await
+        foreign::set_upload(&mut *self.connection.lock().await, link, epoch, version, upload_id).await?;
+        self.save().await
     }
 
     async fn see_epoch(&self, incoming: &str, epoch: u64) -> Result<u64, Error> {
@@ -412,7 +431,8 @@ impl Journal for SqliteJournal {
             .bind(int(CONFLICTS_MAX as u64))
             .execute(&mut *db)
             .await?;
-        Ok(())
+        drop(db);
+        self.save().await
     }
 
     async fn conflicts(&self, limit: usize) -> Result<Vec<Conflict>, Error> {
@@ -455,7 +475,8 @@ impl Journal for SqliteJournal {
     async fn forget_spec(&self, document: &str) -> Result<(), Error> {
         let mut db = self.connection.lock().await;
         sqlx::query("DELETE FROM accepted_spec WHERE document = ?").bind(document).execute(&mut *db).await?;
-        Ok(())
+        drop(db);
+        self.save().await
     }
 
     async fn accept_spec(&self, document: &str, generation: u64, spec: &str) -> Result<(), Error> {
@@ -473,7 +494,7 @@ impl Journal for SqliteJournal {
     }
 
     fn catalogs(&self) -> Arc<dyn Catalogs> {
-        Arc::new(SqliteCatalogs(self.connection.clone()))
+        Arc::new(SqliteCatalogs(self.connection.clone(), self.writer.clone()))
     }
 
     async fn extent(&self) -> Result<JournalReport, Error> {

@@ -127,6 +127,8 @@ struct Shared {
     flow: Flow,
     abilities: Abilities,
     release: Option<String>,
+    endpoint: String,
+    has_nodes: bool,
     pieces: Arc<Semaphore>,
     extra_reads: Arc<Semaphore>,
     /// In the main session, the way to the pooled one.
@@ -175,7 +177,7 @@ impl Connection {
         pool: Option<Pool>,
         tasks: &TaskTracker,
     ) -> Self {
-        let Greeting { windows, abilities, release, certificate_until, round_trip, .. } = greeting;
+        let Greeting { windows, abilities, release, endpoint, has_nodes, certificate_until, round_trip, .. } = greeting;
         let ((outbox, mut outgoing), silence_max) = match pool {
             Some(_) => (connection::outbox_of(POOLED_OUTBOX_BYTES), SENDER_SILENCE_MAX),
             None => (connection::outbox(), SILENCE_MAX),
@@ -186,6 +188,8 @@ impl Connection {
             flow: Flow::new(windows, pool.is_some()),
             abilities,
             release,
+            endpoint,
+            has_nodes,
             pieces: Arc::new(Semaphore::new(PIECES_AT_ONCE)),
             extra_reads: Arc::new(Semaphore::new(EXTRA_READS)),
             pooling: OnceLock::new(),

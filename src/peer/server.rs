@@ -480,6 +480,7 @@ impl Server {
             ..Hello::default()
         };
         hello.features.push(frame::release_feature());
+        hello.features.extend(self.reception.iter().flat_map(|it| super::endpoints::to_features(it.endpoints())));
         if self.receiver.takes_pieces() {
             hello.features.push(PIECES.into());
         }

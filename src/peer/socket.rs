@@ -62,13 +62,13 @@ impl Socket {
 /// Asks for a short queue of unsent data, so that data waits where any connection of a pool can still take it. The pool works
 /// without that, so a refusal is ignored.
 #[cfg(target_os = "linux")]
-pub(super) fn tune_for_distance(tcp: &TcpStream) {
+pub(crate) fn tune_for_distance(tcp: &TcpStream) {
     const UNSENT_BYTES_MAX: u32 = 32 << 10;
     let _ = socket2::SockRef::from(tcp).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn tune_for_distance(_: &TcpStream) {}
+pub(crate) fn tune_for_distance(_: &TcpStream) {}
 
 /// Returns how many data packets the socket has sent, and how many of those were retransmissions.
 #[cfg(target_os = "linux")]

@@ -55,6 +55,10 @@ pub struct Visitor {
 pub trait Reception: Send + Sync + 'static {
     /// Returns the response to a request. Both are JSON.
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8>;
+    /// Returns the `host:port` of each node through which peers can reach this site, if it has several.
+    fn endpoints(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// The error for a request that got no response.
@@ -171,12 +175,26 @@ pub async fn ask(
     settings: ClientConfig,
     question: impl FnOnce(&Channel) -> Vec<u8>,
 ) -> Result<(Vec<u8>, Host), NoAnswer> {
-    let name = ServerName::try_from(server_name.to_owned()).map_err(|e| NoAnswer(format!("{server_name}: {e}")))?;
-    let asking = async {
+    ask_any(endpoint, std::iter::empty(), server_name, settings, question).await
+}
+
+/// Sends one request like [`ask`], to the first of the endpoints that completes the handshake.
+pub(crate) async fn ask_any(
+    endpoint: &str,
+    others: impl Iterator<Item = String>,
+    server_name: &str,
+    settings: ClientConfig,
+    question: impl FnOnce(&Channel) -> Vec<u8>,
+) -> Result<(Vec<u8>, Host), NoAnswer> {
+    let name = &ServerName::try_from(server_name.to_owned()).map_err(|e| NoAnswer(format!("{server_name}: {e}")))?;
+    let connector = &TlsConnector::from(Arc::new(settings));
+    let connect = |endpoint: String| async move {
         let tcp = TcpStream::connect(endpoint).await.map_err(|e| NoAnswer(e.to_string()))?;
-        let line = TlsConnector::from(Arc::new(settings)).connect(name, tcp).await;
-        let mut line =
-            line.map_err(|e| NoAnswer(format!("the endpoint did not respond as a compatible isthmus site: {e}")))?;
+        let line = connector.connect(name.clone(), tcp).await;
+        line.map_err(|e| NoAnswer(format!("the endpoint did not respond as a compatible isthmus site: {e}")))
+    };
+    let asking = async {
+        let mut line = super::endpoints::first_success(connect(endpoint.to_owned()), others.map(connect)).await?;
         let connection = line.get_ref().1;
         if connection.alpn_protocol().is_none() {
             return Err(NoAnswer(

@@ -73,6 +73,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .route("/migrations", get(migrations))
         .route("/versions", get(versions))
         .route("/lost", get(lost))
+        .route("/locations", get(locations))
         .merge(requests::routes())
         .merge(drills::routes())
         .merge(pools::routes())
@@ -126,6 +127,10 @@ async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareRep
     let peers = replicator.connections.all().into_iter();
     let peers = peers.map(|peer| (peer.doc.name.clone(), peer.connection().and_then(|open| open.release())));
     Json(SoftwareReport { release: storage_engine::release::name().into(), peers: peers.collect() })
+}
+
+async fn locations(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
+    RouteGroup::Store.respond(replicator.store().locations().await.map(Option::unwrap_or_default))
 }
 
 async fn transports(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {

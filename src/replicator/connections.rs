@@ -1,7 +1,9 @@
 //! Keeps one connection task per active Peer resource: starts it, replaces it when the resource changes, and stops it
 //! when the resource is removed. `send/line.rs` runs a single connection.
+use super::send::any_node::AnyNode;
 use super::send::far_end::{Far, FarEnd};
 use super::send::line::{self, ConnectionState, Line};
+use crate::journal::Journal;
 use crate::peer::client::{Connection, Dial, Target};
 use crate::report::PeerReport;
 use crate::report::cause::{Failure, PeerCause};
@@ -52,7 +54,7 @@ impl PeerHandle {
         PeerReport {
             peer: self.doc.name.clone(),
             site: self.doc.site_id.clone(),
-            endpoint: self.doc.endpoint.clone(),
+            endpoint: connection.as_ref().map_or(&*self.doc.endpoint, |c| c.endpoint()).to_owned(),
             is_up: connection.is_some(),
             rtt_ms: connection.as_ref().and_then(|c| c.rtt()).map(|rtt| rtt.as_secs_f64() * 1000.0),
             clock_offset_ms: connection.as_ref().and_then(|c| c.clock_offset_millis(now_millis)),
@@ -76,6 +78,7 @@ pub(super) struct Connections {
     refs: Refs,
     /// The certificate and trusted CAs of the peer listener.
     listener: Arc<Identity>,
+    journal: Arc<dyn Journal>,
     tasks: TaskTracker,
     /// The handles by Peer name. No other lock is taken while this one is held.
     peers: Mutex<BTreeMap<String, Arc<PeerHandle>>>,
@@ -83,9 +86,15 @@ pub(super) struct Connections {
 
 impl Connections {
     /// Creates an empty set of connections for `site`.
-    pub fn new(site: &SiteDoc, refs: Refs, listener: Arc<Identity>, tasks: TaskTracker) -> Self {
+    pub fn new(
+        site: &SiteDoc,
+        refs: Refs,
+        listener: Arc<Identity>,
+        journal: Arc<dyn Journal>,
+        tasks: TaskTracker,
+    ) -> Self {
         let (site, site_id) = (site.name.clone(), site.site_id.clone());
-        Connections { site, site_id, refs, listener, tasks, peers: Mutex::default() }
+        Connections { site, site_id, refs, listener, journal, tasks, peers: Mutex::default() }
     }
 
     /// Returns why each disconnected peer is down, by Peer name.
@@ -169,7 +178,9 @@ impl Connections {
             site: self.site_id.clone(),
             peer_site: peer.site_id.clone(),
         };
-        let tasks = self.tasks.clone();
+        let (tasks, dial) = (self.tasks.clone(), Arc::new(AnyNode::new(dial)));
+        let following = dial.clone().follow(target.clone(), state.subscribe(), self.journal.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(following));
         let line = Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble, ended };
         self.tasks.spawn(worker::inherit(line::maintain(line, stop)));
         handle

@@ -1,6 +1,7 @@
 //! Sends versions to a peer site (`push`, `line`) or to an external S3 target (`foreign`). An import sends them
 //! from an external bucket to the local store (`import`). Sending is subject to shared
 //! rate limits (`limits`) and requires the link's lease (`claim`).
+pub(super) mod any_node;
 pub mod attempts;
 pub mod claim;
 pub mod endpoint;

@@ -45,7 +45,20 @@ impl Reasons {
     }
 }
 
-/// Returns the reasons why the nodes of a store are not healthy, the worst first.
+/// Says why a store on several nodes has no replicator, beginning with the likely cause.
+pub(crate) fn why_paused(cluster: &ClusterReport) -> String {
+    let mut reasons: Vec<String> = node_reasons(cluster).into_iter().map(|reason| reason.message).collect();
+    match reasons.first_mut().filter(|_| cluster.nodes.iter().any(|node| node.role == NodeRole::Down)) {
+        Some(down) => down.push_str(", and replication is paused"),
+        None => reasons.insert(0, "replication is paused".into()),
+    }
+    if reasons.len() == 1 {
+        reasons.push("no replicator is connected to the store".into());
+    }
+    reasons.join("; ")
+}
+
+/// Returns the reasons why the nodes of a store are not healthy. Nodes that are down come first, because they cause the rest.
 pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
     let mut all = Reasons::default();
     let command = "isthmus store nodes";
@@ -68,8 +81,10 @@ pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
             problems.push(format!("node {name} is {}", role.name()));
         }
     }
-    let message = format!("{} of {} nodes down ({})", down.len(), nodes().count(), down.join(", "));
+    let verb = if down.len() == 1 { "is" } else { "are" };
+    let message = format!("{} {verb} down ({} of {} nodes)", down.join(", "), down.len(), nodes().count());
     all.add("NodeDown", down.len(), "nodes down", command, message);
+    all.0.reverse();
     all.add("NodeProblem", problems.len(), "problems with the store's nodes", command, problems.join("; "));
     all.0
 }

@@ -109,11 +109,22 @@ impl StoreReport {
     pub(crate) fn redundancy_details(&self) -> String {
         let safety = self.safety();
         let reason = self.redundancy.as_ref().and_then(|redundancy| redundancy.reason.as_ref());
-        match (safety, reason) {
+        let details = match (safety, reason) {
             (Safety::Lost { .. }, _) => format!("{safety}: isthmus store lost"),
             (Safety::Reduced { .. }, Some(why)) => format!("{safety} ({why})"),
             _ => safety.to_string(),
-        }
+        };
+        if self.has_no_spare_drive() { format!("{details}; one more failure stops writes") } else { details }
+    }
+
+    /// Whether failures have left some erasure set with just the drives that a write needs.
+    pub(crate) fn has_no_spare_drive(&self) -> bool {
+        self.shortages().is_empty()
+            && self.sets().iter().any(|set| {
+                let writable =
+                    set.drives.iter().filter(|drive| drive.offline.is_none() || drive.is_rebuilding()).count();
+                writable < set.drives.len() && writable == set.write_quorum
+            })
     }
 }
 

@@ -1,4 +1,5 @@
 //! Serves the admin port and the admin socket, with a connection limit and timeouts.
+use super::listener::Listener;
 use crate::admin_api::socket::SocketUser;
 use axum::Router;
 use axum::body::Body;
@@ -13,11 +14,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::listen::{
-    AbandonedRequest, Accepted, Acceptor, Activity, ListeningSocket, OpenFileLimit, ReadError, SlotLimits,
-    TimeoutStream, http1_server, read_limited,
+    AbandonedRequest, Accepted, Acceptor, Activity, OpenFileLimit, ReadError, SlotLimits, TimeoutStream, http1_server,
+    read_limited,
 };
 use storage_engine::s3::admin::IMPORT_BYTES_MAX;
-use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -32,31 +32,23 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const PORT_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// Serves the admin port until `stop`.
-pub(super) async fn serve_port(listener: TcpListener, routes: Router, stop: &CancellationToken) {
-    serve("admin", listener, routes, PORT_BODY_BYTES_MAX, |_| None, stop).await;
+pub(super) async fn serve_port(listener: Listener, routes: Router, stop: &CancellationToken) {
+    serve("admin", listener, routes, PORT_BODY_BYTES_MAX, stop).await;
 }
 
 /// Serves the admin socket until `stop`.
-pub(super) async fn serve_socket(listener: UnixListener, routes: Router, stop: &CancellationToken) {
-    let uid_of = |stream: &UnixStream| stream.peer_cred().ok().map(|peer| peer.uid());
-    serve("admin socket", listener, routes, IMPORT_BYTES_MAX, uid_of, stop).await;
+pub(super) async fn serve_socket(listener: Listener, routes: Router, stop: &CancellationToken) {
+    serve("admin socket", listener, routes, IMPORT_BYTES_MAX, stop).await;
 }
 
-async fn serve<L: ListeningSocket>(
-    name: &'static str,
-    socket: L,
-    routes: Router,
-    body_bytes_max: usize,
-    uid_of: fn(&L::Stream) -> Option<u32>,
-    stop: &CancellationToken,
-) {
+async fn serve(name: &'static str, socket: Listener, routes: Router, body_bytes_max: usize, stop: &CancellationToken) {
     let connections_max = OpenFileLimit::of_process().for_control(CONNECTIONS_MAX);
     let limits = SlotLimits { connections_max, per_address_max: usize::MAX, stall: STALL, waits_when_full: true };
     let mut acceptor = Acceptor::new(name, socket, limits);
     while let Some(Accepted { stream, slot, .. }) = acceptor.accept(stop).await {
         let Some(slot) = slot else { continue };
         let (routes, activity) = (routes.clone(), slot.activity());
-        let user = SocketUser(uid_of(&stream));
+        let user = SocketUser(stream.uid);
         let stream = TokioIo::new(TimeoutStream::new(stream, activity.clone()));
         let abandoned = Arc::new(AbandonedRequest::default());
         let keeper = abandoned.clone();

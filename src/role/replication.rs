@@ -2,8 +2,9 @@
 //! and `replicator`.
 use super::Failed;
 use super::Failed::{Configuration, Internal};
+use super::listener::{Listener, Listeners};
+use super::site_node::hooks::NodeHooks;
 use super::watching::Watching;
-use super::{bind, take_reserved};
 use crate::admin_api;
 use crate::config;
 use crate::joining::{self, Folder, Joining};
@@ -37,8 +38,7 @@ use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::identity::Identity;
 use storage_engine::version::Origin;
 use storage_engine::worker::{Worker, Workers};
-use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -50,7 +50,7 @@ pub struct Replication {
     refs: Refs,
     source: Source,
     identity: Arc<Identity>,
-    journal: Arc<dyn Journal>,
+    pub(super) journal: Arc<dyn Journal>,
     /// The registry of the replicator's background workers.
     pub(super) workers: Workers,
     compact_metrics: bool,
@@ -73,9 +73,8 @@ pub struct Bound {
     accounts: Option<Arc<dyn Administration>>,
     provisioning: Option<Arc<dyn Provisioning>>,
     commands: Option<Arc<dyn CommandQueue>>,
-    peers: TcpListener,
-    public: TcpListener,
-    local: UnixListener,
+    listeners: Listeners,
+    node: NodeHooks,
 }
 
 impl Replication {
@@ -86,13 +85,22 @@ impl Replication {
     pub(super) async fn open(settings: config::Replicator, file: Option<&Path>) -> Result<Self, Failed> {
         let compact_metrics =
             file.map_or(Ok(false), config::has_compact_metrics).map_err(|why| Configuration(anyhow!(why)))?;
-        let refs = Refs::new(&settings.refs_dir);
-        let workers = Workers::new(Arc::new(SystemClock));
         let journal = journal::open(&settings.journal).await.map_err(|e| {
             // A database that is away is no mistake in the configuration.
             let kind = if e.is_retryable() { Internal } else { Configuration };
             kind(anyhow::Error::from(e).context("cannot open the journal"))
         })?;
+        Replication::with_journal(settings, journal, compact_metrics).await
+    }
+
+    /// Loads the resources and certificates for a journal that is already open.
+    pub(super) async fn with_journal(
+        settings: config::Replicator,
+        journal: Arc<dyn Journal>,
+        compact_metrics: bool,
+    ) -> Result<Self, Failed> {
+        let refs = Refs::new(&settings.refs_dir);
+        let workers = Workers::new(Arc::new(SystemClock));
         let restored =
             accepted_documents::restore(&*journal).await.context("cannot read the journal").map_err(Internal)?;
         if let Some(server) = &settings.kubernetes {
@@ -109,7 +117,7 @@ impl Replication {
                 compact_metrics,
             });
         }
-        let restored = LoadedFolder::restore(restored);
+        let restored = LoadedFolder::restore(restored).moved_to(&settings.rules_dir);
         let loaded = watch_directory::read(&settings.rules_dir, Some(&restored));
         let site = own_site(&loaded.snapshot, &settings).map_err(Configuration)?;
         let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
@@ -124,6 +132,14 @@ impl Replication {
             workers,
             compact_metrics,
         })
+    }
+
+    /// Returns the current resources.
+    pub(super) fn snapshot(&self) -> Snapshot {
+        match &self.source {
+            Source::Folder(loaded) => watch_directory::read(&self.settings.rules_dir, Some(loaded)).snapshot,
+            Source::Kubernetes(watching) => watching.tell.borrow().clone(),
+        }
     }
 
     /// Whether the journal records that this site has had a store before.
@@ -159,27 +175,23 @@ impl Replication {
 
     /// Binds the peer and admin listeners and the local socket. An already bound socket in `reserved` is reused if it matches
     /// a configured address.
-    pub(super) async fn bind_reserved(self, mut reserved: Vec<std::net::TcpListener>) -> anyhow::Result<Bound> {
-        let peers = match take_reserved(&mut reserved, self.settings.peer_listen) {
-            Some(listener) => listener,
-            None => bind(self.settings.peer_listen, "peers").await?,
-        };
-        let public = match take_reserved(&mut reserved, self.settings.admin_listen) {
-            Some(listener) => listener,
-            None => bind(self.settings.admin_listen, "admin").await?,
-        };
-        let local = bind_socket(&self.settings.admin_socket)?;
-        Ok(Bound {
+    pub(super) async fn bind_reserved(self, reserved: Vec<std::net::TcpListener>) -> anyhow::Result<Bound> {
+        let listeners = Listeners::bind(&self.settings, reserved).await?;
+        Ok(self.listening(listeners, NodeHooks::default()))
+    }
+
+    pub(super) fn listening(self, listeners: Listeners, node: NodeHooks) -> Bound {
+        let other_certificates = Arc::new(Vec::new);
+        Bound {
             opened: self,
-            other_certificates: Arc::new(Vec::new),
+            other_certificates,
             store_end: None,
             accounts: None,
             provisioning: None,
             commands: None,
-            peers,
-            public,
-            local,
-        })
+            listeners,
+            node,
+        }
     }
 }
 
@@ -187,7 +199,8 @@ impl Bound {
     /// Returns the addresses of the bound listeners as JSON.
     pub fn addresses(&self) -> serde_json::Value {
         serde_json::json!({
-            "peer": self.peers.local_addr().ok(), "admin": self.public.local_addr().ok(), "socket": self.opened.settings.admin_socket,
+            "peer": self.listeners.peers.address(), "admin": self.listeners.admin.address(),
+            "socket": self.opened.settings.admin_socket,
         })
     }
 
@@ -248,8 +261,9 @@ impl Bound {
         ended: CancellationToken,
         neighbours: Arc<Neighbours>,
     ) {
-        let Bound { opened, other_certificates, store_end, accounts, provisioning, commands, peers, public, local } =
-            self;
+        let Bound { opened, other_certificates, store_end, accounts, provisioning, commands, listeners, node } = self;
+        let Listeners { peers, admin: public, socket: local } = listeners;
+        let owns_socket = matches!(local, Listener::Socket(_));
         let Replication { settings, site, refs, source, identity, journal, workers, compact_metrics } = opened;
         metrics.keep_link_records(compact_metrics, clock.clone());
         let counters = Arc::new(Counters::default());
@@ -304,7 +318,7 @@ impl Bound {
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(replicator.migrations.clone().run(services))));
         replicator.open_drills(settings.admin_socket.with_file_name("drills"));
         // Tells the watch of the folder that a document was written there.
-        let written = Arc::new(Notify::new());
+        let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();
         let reporting = replicator.clone();
         let joining = Arc::new(Joining {
             site: site.name.clone(),
@@ -348,7 +362,7 @@ impl Bound {
             clock: clock.clone(),
             settings: crate::peer::server::Settings::default(),
             counters,
-            reception: Some(joining.clone()),
+            reception: Some(node.reception(joining.clone())),
         });
         tasks.spawn(identity.keep_fresh_as(Worker::start("certificate/peer-listener"), stop.clone()));
         // Status is written until the links have drained, so that it includes their last work.
@@ -372,14 +386,16 @@ impl Bound {
             }
         };
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
-        let listeners = AdminListeners { public, local, commands };
+        let listeners = AdminListeners { public, local, commands, node };
         tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, door, ended));
         replicator.run(stop).await;
         drained.cancel();
         if let Some(watching) = watching {
             watching.ended().await;
         }
-        let _ = std::fs::remove_file(settings.admin_socket);
+        if owns_socket {
+            let _ = std::fs::remove_file(settings.admin_socket);
+        }
     }
 }
 
@@ -390,7 +406,7 @@ pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyho
         let found = if problems.is_empty() { String::new() } else { format!("; {}", problems.join("; ")) };
         match &settings.kubernetes {
             Some(_) => anyhow!("{why}{found}"),
-            None => anyhow!("{}: {why}{found}", settings.rules_dir.display()),
+            None => anyhow!("{}: {why}{found}", watch_directory::shown(&settings.rules_dir)),
         }
     })
 }
@@ -411,30 +427,17 @@ fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> crate::peer::server
     })
 }
 
-/// Binds the local socket, after removing one that an earlier process left behind.
-fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
-    if std::os::unix::net::UnixStream::connect(path).is_ok() {
-        anyhow::bail!("{}: another process is listening on this socket; set a different admin_socket", path.display());
-    }
-    match std::fs::remove_file(path) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-            Err(e).with_context(|| format!("remove {}", path.display()))?
-        }
-        _ => {}
-    }
-    UnixListener::bind(path).with_context(|| format!("bind {}", path.display()))
-}
-
 /// Where admin requests arrive.
 struct AdminListeners {
-    public: TcpListener,
-    local: UnixListener,
+    public: Listener,
+    local: Listener,
+    node: NodeHooks,
     commands: Option<Arc<dyn CommandQueue>>,
 }
 
 /// Serves admin requests until `stop`. So the probes answer while everything else drains.
 async fn serve_admin(
-    AdminListeners { public, local, commands }: AdminListeners,
+    AdminListeners { public, local, commands, node }: AdminListeners,
     replicator: Arc<Replicator>,
     accounts: Option<Arc<dyn Administration>>,
     joining: Arc<Joining>,
@@ -448,7 +451,7 @@ async fn serve_admin(
     let accounts = accounts.map_or_else(admin::accounts::unsupported, admin::accounts::routes);
     let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
     let verbs = verbs.merge(admin::workers::routes(workers.clone(), replicator.store().clone()));
-    let verbs = verbs.merge(joining::requests::routes(joining));
+    let verbs = node.saving_files(verbs.merge(joining::requests::routes(joining)));
     let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone(), SystemClock.now_millis()));
     let relayed = stop.run_until_cancelled(futures::future::OptionFuture::from(relayed));
     // The store has already audited the commands that it relays.

@@ -79,7 +79,13 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     });
     let state =
         AdminState { registry: registry(&settings.origin, StoreMetrics::of(&node)), readiness, stop: stop.clone() };
-    serve_until_stopped(admin, state, tokio::spawn(async { node.run(stop).await.context("cannot serve S3") })).await
+    serve_until_stopped(
+        admin,
+        state,
+        shutdown::DEADLINE,
+        tokio::spawn(async { node.run(stop).await.context("cannot serve S3") }),
+    )
+    .await
 }
 
 /// A file beside the configuration, which records that there was a store. This role has no journal to remember that.
@@ -123,6 +129,7 @@ fn registry(origin: &str, store: StoreMetrics) -> Registry {
 async fn serve_until_stopped(
     admin: TcpListener,
     state: AdminState,
+    deadline: std::time::Duration,
     mut store: JoinHandle<anyhow::Result<()>>,
 ) -> Result<(), Failed> {
     let stop = state.stop.clone();
@@ -130,7 +137,7 @@ async fn serve_until_stopped(
     tokio::spawn(serve_admin(admin, Arc::new(state), admin_stop.clone()));
     let drained = match stop.run_until_cancelled(&mut store).await {
         Some(ended) => Ok(ended),
-        None => tokio::time::timeout(shutdown::DEADLINE, store).await,
+        None => tokio::time::timeout(deadline, store).await,
     };
     admin_stop.cancel();
     match drained {
@@ -140,7 +147,7 @@ async fn serve_until_stopped(
         }
         Ok(Ok(Err(e))) => Err(Internal(e)),
         Ok(Err(e)) => Err(Internal(anyhow!(e).context("the store task failed"))),
-        Err(_) => Err(Internal(anyhow!("the store did not stop within {}s", shutdown::DEADLINE.as_secs()))),
+        Err(_) => Err(Internal(anyhow!("the store did not stop within {}s", deadline.as_secs()))),
     }
 }
 
@@ -158,7 +165,7 @@ async fn serve_admin(listener: TcpListener, admin: Arc<AdminState>, stop: Cancel
         .route("/readyz", get(readyz))
         .route("/metrics", get(scrape))
         .with_state(admin);
-    super::admin_listener::serve_port(listener, router, &stop).await;
+    super::admin_listener::serve_port(super::listener::Listener::Port(listener.into()), router, &stop).await;
 }
 
 async fn readyz(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {

@@ -135,6 +135,15 @@ fn report_unreadable(snapshot: &Snapshot) {
     }
 }
 
+/// The directory in which a primary node has the site's active files.
+pub(crate) const ACTIVE_DIR: &str = ".active";
+
+/// Formats a path for messages. An active file is shown by the name that it has in the directory of every node.
+pub(crate) fn shown(path: &Path) -> String {
+    let active = path.ancestors().find(|directory| directory.ends_with(ACTIVE_DIR));
+    active.and_then(|active| path.strip_prefix(active).ok()).unwrap_or(path).display().to_string()
+}
+
 /// Lists the non-hidden YAML files in a directory, without descending into subdirectories.
 ///
 /// # Errors
@@ -151,7 +160,7 @@ pub fn list(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn is_manifest(path: &Path) -> bool {
+pub(crate) fn is_manifest(path: &Path) -> bool {
     let is_hidden = path.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
     path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") && !is_hidden
 }
@@ -209,6 +218,16 @@ impl LoadedFolder {
             files.entry(file.into_os_string()).or_default().documents.push(Arc::new(document));
         }
         LoadedFolder::of(files, &Snapshot::default())
+    }
+
+    /// Returns the same resources as if their files had been in `dir`. The journal may come from another directory or node.
+    pub(crate) fn moved_to(self, dir: &Path) -> LoadedFolder {
+        let mut files = Files::new();
+        for (path, file) in self.files {
+            let path = dir.join(Path::new(&path).file_name().unwrap_or_default());
+            files.entry(path.into_os_string()).or_default().documents.extend(file.documents);
+        }
+        LoadedFolder { files, ..self }
     }
 
     fn of(files: Files, previous: &Snapshot) -> LoadedFolder {

@@ -1,7 +1,7 @@
 //! Creates the directory of one node of a site that spans several machines.
 //!
-//! Every node has a standalone store's configuration, and issues its own certificates from a CA key that all nodes share. The
-//! first node also has a standalone replicator's configuration. The certificate that peers trust comes from another CA.
+//! Every node has the configurations of a standalone store and replicator, and issues its own certificates from a CA key that all
+//! nodes share. The certificate that peers trust comes from another CA, and reaches the other nodes through the store.
 pub mod members;
 pub mod token;
 
@@ -16,7 +16,7 @@ use token::NodeToken;
 
 /// The node's configuration file. It is written last, so its presence means that the directory is complete.
 pub const STORE: &str = "store.yaml";
-/// The replicator's configuration file. The node that has it runs the replicator.
+/// The replicator's configuration file.
 pub const REPLICATOR: &str = "replicator.yaml";
 /// The name that a converted site's `site.yaml` gets.
 const CONVERTED: &str = "site.yaml.converted";
@@ -63,15 +63,30 @@ pub struct NewReplicator {
     pub admin_listen: SocketAddr,
 }
 
+/// What a new node gets apart from its store.
+pub(crate) struct NodeOptions<'a> {
+    pub replicator: Option<NewReplicator>,
+    /// Whether the node creates the Site resource and its certificate, instead of getting them from the store.
+    pub creates_site: bool,
+    pub zone: Option<&'a str>,
+}
+
 impl NewNode<'_> {
     /// Returns the text of `store.yaml`.
     ///
     /// # Errors
     /// The settings cannot be written as YAML.
     pub fn configuration(&self) -> anyhow::Result<String> {
+        self.configuration_in(None)
+    }
+
+    pub(crate) fn configuration_in(&self, zone: Option<&str>) -> anyhow::Result<String> {
         let NodeToken { site, members, drives_per_node, pools, settings, .. } = self.token;
         let own = &self.token.all_members()[self.position];
         let mut cluster = json!({ "node": own.name, "listen": members::listen_address(own) });
+        if let Some(zone) = zone {
+            cluster["zone"] = json!(zone);
+        }
         if !members.is_empty() {
             cluster["members"] = json!(members);
         }
@@ -103,9 +118,16 @@ impl NewNode<'_> {
     /// # Errors
     /// A file cannot be written.
     pub fn write(&self, replicator: Option<NewReplicator>) -> anyhow::Result<()> {
+        self.write_with(NodeOptions { creates_site: replicator.is_some(), replicator, zone: None })
+    }
+
+    pub(crate) fn write_with(
+        &self,
+        NodeOptions { replicator, creates_site, zone }: NodeOptions<'_>,
+    ) -> anyhow::Result<()> {
         let at = |path: &str| self.dir.join(path);
         let (site, ca) = (&self.token.site, self.authority()?);
-        write(&at(UNFINISHED), &self.configuration()?, 0o600)?;
+        write(&at(UNFINISHED), &self.configuration_in(zone)?, 0o600)?;
         self.write_identity(&ca)?;
         let domain = documents::trust_domain(site);
         let all = self.token.all_members();
@@ -123,12 +145,15 @@ impl NewNode<'_> {
             }
         }
         write(&at(".gitignore"), &ignored, 0o644)?;
-        if let Some(NewReplicator { peer_listen, admin_listen }) = replicator {
+        if let Some(NewReplicator { peer_listen, .. }) = replicator.as_ref().filter(|_| creates_site) {
             let peers_ca = certificate::authority(&format!("isthmus {site}"))?;
             let id = certificate::spiffe_id(&domain, site);
             certificate::write_holder(&peers_ca, &at("refs/secrets").join(OWN_TLS), site, &hosts, Some(&id))?;
             let endpoint = documents::endpoint(&self.host, peer_listen.port());
             write(&at("rules/site.yaml"), &documents::site(site, &domain, &endpoint), 0o644)?;
+        }
+        if let Some(NewReplicator { peer_listen, admin_listen }) = replicator {
+            durable::create_dir_all(&at("rules")).context("cannot create directory rules")?;
             let file = json!({ "peer_listen": peer_listen, "admin_listen": admin_listen });
             write(&at(REPLICATOR), &yaml(REPLICATOR, &file)?, 0o644)?;
         }

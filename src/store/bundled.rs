@@ -16,6 +16,7 @@ use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination::{Reply, Request};
+use storage_engine::object::locations::Locations;
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
@@ -62,6 +63,9 @@ impl Store for BundledStore {
     }
     async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
         self.0.activity(token, wait).await.map(Some)
+    }
+    async fn locations(&self) -> Result<Option<Locations>, Error> {
+        Ok(Some(self.0.locations()))
     }
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
         self.0.head(bucket).await

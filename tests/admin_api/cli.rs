@@ -73,7 +73,7 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     pair.ams.process.kill().await;
     until("the replicator is missed", async || admin.call("GET /status").await.1["code"] == "ReplicatorUnavailable")
         .await;
-    expect(run("lag --profile ams"), 2, "503 Service Unavailable: no replicator is connected");
+    expect(run("lag --profile ams"), 2, "UNKNOWN  no replicator is connected");
     expect(run("store user remove ann --profile ams"), 0, "DONE");
 }
 

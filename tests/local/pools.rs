@@ -116,3 +116,14 @@ async fn plan_states_the_space_and_the_failures_that_a_layout_survives() {
         plan(impossible, 64).await;
     }
 }
+
+#[tokio::test]
+async fn plan_states_what_the_loss_of_a_zone_does() {
+    for (layout, verdict) in [
+        ("4 --zones 4", "survive the loss of any one zone"),
+        ("4 --zones 3", "losing zone 1 stops writes"),
+        ("8 --zones 3", "losing zone 1 or 2 loses data, and losing zone 3 stops writes"),
+    ] {
+        says(&isthmus(Path::new("."), &format!("store plan --drives 2 --nodes {layout}"), 0).await, verdict);
+    }
+}

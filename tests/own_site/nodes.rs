@@ -1,4 +1,7 @@
 //! Tests the setup of a site on four nodes with the commands that the first node prints.
+mod pools;
+mod takeover;
+
 use super::{Started, arrives, files, isthmus, said, until};
 use crate::process;
 use isthmus::setup::node::token::NodeToken;
@@ -19,11 +22,15 @@ async fn start(dir: &Path, machine: &str, line: &str) -> Started {
 async fn printed(first: &Started) -> Vec<String> {
     let log = || first.process.log();
     until("the commands are printed", async || log().contains("--node node4") && log().ends_with('\n')).await;
+    commands_in(&log())
+}
+
+fn commands_in(text: &str) -> Vec<String> {
     let arguments = |line: &str| {
         let (token, arguments) = line.strip_prefix("  ISTHMUS_NODE_TOKEN=")?.split_once(" isthmus site ")?;
         Some(format!("{arguments} --token {token}"))
     };
-    log().lines().filter_map(arguments).collect()
+    text.lines().filter_map(arguments).collect()
 }
 
 async fn start_others(dir: &Path, lines: &[String]) -> [Started; 3] {
@@ -31,7 +38,33 @@ async fn start_others(dir: &Path, lines: &[String]) -> [Started; 3] {
 }
 
 async fn succeeds(dir: &Path, line: &str) {
-    until(line, async || isthmus(dir, &line.split(' ').collect::<Vec<_>>()).status.success()).await;
+    crate::wait::eventually(async || {
+        let output = isthmus(dir, &Vec::from_iter(line.split(' ')));
+        anyhow::ensure!(output.status.success(), "{line}: {}", process::text(&output));
+        Ok(())
+    })
+    .await;
+}
+
+/// Creates a site with the bucket `photos`, whose nodes are in the directories `1` to `4`, and in two zones.
+async fn four_nodes(dir: &Path) -> [Started; 4] {
+    let line = format!("fra --listen 127.0.0.1:0 --bucket photos --encryption --zone a --nodes {}", addresses());
+    let first = start(dir, "1", &line).await;
+    let lines =
+        printed(&first).await.into_iter().zip(["a", "b", "b"]).map(|(line, zone)| format!("{line} --zone {zone}"));
+    let [second, third, fourth] = start_others(dir, &Vec::from_iter(lines)).await;
+    succeeds(dir, "status --socket 1").await;
+    [first, second, third, fourth]
+}
+
+/// Repeats a command until it prints all these texts.
+async fn prints(dir: &Path, line: &str, expected: &[&str]) {
+    crate::wait::eventually(async || {
+        let text = process::text(&isthmus(dir, &Vec::from_iter(line.split(' '))));
+        anyhow::ensure!(expected.iter().all(|part| text.contains(part)), "{line} does not print {expected:?}:\n{text}");
+        Ok(())
+    })
+    .await;
 }
 
 async fn put(site: &Started, key: &str) {
@@ -58,14 +91,13 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     let lines = printed(&first).await;
     let [second, third, fourth] = start_others(dir, &lines).await;
     succeeds(dir, "status --socket 1/fra").await;
-    assert!(said(dir, "status --socket 2/fra-node2", 2).contains("only the first node"));
     succeeds(dir, "store nodes --config 2/fra-node2").await;
     for file in ["store", "replicator"] {
         said(dir, &format!("check --config 1/fra/{file}.yaml"), 0);
     }
     fs::write(dir.join("secret"), "the secret of ann").unwrap();
     said(dir, "store user add ann --policy readonly --access-key ann --secret-key-file secret --socket 1/fra", 0);
-    // At least two of these nodes forward to the primary, and none of them runs the replicator.
+    // At least two of these nodes forward to the primary.
     for node in [&second, &third, &fourth] {
         for line in ["status", "store nodes", "store user show ann"] {
             until(line, async || crate::admin_api::at_endpoint(node, line).0 == 0).await;

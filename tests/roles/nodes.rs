@@ -139,7 +139,7 @@ async fn four_configured_nodes_form_one_store_that_operators_can_inspect() {
     let is_from_primary = async || has_minio_metrics("n2", healthy);
     until("MinIO's metrics cover all nodes", &logs, is_from_primary).await;
     fourth.kill().await;
-    until("a node is down", &logs, async || answers(&first, &["nodes"], 1, "1 of 4 nodes down (n3)")).await;
+    until("a node is down", &logs, async || answers(&first, &["nodes"], 1, "n3 is down (1 of 4 nodes)")).await;
     let free_space = || get(ports[2][2], "/metrics").unwrap().1.matches("\nisthmus_store_drive_free_bytes{").count();
     until("its drive does not look full", &logs, async || free_space() == 3).await;
     assert!(answers(&fourth, &["nodes"], 2, "UNKNOWN"));

@@ -8,14 +8,19 @@ const CONSTRUCTORS: [&str; 6] =
     ["File::create", "File::options", "OpenOptions::new", "DirBuilder", "NamedTempFile", ".persist("];
 
 /// The permitted exceptions, each with its module.
-const EXCEPTIONS: [(&str, &str); 4] = [
+const EXCEPTIONS: [(&str, &str); 8] = [
     // Logs are appended to.
     ("src/cli/demo", "append(true)"),
     ("storage-engine/src/s3/security/audit", "append(true)"),
     // The file is opened only to lock it.
-    ("src/cli/pool/file", "File::options().write(true).open("),
+    ("src/config/edit", "File::options().write(true).open("),
     // A socket ends with its process.
-    ("src/role/replication", "fs::remove_file("),
+    ("src/role", "fs::remove_file("),
+    // These are working copies of what the store has.
+    ("src/journal/stored", ""),
+    ("src/site_files/active", ""),
+    ("src/role/site_node/host", "NamedTempFile"),
+    ("src/role/site_node/primary", "NamedTempFile"),
 ];
 
 fn changes_files(line: &str) -> bool {

@@ -54,7 +54,7 @@ class Site:
 
 
 class Isthmus(Site):
-    """The first node also runs the replicator, as it does after `isthmus site --nodes`."""
+    """The first node has the resources. The replicator runs there with PostgreSQL, and otherwise with the primary."""
 
     def __init__(self, lab: Lab, name: str, nodes: int, binary: Path, has_postgres: bool) -> None:
         super().__init__(lab, name, nodes)
@@ -139,7 +139,7 @@ class Isthmus(Site):
         return str(json.loads(report)["primary"])
 
     def stop(self) -> None:
-        """Stops the replicator's node first, because its links need the store while they drain."""
+        """Stops the first node first, because links with PostgreSQL need the store while they drain."""
         self.first.stop()
         parallel(Machine.stop, self.nodes[1:])
 

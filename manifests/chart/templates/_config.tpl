@@ -130,6 +130,9 @@ replicator.yaml: |
   {{- else }}
   journal: /var/lib/isthmus/journal.sqlite
   {{- end }}
+  {{- if include "isthmus.hasStandby" . }}
+  journal_in_store: true
+  {{- end }}
   admin_socket: /run/isthmus/admin.sock
   peer_listen: "[::]:8443"
   admin_listen: "[::]:9090"

@@ -43,6 +43,11 @@ spiffe://{{ include "isthmus.trustDomain" . }}/site/{{ .Values.site }}
 {{ if gt (int .Values.nodes) 1 }}true{{ end }}
 {{- end }}
 
+{{/* Not empty if a second replicator stands by, and the journal is in the store. See manifests/components/standby. */}}
+{{- define "isthmus.hasStandby" -}}
+{{ if and (include "isthmus.hasNodes" .) (not .Values.ha.enabled) }}true{{ end }}
+{{- end }}
+
 {{/* The fields that all containers share. */}}
 {{- define "isthmus.container" -}}
 {{- $image := .Values.image.repository }}
@@ -89,19 +94,35 @@ imagePullSecrets:
 {{- define "isthmus.podTemplate" -}}
 {{- $component := index . 1 }}
 {{- $own := last . }}
+{{- $isNode := and (eq $component "store") (include "isthmus.hasNodes" (first .)) }}
+{{- $hasStandby := and (eq $component "replicator") (include "isthmus.hasStandby" (first .)) }}
 {{- $checksum := include (printf "isthmus.%sFiles" $component) (first .) | sha256sum -}}
 metadata:
   labels: {{ merge (include "isthmus.pods" $component | fromYaml) ($own.podLabels | default dict) | toJson }}
   annotations: {{ merge (dict "checksum/config" $checksum) ($own.podAnnotations | default dict) | toJson }}
 spec:
   serviceAccountName: isthmus-{{ $component }}
-  terminationGracePeriodSeconds: 60
+  terminationGracePeriodSeconds: {{ if $isNode }}150{{ else }}60{{ end }}
   {{- include "isthmus.pod" . | nindent 2 }}
   topologySpreadConstraints:
     - maxSkew: 1
       topologyKey: kubernetes.io/hostname
+      {{- if $hasStandby }}
+      whenUnsatisfiable: DoNotSchedule
+      nodeTaintsPolicy: Honor
+      {{- else }}
+      whenUnsatisfiable: ScheduleAnyway
+      {{- end }}
+      labelSelector: {matchLabels: {{ include "isthmus.pods" $component }}}
+    {{- if or $isNode $hasStandby }}
+    - maxSkew: 1
+      topologyKey: topology.kubernetes.io/zone
       whenUnsatisfiable: ScheduleAnyway
       labelSelector: {matchLabels: {{ include "isthmus.pods" $component }}}
+      {{- if $isNode }}
+      matchLabelKeys: [replication.isthmus.dev/pool]
+      {{- end }}
+    {{- end }}
 {{- end }}
 
 {{/* A volume claim template, which is immutable and so has no version label. Takes (list NAME SIZE CLASS [ANNOTATIONS]). */}}

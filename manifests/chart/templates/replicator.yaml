@@ -1,3 +1,4 @@
+{{- $hasStandby := include "isthmus.hasStandby" . }}
 {{- $ha := .Values.ha -}}
 apiVersion: v1
 kind: ConfigMap
@@ -31,7 +32,7 @@ spec:
   {{- if $ha.enabled }}
   replicas: {{ int $ha.replicas }}
   {{- else }}
-  replicas: 1
+  replicas: {{ if $hasStandby }}2{{ else }}1{{ end }}
   serviceName: isthmus-peers
   volumeClaimTemplates:
     {{- with .Values.replicator.journal }}
@@ -47,8 +48,12 @@ spec:
           {{- include "isthmus.container" . | nindent 10 }}
           args: [replicator, --config, /etc/isthmus/replicator.yaml]
           workingDir: /run/isthmus
-          {{- with .Values.replicator.extraEnv }}
-          env: {{ toJson . }}
+          {{- if or $hasStandby .Values.replicator.extraEnv }}
+          env:
+            {{- if $hasStandby }}
+            - {name: ISTHMUS_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            {{- end }}
+            {{- include "isthmus.items" .Values.replicator.extraEnv | indent 12 }}
           {{- end }}
           ports:
             - {name: peers, containerPort: 8443}

@@ -79,7 +79,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ $type }}
-  {{- if not .Values.ha.enabled }}
+  {{- if not (or .Values.ha.enabled (include "isthmus.hasStandby" .)) }}
   # During a join, the other site calls back before this replicator is Ready.
   publishNotReadyAddresses: true
   {{- end }}

@@ -35,8 +35,12 @@ spec:
         - name: store
           {{- include "isthmus.container" $ | nindent 10 }}
           args: [store, --config, /etc/isthmus/store.yaml, --create-drive-directories, --wait-for-replicator]
-          {{- with $.Values.store.extraEnv }}
-          env: {{ toJson . }}
+          {{- if or $hasNodes $.Values.store.extraEnv }}
+          env:
+            {{- if $hasNodes }}
+            - {name: ISTHMUS_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            {{- end }}
+            {{- include "isthmus.items" $.Values.store.extraEnv | indent 12 }}
           {{- end }}
           ports:
             - {name: s3, containerPort: 9000}

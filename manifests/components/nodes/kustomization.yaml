@@ -16,6 +16,20 @@ patches:
             requiredDuringSchedulingIgnoredDuringExecution:
               - topologyKey: kubernetes.io/hostname
                 labelSelector: {matchLabels: {app.kubernetes.io/component: store}}
+      - op: add
+        path: /spec/template/spec/topologySpreadConstraints/-
+        value:
+          maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app.kubernetes.io/component: store}}
+          matchLabelKeys: [replication.isthmus.dev/pool]
+      # Kubernetes 1.35 and later copy this label from the node.
+      - op: add
+        path: /spec/template/spec/containers/0/env
+        value: [{name: ISTHMUS_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}]
+      # The primary waits for uploads before it hands over.
+      - {op: replace, path: /spec/template/spec/terminationGracePeriodSeconds, value: 150}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: nodes, containerPort: 9002}}
       # `isthmus store nodes` reads store.yaml from the working directory.
       - {op: add, path: /spec/template/spec/containers/0/workingDir, value: /etc/isthmus}

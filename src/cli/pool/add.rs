@@ -28,9 +28,12 @@ const ACTIVE_WAIT_MAX: Duration = Duration::from_secs(120);
 /// Arguments of `isthmus store pool add`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Use these empty directories as the pool's drives, such as /mnt/new{0...7}.
-    #[arg(long, value_name = "PATH", num_args = 1.., required = true)]
+    /// Use these empty directories as the pool's drives, such as /mnt/new{0...7}. With --nodes, they are those of each node.
+    #[arg(long, value_name = "PATH", num_args = 1.., required_unless_present = "nodes")]
     drives: Vec<String>,
+    /// Add these nodes, at least four, to a store on several nodes. The default port is 9002.
+    #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',')]
+    nodes: Vec<String>,
     /// Use this many parity shards in each erasure set. Default: half of a set's drives, at most 4.
     #[arg(long, value_name = "N")]
     parity: Option<u8>,
@@ -40,8 +43,13 @@ pub struct Args {
 
 pub(super) async fn run(args: &Args) -> Result<u8, Error> {
     let site = args.store.site()?;
+    if !args.nodes.is_empty() {
+        return super::nodes::add(&args.store, &site, &args.nodes, &args.drives, args.parity).await;
+    }
     let file = args.store.file(&site)?;
-    let on_nodes = || Error::Refused(format!("a store on several nodes grows by a pool of nodes; see {NODES_PAGE}"));
+    let on_nodes = || {
+        Error::Refused(format!("a store on several nodes grows by a pool of nodes; add --nodes, or see {NODES_PAGE}"))
+    };
     if file.as_ref().is_some_and(|file| file.is_node) {
         return Err(on_nodes());
     }

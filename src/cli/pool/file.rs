@@ -4,11 +4,10 @@ use crate::cli::target::is_remote;
 use crate::config::{self, Problem, Role};
 use crate::setup::CONFIGURATION;
 use crate::setup::node::STORE;
-use anyhow::{Context, anyhow, ensure};
-use std::fs::{self, File};
+use anyhow::{Context, anyhow};
+use std::fs;
 use std::path::{Path, PathBuf};
 use storage_engine::config::Settings;
-use storage_engine::durable;
 
 /// The valid configuration of a site or a standalone store.
 pub(super) struct ConfigFile {
@@ -57,17 +56,10 @@ impl ConfigFile {
         self.path.parent().unwrap_or(&self.path)
     }
 
-    /// Replaces the file with the result of an edit, atomically and durably. Its owner and mode, and links to it, stay.
+    /// Replaces the file with the result of an edit.
     pub fn replace(&self, edited: Option<String>) -> anyhow::Result<()> {
         let text = edited.context("its `store` section is not written with one key per line")?;
         ConfigFile::parse(self.path.clone(), text.clone()).map_err(|problems| anyhow!(config::listed(&problems)))?;
-        let path = self.path.canonicalize()?;
-        let old = File::options().write(true).open(&path)?;
-        // Of two commands that run at once, the second must not undo the edit of the first.
-        let is_unchanged = old.try_lock().is_ok() && fs::read_to_string(&path)? == self.text;
-        ensure!(is_unchanged, "another program is changing it");
-        let metadata = old.metadata()?;
-        ensure!(!metadata.permissions().readonly(), "it is read-only");
-        Ok(durable::write_keeping_owner(&path, text, &metadata)?)
+        config::edit::replace(&self.path, &self.text, &text)
     }
 }

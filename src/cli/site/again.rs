@@ -69,6 +69,11 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
             return Err(format!("{at} sets s3_listen: {known}; change it there. {}", go_on(typed, "--listen")));
         }
     }
+    if args.encryption && store.encryption_keys_file.is_none() {
+        return Err(format!(
+            "the site was created without --encryption; set encryption_keys_file in {at}, or omit the option"
+        ));
+    }
     let is_known = |name: &&String| store.buckets.iter().any(|bucket| bucket.name == **name);
     if let Some(bucket) = args.bucket.iter().find(|name| !is_known(name)) {
         let line = go_on(typed, "--bucket");

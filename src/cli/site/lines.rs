@@ -126,9 +126,12 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     let files = match (node, admin) {
         (None, _) => "site.yaml, rules/, refs/",
         (Some(_), Some(_)) => "store.yaml, replicator.yaml, rules/, refs/",
-        (Some(_), None) => "store.yaml",
+        (Some(_), None) => "store.yaml, rules/, refs/",
     };
     say!("  files        {}: {files}", dir.display());
+    if let Some(keys) = &store.encryption_keys_file {
+        say!("  master keys  {}; back it up, because encrypted data is lost without it", keys.display());
+    }
     if store.console.is_none() {
         say!("\nconsole        off; to turn it on, add `console: {{}}` to the store section of {}", file.display());
     }

@@ -6,11 +6,12 @@ mod create;
 
 use super::lines::Typed;
 use super::{Args, Prepared, again, some};
-use crate::config::{self, Problem};
+use crate::config::{self, NodeFile, Problem};
 use crate::document;
 use crate::setup::node::token::{NodeToken, PREFIX};
 use crate::setup::node::{self, STORE, members};
 use crate::setup::{self, Found};
+use crate::site_files::copies::record_in;
 use anyhow::{Context, Error, anyhow, bail, ensure};
 use serde_json::Value as Json;
 use std::io::{self, Read};
@@ -19,7 +20,7 @@ use std::path::{Path, PathBuf};
 use storage_cluster::ClusterSettings;
 use storage_engine::drive::folder;
 
-const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
+pub(in crate::cli) const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
 /// How much is read of a token file or a configuration.
 const FILE_BYTES_MAX: u64 = document::TEXT_BYTES_MAX as u64;
 
@@ -46,6 +47,9 @@ pub(super) struct NodeArgs {
     /// Become this member, such as node2 [default: the member with this machine's host name or IP address].
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
     node: Option<String>,
+    /// Name this node's zone or rack, so that `isthmus status` can say whether the store survives the loss of one.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["config", "convert"])]
+    zone: Option<String>,
     /// Print a node token with the current settings and secrets of the node in DIR, and exit.
     #[arg(long, conflicts_with = "config")]
     pub(super) print_token: bool,
@@ -55,7 +59,7 @@ impl NodeArgs {
     /// Whether the command is about a node, and not about a site on one machine.
     pub(super) fn apply_to(&self, dir: &Path) -> bool {
         let has_token = self.token.is_some() || self.token_file.is_some() || std::env::var_os(TOKEN_VARIABLE).is_some();
-        has_token || !self.nodes.is_empty() || self.node.is_some() || node::exists(dir)
+        has_token || !self.nodes.is_empty() || self.node.is_some() || self.zone.is_some() || node::exists(dir)
     }
 
     fn read_token(&self) -> anyhow::Result<Option<NodeToken>> {
@@ -96,7 +100,9 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         (true, false) => {
             bail!("--nodes creates a site, but a node token joins one; omit one, or unset {TOKEN_VARIABLE}")
         }
-        (false, true) => bail!("--node needs a node token in {TOKEN_VARIABLE}, --token-file or --token"),
+        (false, true) => {
+            bail!("--node or --zone needs a node token in {TOKEN_VARIABLE}, --token-file or --token, or else --nodes")
+        }
         _ => {}
     }
     let (reserved, next_steps) = match (setup::look(dir).with_context(|| format!("cannot read {shown}"))?, token) {
@@ -132,6 +138,10 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
     for (option, differs) in [
         ("--name", args.name.as_ref().is_some_and(|name| *name != settings.origin)),
         ("--node", args.cluster.node.as_ref().is_some_and(|name| *name != cluster.node)),
+        (
+            "--zone",
+            args.cluster.zone.is_some() && args.cluster.zone != NodeFile::new(&dir.join(STORE), cluster.clone()).zone(),
+        ),
         ("--parity", args.cluster.parity.is_some_and(|parity| Some(parity) != settings.store.parity)),
         ("--nodes", !nodes.is_empty() && members::parse(nodes).context("--nodes")? != cluster.members),
     ] {
@@ -145,7 +155,7 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
 }
 
 /// Returns a token with the current configuration of the node in `dir`.
-pub(super) fn current_token(dir: &Path) -> anyhow::Result<String> {
+pub(in crate::cli) fn current_token(dir: &Path) -> anyhow::Result<String> {
     ensure!(node::exists(dir), "{} is not the directory of a node; create the first node with --nodes", dir.display());
     let (settings, cluster) = load(dir)?;
     let drives = &settings.store.drives;
@@ -159,9 +169,20 @@ pub(super) fn current_token(dir: &Path) -> anyhow::Result<String> {
         drives_per_node: cluster.drives_per_node.unwrap_or(drives.len()),
         pools: cluster.pools,
         store: store.map(|store| store.to_string()),
+        files: shares_files(dir).then(sharing_marker).into_iter().collect(),
         ..NodeToken::default()
     };
     token.with_settings(dir, &read_yaml(&dir.join(STORE))?["store"])?.text()
+}
+
+/// Returns the file by which a token tells a new node that the site's resources are in the store.
+fn sharing_marker() -> (String, String) {
+    (record_in(Path::new("")).display().to_string(), "{}".into())
+}
+
+fn shares_files(dir: &Path) -> bool {
+    let socket = config::replicator(Some(&dir.join(node::REPLICATOR)), None).ok().map(|settings| settings.admin_socket);
+    record_in(socket.as_deref().and_then(Path::parent).unwrap_or(dir)).exists()
 }
 
 fn load(dir: &Path) -> anyhow::Result<(config::Store, ClusterSettings)> {

@@ -1,13 +1,16 @@
 //! The page for pools, nodes, drives, healing and capacity. It works without the replicator, except for the list of lost versions.
 use super::{Reply, Visit};
 use crate::console::error::{Error, Result};
-use crate::report::{DriveReport, PoolReport, StoreReport, forecast, pools};
+use crate::report::health::node_reasons;
+use crate::report::{DriveReport, PoolReport, StoreReport, forecast, locations, pools};
 use serde_json::{Value as Json, json};
+use storage_engine::object::locations::Locations;
 use storage_engine::object::pools::PoolState;
 
 /// `replication_error` is set when this page takes the place of the overview.
 pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result<Reply> {
     let store: StoreReport = visit.client.get("/store", &[]).await?;
+    let places: Locations = visit.client.get("/locations", &[]).await.unwrap_or_default();
     let has_lost = store.redundancy.as_ref().is_some_and(|redundancy| redundancy.lost_versions > 0);
     let lost = if has_lost { visit.section("admin:InspectObjects", "/lost", &[]).await } else { Json::Null };
     let drive = |drive: &DriveReport| {
@@ -17,6 +20,7 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
         json!({
             "drive": drive, "healing": healing, "stage": healing.map(|healing| healing.state()),
             "is_rebuilding": drive.is_rebuilding(), "node": node.map(|node| &node.name),
+            "location": places.drives.iter().find(|place| place.drive == drive.drive),
             "place": store.place_of(drive).map(|(pool, set)| format!("Pool {}, set {}", pool.id, set.index)),
         })
     };
@@ -30,6 +34,10 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
         "store": store,
         "safety": store.safety().to_string(),
         "is_safe": store.pools_problem.is_none() && store.redundancy.as_ref().is_some_and(|redundancy| redundancy.is_full()),
+        "down": store.cluster.iter().flat_map(node_reasons).find(|it| it.word == "NodeDown").map(|it| it.message),
+        "has_no_spare_drive": store.has_no_spare_drive(),
+        "shared_disks": locations::shared_disks(&places),
+        "zones": locations::zones(&places),
         "online": store.online(),
         "drives": store.drives.iter().map(drive).collect::<Vec<_>>(),
         "pools": shown.map(pool).collect::<Vec<_>>(),

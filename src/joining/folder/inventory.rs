@@ -1,17 +1,14 @@
 //! Lists the resources in a directory, and finds out who manages their files.
-use super::git::{self, WorkTrees};
+use super::managers::{self, Managers};
 use super::{Folder, Place, name_of};
 use crate::document::Node;
 use crate::joining::documents::RuleChange;
 use crate::joining::stored::{Inventory, RULE, StoredResource};
 use crate::rule::resource::RULE_SET_KINDS;
-use crate::rule::watch_directory::read_text;
-use std::path::Path;
-
-const GIT: &str = "Git";
+use crate::rule::watch_directory::{read_text, shown};
 
 pub(super) fn read(folder: &Folder) -> Result<Inventory, String> {
-    let mut trees = WorkTrees::default();
+    let (mut managers, on_nodes) = (Managers::default(), managers::on_nodes(&folder.rules));
     let mut resources = Vec::new();
     for place in folder.places()? {
         let kind = place.node.text("kind").filter(|kind| RULE_SET_KINDS.contains(kind));
@@ -19,29 +16,24 @@ pub(super) fn read(folder: &Folder) -> Result<Inventory, String> {
         // The file may have been removed since it was read.
         let Ok(file) = place.file.canonicalize() else { continue };
         let spec = place.node.get("spec").map(Node::to_json).unwrap_or_default();
-        let manager = volume_manager(&file)
-            .or_else(|| trees.may_track(&file).then_some(GIT))
+        let manager = managers
+            .of(&file)
+            .or_else(|| Some(on_nodes.get(place.file.file_name()?.to_str()?)?))
             .or_else(|| (!is_generated(&place, kind, name, &spec)).then_some("hand"));
         resources.push(StoredResource {
             kind: kind.into(),
             name: name.into(),
             namespace: place.node.get("metadata").and_then(|it| it.text("namespace")).map(String::from),
-            place: format!("{}:{}", place.file.display(), place.line),
+            place: format!("{}:{}", shown(&place.file), place.line),
             managed_by: manager.map(String::from),
             spec,
         });
     }
     let directory = folder.rules.canonicalize().map_err(|e| format!("cannot read {}: {e}", folder.rules.display()))?;
-    Ok(Inventory { resources, managed_by: volume_manager(&directory).map(String::from) })
-}
-
-/// Returns the manager that replaces a whole directory above this canonical path at each update.
-fn volume_manager(path: &Path) -> Option<&'static str> {
-    if path.ancestors().any(git::is_synced_checkout) {
-        return Some(GIT);
-    }
-    // The kubelet updates a volume by switching this link.
-    path.ancestors().any(|directory| directory.join("..data").is_symlink()).then_some("a ConfigMap")
+    Ok(Inventory {
+        resources,
+        managed_by: managers::volume_manager(&directory).map(String::from).or_else(|| on_nodes.get("").cloned()),
+    })
 }
 
 /// Whether isthmus wrote a file. A rule must be unchanged, because it is rewritten or removed as a whole. A Site or Peer is

@@ -2,6 +2,7 @@
 //! because code that is generic over sqlx's databases needs a bound for every type that it binds.
 use super::{CatalogInfo, Catalogs, Change, Counters, Error, RowMap, Scope, StoredRow, apply};
 use crate::journal::sql::{int, uint};
+use crate::journal::stored::Writer;
 use async_trait::async_trait;
 use sqlx::migrate::Migrator;
 use sqlx::pool::PoolConnection;
@@ -16,7 +17,7 @@ use tokio::sync::{Mutex, MutexGuard};
 const ROWS_PER_STATEMENT: usize = 512;
 
 /// The catalogs of a SQLite journal.
-pub struct SqliteCatalogs(pub Arc<Mutex<SqliteConnection>>);
+pub struct SqliteCatalogs(pub Arc<Mutex<SqliteConnection>>, pub(in crate::journal) Option<Writer>);
 /// The catalogs of a PostgreSQL journal.
 pub struct PostgresCatalogs(pub PgPool);
 
@@ -29,6 +30,13 @@ impl SqliteCatalogs {
     async fn connection(&self) -> Result<MutexGuard<'_, SqliteConnection>, Error> {
         Ok(self.0.lock().await)
     }
+
+    /// Releases the connection, and returns once its writes are durable.
+    async fn finish(&self, db: MutexGuard<'_, SqliteConnection>) -> Result<(), Error> {
+        drop(db);
+        let Some(writer) = &self.1 else { return Ok(()) };
+        writer.save().await
+    }
 }
 
 impl PostgresCatalogs {
@@ -39,6 +47,10 @@ impl PostgresCatalogs {
 
     async fn connection(&self) -> Result<PoolConnection<Postgres>, Error> {
         Ok(self.0.acquire().await?)
+    }
+
+    async fn finish(&self, _db: PoolConnection<Postgres>) -> Result<(), Error> {
+        Ok(())
     }
 }
 
@@ -111,7 +123,8 @@ macro_rules! implement_catalogs {
             /// Runs a statement whose only parameter is a catalog's ID, and returns the number of rows affected.
             async fn execute(&self, sql: &'static str, catalog: i64) -> Result<u64, Error> {
                 let mut db = self.connection().await?;
-                Ok(sqlx::query(sql).bind(catalog).execute(&mut *db).await?.rows_affected())
+                let rows = sqlx::query(sql).bind(catalog).execute(&mut *db).await?.rows_affected();
+                self.finish(db).await.map(|()| rows)
             }
         }
 
@@ -129,7 +142,8 @@ macro_rules! implement_catalogs {
                 let insert = sqlx::query(sql).bind(new.id).bind(&new.store).bind(&new.bucket);
                 insert.bind(int(new.created_millis)).execute(&mut *db).await?;
                 let sql = "SELECT id, store, bucket, created_millis FROM catalog WHERE store = $1 AND bucket = $2";
-                info_of(sqlx::query_as(sql).bind(&new.store).bind(&new.bucket).fetch_one(&mut *db).await?)
+                let found = sqlx::query_as(sql).bind(&new.store).bind(&new.bucket).fetch_one(&mut *db).await?;
+                self.finish(db).await.and_then(|()| info_of(found))
             }
 
             async fn list(&self) -> Result<Vec<CatalogInfo>, Error> {
@@ -220,7 +234,7 @@ macro_rules! implement_catalogs {
                 let update = sqlx::query("UPDATE catalog SET head = $1, revision = $2 WHERE id = $3");
                 update.bind(int(counters.head)).bind(int(counters.revision)).bind(catalog).execute(&mut *tx).await?;
                 tx.commit().await?;
-                Ok(results)
+                self.finish(db).await.map(|()| results)
             }
 
             async fn notes(&self, catalog: i64) -> Result<BTreeMap<String, String>, Error> {
@@ -240,7 +254,7 @@ macro_rules! implement_catalogs {
                     None => sqlx::query(delete).bind(catalog).bind(name),
                 };
                 query.execute(&mut *db).await?;
-                Ok(())
+                self.finish(db).await
             }
 
             async fn lease(&self, catalog: i64, key: &str, holder: &str, ttl: Duration) -> Result<bool, Error> {

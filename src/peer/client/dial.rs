@@ -150,6 +150,9 @@ pub(super) struct Greeting {
     pub abilities: Abilities,
     pub release: Option<String>,
     pub pool: Option<PoolRole>,
+    pub endpoint: String,
+    /// Whether the peer announces further endpoints.
+    pub has_nodes: bool,
     /// Unix milliseconds.
     pub certificate_until: u64,
     pub round_trip: Duration,
@@ -231,6 +234,8 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         abilities: Abilities::of(&features),
         release: release_among(&features),
         pool: PoolRole::among(&features),
+        endpoint: target.endpoint.clone(),
+        has_nodes: !crate::peer::endpoints::among(&features).is_empty(),
         certificate_until: named.not_after_millis,
         round_trip: sent_at.elapsed(),
     };

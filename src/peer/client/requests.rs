@@ -19,12 +19,28 @@ impl Connection {
     /// # Errors
     /// [`Error::PeerGone`].
     pub async fn highest_epoch(&self, link: &str) -> Result<u64, Error> {
+        Ok(self.exchange_hello(vec![link.into()]).await?.epochs.get(link).copied().unwrap_or(0))
+    }
+
+    /// Returns the `host:port` that this connection goes to.
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.shared.endpoint
+    }
+
+    /// Returns the current endpoints of the peer's nodes, or nothing if it has only one.
+    pub(crate) async fn node_endpoints(&self) -> Result<Vec<String>, Error> {
+        if !self.shared.has_nodes {
+            return Ok(Vec::new());
+        }
+        Ok(crate::peer::endpoints::among(&self.exchange_hello(Vec::new()).await?.features))
+    }
+
+    async fn exchange_hello(&self, links: Vec<String>) -> Result<Hello, Error> {
         let (tell, answered) = oneshot::channel();
         let stream = self.shared.register(Waiter::Hello(tell))?;
-        let message = Message::Hello(Hello { links: vec![link.into()], ..hello() });
+        let message = Message::Hello(Hello { links, ..hello() });
         self.shared.outbox.control(&Frame { stream, message });
-        let hello = answered.await.map_err(|_| self.shared.gone())?;
-        Ok(hello.epochs.get(link).copied().unwrap_or(0))
+        answered.await.map_err(|_| self.shared.gone())
     }
 
     /// Sends a comparison request for key ranges. Returns the response and the combined size of both frames in bytes.

@@ -95,14 +95,14 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
                 let connection = Arc::new(connection.with_pool(target.clone(), identity.clone(), tasks.clone()));
                 trouble.send_replace(None);
                 standing.send_replace(Some(FarEnd::Site(connection.clone())));
-                tracing::info!(peer, endpoint = target.endpoint, "Connected.");
+                tracing::info!(peer, endpoint = connection.endpoint(), "Connected.");
                 let ended = tokio::select! {
                     () = stop.cancelled() => break,
                     ended = connection.closed() => ended,
                 };
                 standing.send_replace(None);
                 ended_at.send_replace(Some(Instant::now()));
-                tracing::warn!(peer, endpoint = target.endpoint, reason = %ended, "The connection to the peer closed; reconnecting.");
+                tracing::warn!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
                 publish(line, Failure::new(ended.cause(), ended));
             }
             Err(DialError { cause, error }) => {

@@ -129,6 +129,9 @@ fn the_explanation_of_the_store_is_shown() {
         store.redundancy.as_mut().unwrap().reason = Some("drive 0 is offline".into());
         store.redundancy_details()
     };
-    assert_eq!(explained(Some(1)), "redundancy is reduced: 1 more drive may fail instead of 2 (drive 0 is offline)");
-    assert_eq!(explained(None), "redundancy is unknown: drive 0 is offline");
+    assert_eq!(
+        explained(Some(1)),
+        "redundancy is reduced: 1 more drive may fail instead of 2 (drive 0 is offline); one more failure stops writes"
+    );
+    assert_eq!(explained(None), "redundancy is unknown: drive 0 is offline; one more failure stops writes");
 }

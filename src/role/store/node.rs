@@ -48,7 +48,8 @@ pub(in crate::role) async fn start(
     let origin = Origin::new(&settings.origin);
     let store = StoreNode::without_drives(&settings.store, Arc::new(SystemClock), origin, options).await;
     let store = store.context("cannot start the node").map_err(Configuration)?;
-    let mut store = store.reading_again(file, Arc::new(config::node_again(file, cluster.clone())));
+    let node_file = config::NodeFile::new(file, cluster.clone());
+    let mut store = store.reading_again(file, Arc::new(node_file.reloader()));
     store.limit_rates(config::rate_limits_in(file)).await;
     attach_services(&mut store, &settings.store).await.map_err(Configuration)?;
     store.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
@@ -67,6 +68,8 @@ pub(in crate::role) async fn start(
     let metrics = StoreMetrics::of(&store);
     let standby = Standby::new(store, settings.store, options);
     let node = ClusterNode::bind(standby, &settings.api, &cluster).await.map_err(|e| Configuration(e.into()))?;
+    node.set_zone(node_file.zone());
+    node.edit_pools_with(move |command| node_file.edit_pools(command).map_err(|error| format!("{error:#}")));
     let admin = match take_reserved(reserved, settings.admin_listen) {
         Some(listener) => listener,
         None => bind(settings.admin_listen, "admin").await.map_err(Configuration)?,
@@ -95,7 +98,13 @@ pub(in crate::role) async fn start(
     let running = node.run(stop);
     let serving = async move {
         let _tasks = (after_joining, console);
-        serve_until_stopped(admin, state, tokio::spawn(async { running.await.context("the node has failed") })).await
+        serve_until_stopped(
+            admin,
+            state,
+            shutdown::DEADLINE + storage_cluster::HANDOVER_WAIT_MAX,
+            tokio::spawn(async { running.await.context("the node has failed") }),
+        )
+        .await
     };
     Ok((addresses, handle, serving.boxed()))
 }

@@ -1,5 +1,5 @@
 //! Reads one file of a rules directory. Only the documents whose text has changed are parsed and validated.
-use super::read_text;
+use super::{read_text, shown};
 use crate::document::{Malformed, Node, section};
 use crate::rule::Problem;
 use crate::rule::active::Active;
@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
             Err(error) => (1, "FileUnreadable", format!("cannot be read: {error}")),
         };
         let stays = if kept.is_empty() { "" } else { "; the file's last valid resources stay active" };
-        let (document, message) = (path.display().to_string(), format!("{message}{stays}"));
+        let (document, message) = (shown(path), format!("{message}{stays}"));
         File {
             documents: kept.to_vec(),
             problems: vec![Problem { document, place: place(path, line), reason, message }],
@@ -91,7 +91,7 @@ impl<'a> Reader<'a> {
         let last_input = active.and_then(|active| active.input.clone());
         file.documents.extend(last.map(|last| Arc::new(Active::new(path, &last, last_input))));
         let document = match (kind, meta("name")) {
-            ("", _) | (_, None) => path.display().to_string(),
+            ("", _) | (_, None) => shown(path),
             (kind, Some(name)) => format!("{kind}/{}/{name}", meta("namespace").unwrap_or(NAMESPACE)),
         };
         for Finding { line, field, reason, message } in findings {
@@ -113,5 +113,5 @@ impl<'a> Reader<'a> {
 }
 
 fn place(path: &Path, line: u64) -> String {
-    format!("{}:{line}", path.display())
+    format!("{}:{line}", shown(path))
 }

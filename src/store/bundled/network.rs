@@ -5,6 +5,7 @@
 //! found". `network/line.rs` maintains the connection.
 mod audit;
 mod commands;
+mod failover;
 pub mod line;
 mod pieces;
 mod readers;
@@ -40,6 +41,7 @@ use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::identity::Identity;
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
+use storage_engine::object::locations::{self, Locations};
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
@@ -316,6 +318,10 @@ impl Store for NetworkStore {
 
     async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
         self.ask_json(activity::OPERATION, (token.to_owned(), wait.as_millis() as u64), BRIEF).await
+    }
+
+    async fn locations(&self) -> Result<Option<Locations>, Error> {
+        self.ask_json(locations::OPERATION, (), BRIEF).await
     }
 
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {

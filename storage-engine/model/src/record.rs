@@ -32,6 +32,8 @@ pub const PACKS: &str = "packed/";
 pub const POOL_MAP: &str = "pools";
 /// The prefix of the system objects that hold the replicator's journal.
 pub const JOURNAL: &str = "journal/";
+/// The prefix of each pool's spare copies of system objects. The ID of the pool and the key of the original follow.
+pub const SPARES: &str = "spare/";
 /// The [`Record::traceparent`] of a record whose last change was a move between pools, and no request.
 pub const MOVED: &str = "moved";
 /// The optional field of a [`Blob`] with the ID that it had before it was first moved.
@@ -211,13 +213,10 @@ impl Record {
     /// Whether a full drive stores the record, because it frees space or leads to more.
     pub fn may_use_reserve(&self) -> bool {
         let version = &self.version;
-        // Deleted data is only freed once it is replicated, and the replicator cannot work without its journal.
-        let is_journal = self.bucket == BucketId::SYSTEM && self.key().starts_with(JOURNAL);
-        version.purged().is_some()
-            || version.is_delete_marker()
-            || version.is_stub()
-            || self.is_pool_map()
-            || is_journal
+        // Deleted data is only freed once it is replicated, and the replicator cannot work without its journal. A full pool
+        // needs its spare copies as much as any other.
+        let is_vital = self.bucket == BucketId::SYSTEM && [JOURNAL, SPARES].iter().any(|it| self.key().starts_with(it));
+        version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map() || is_vital
     }
 
     /// Whether this attempt, once committed, replaces an earlier one because the version has left the set or returned (commit

@@ -4,8 +4,6 @@ pub(crate) mod secret;
 mod spares;
 mod turns;
 
-pub(super) use spares::SPARES;
-
 use super::pools::Sets;
 use crate::version::Origin;
 use std::sync::Arc;

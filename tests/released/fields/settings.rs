@@ -215,13 +215,14 @@ fn the_keys_of_a_replicator_mean_the_same_in_role_site() {
         compact_metrics: true}";
     let names = |map: &Json| map.as_object().expect("a map").keys().cloned().collect::<std::collections::BTreeSet<_>>();
     let dir = tempfile::tempdir().expect("create a directory");
-    let [site, replicator] = [(Role::Site, "store: {drives: [d0]}"), (Role::Replicator, "{}")].map(|(role, more)| {
-        let (file, content) = (dir.path().join("config.yaml"), merged(keys, &[more]));
-        assert_eq!(names(&content), names(&role.schema()["properties"]), "the test sets every key");
-        std::fs::write(&file, content.to_string()).expect("write the configuration");
-        let inspection = config::inspect(&file, Some(role), false).expect("read the configuration");
-        format!("{:?}", inspection.replicator.expect("it is valid"))
-    });
+    let [site, replicator] = [(Role::Site, "store: {drives: [d0]}"), (Role::Replicator, "journal_in_store: false")]
+        .map(|(role, more)| {
+            let (file, content) = (dir.path().join("config.yaml"), merged(keys, &[more]));
+            assert_eq!(names(&content), names(&role.schema()["properties"]), "the test sets every key");
+            std::fs::write(&file, content.to_string()).expect("write the configuration");
+            let inspection = config::inspect(&file, Some(role), false).expect("read the configuration");
+            format!("{:?}", inspection.replicator.expect("it is valid"))
+        });
     assert_eq!(site, replicator);
 }
 

@@ -13,7 +13,9 @@ pub fn configuration() -> String {
     let mut store = Role::Store.schema();
     let shared = remove_property(&mut site, "store");
     assert_eq!(remove_property(&mut store, "store")["properties"], shared["properties"], "the page lists it once");
-    assert_eq!(site["properties"], Role::Replicator.schema()["properties"], "the page lists these keys once");
+    let replicator = Role::Replicator.schema();
+    site["properties"]["journal_in_store"] = replicator["properties"]["journal_in_store"].clone();
+    assert_eq!(site["properties"], replicator["properties"], "the page lists these keys once");
     [
         format!("\n## Site and replicator\n{}", sections(&site, "")),
         format!("\n## The `store` section\n{}", sections(&shared, "store.")),

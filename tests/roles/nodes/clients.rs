@@ -108,6 +108,36 @@ async fn read(client: &Client, bucket: &str, key: &str) -> Bytes {
     client.get_object().bucket(bucket).key(key).send().await.unwrap().body.collect().await.unwrap().into_bytes()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn large_uploads_through_a_follower_outlast_a_handover_and_the_death_of_the_next_primary() {
+    let store = Store::start(4, json!({})).await;
+    let (client, first, body) = (store.client(0, "demo"), &store.nodes[0], pattern(9 * MIB + 999));
+    for is_killed in [false, true] {
+        let mut uploads = Vec::new();
+        for encryption in [None, Some(ServerSideEncryption::Aes256)] {
+            let key = format!("{is_killed}-{}", encryption.is_some());
+            let put = client.put_object().bucket(BUCKET).key(&key).set_server_side_encryption(encryption);
+            let request = put.presigned(PresigningConfig::expires_in(Duration::from_secs(600)).unwrap()).await.unwrap();
+            let mut upload = store.begin(request, body.len()).await;
+            upload.write_all(&body[..8 * MIB]).await.unwrap();
+            uploads.push((key, upload));
+        }
+        if is_killed {
+            store.nodes[2].kill().await;
+            until("its loss is noticed", &[first], async || answers(first, &["nodes"], 1, "n2 is down")).await;
+        } else {
+            until("the primary moves", &[first], async || answers(first, &["move-primary", "n2"], 0, "primary")).await;
+        }
+        for (key, mut upload) in uploads {
+            upload.write_all(&body[8 * MIB..]).await.unwrap();
+            read_head(&mut upload).await;
+            assert!(read(&client, BUCKET, &key).await == body, "{key}");
+        }
+    }
+    assert_eq!(client.list_object_versions().bucket(BUCKET).send().await.unwrap().versions().len(), 4);
+}
+
 /// Pauses 12 uploads and 12 downloads halfway, in a budget that has room for four whole uploads or eight downloads.
 async fn paused_transfers_leave_their_memory_to_others(nodes: usize) {
     let store = Store::start(nodes, json!({"memory_bytes": "64Mi", "connections_per_address_max": 4})).await;

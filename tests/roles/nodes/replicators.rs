@@ -1,4 +1,4 @@
-//! Runs two replicators on one PostgreSQL journal, each connected to another node.
+//! Runs two replicators on one journal, each connected to another node.
 use super::cluster::{Cluster, write};
 use super::sites::Sites;
 use crate::roles::{Process, free_ports, get, listens, until, write_site};
@@ -46,4 +46,45 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
     cluster.nodes[3].kill().await;
     acked.push(write(&at_a, "afterwards").await);
     sites.until_equal(&at_a, &standby, &acked).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_standby_takes_the_journal_in_the_store_over_and_fences_its_earlier_owner() {
+    const IN_STORE: &str = "journal_in_store: true\n";
+    let sites = Sites::start(false).await;
+    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let first = sites.start_replicator();
+    cluster.until_healthy().await;
+    let at_a = cluster.client(1).await;
+    let mut acked = vec![write(&at_a, "with-a-local-journal").await];
+    sites.until_equal(&at_a, &first, &acked).await;
+
+    // A rollout starts the new pod before it updates the one that has the journal.
+    let machine = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(sites.root.path().join("certs"), machine.path().join("certs")).unwrap();
+    let [peer, admin] = free_ports();
+    let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.peer_b).join("replicator.yaml");
+    fs::write(&file, listens(peer, admin) + IN_STORE).unwrap();
+    let second = Process::start("replicator", file);
+    second.until_logged("without journal_in_store is active").await;
+    assert_eq!(first.stop().await.code(), Some(0));
+    fs::write(first.config(), fs::read_to_string(first.config()).unwrap() + IN_STORE).unwrap();
+    first.spawn();
+    first.until_logged("This replicator is active").await;
+    second.until_status("the standby passes commands on", |report| report.is_healthy()).await;
+
+    first.signal("-STOP").await;
+    acked.push(write(&at_a, "while-it-hangs").await);
+    sites.until_equal(&at_a, &second, &acked).await;
+    first.signal("-CONT").await;
+    first.until_logged("The journal has another owner").await;
+    // The peer knows only the address of the first, which now stands by.
+    acked.push(write(&sites.at_b, "from-the-peer").await);
+    sites.until_equal(&at_a, &second, &acked).await;
+
+    cluster.move_primary(0).await;
+    tokio::join!(second.kill(), cluster.nodes[0].kill());
+    acked.push(write(&at_a, "afterwards").await);
+    sites.until_equal(&at_a, &first, &acked).await;
 }

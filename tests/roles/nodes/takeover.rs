@@ -71,7 +71,7 @@ async fn features_continue_through_handovers_and_the_death_of_the_primary() {
         acked.iter().filter(|(key, _)| key.contains("/a")).all(|(_, id)| events.contains(id))
     })
     .await;
-    sites.until_prints("status", 1, "1 of 4 nodes down (n0)").await;
+    sites.until_prints("status", 1, "n0 is down (1 of 4 nodes)").await;
     sites.until_prints("store heal-status", 1, "node n0").await;
     sites.until_prints("store consumers", 0, "events/hook").await;
 }

@@ -1,11 +1,11 @@
 //! Validates the options for a new node, and only then has its directory written.
-use super::{commands, invalid, read_yaml};
+use super::{commands, invalid, read_yaml, sharing_marker};
 use crate::cli::site::lines::Typed;
 use crate::cli::site::{self, ACCESS_KEY_VARIABLE, Args, PORTS_TRIED, SECRET_KEY_VARIABLE, again};
 use crate::rule::watch_directory;
-use crate::setup::CONFIGURATION;
 use crate::setup::node::token::NodeToken;
-use crate::setup::node::{NewNode, NewReplicator, STORE, members};
+use crate::setup::node::{NewNode, NewReplicator, NodeOptions, STORE, members};
+use crate::setup::{self, CONFIGURATION, KEYS_FILE};
 use crate::{certificate, config};
 use anyhow::{Context, Error, anyhow, bail, ensure};
 use serde_json::json;
@@ -34,8 +34,12 @@ pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(V
         settings: [("users".to_owned(), users), ("buckets".to_owned(), buckets), ("console".to_owned(), json!({}))]
             .into_iter()
             .chain(args.cluster.parity.map(|parity| ("parity".to_owned(), parity.into())))
+            .chain(args.encryption.then(|| ("encryption_keys_file".to_owned(), KEYS_FILE.into())))
             .collect(),
-        files: [("secret-key".to_owned(), secret_key)].into(),
+        files: [("secret-key".to_owned(), secret_key), sharing_marker()]
+            .into_iter()
+            .chain(args.encryption.then(|| (KEYS_FILE.to_owned(), setup::new_master_key())))
+            .collect(),
         ..NodeToken::default()
     };
     let (node, reserved) = create(args, dir, &token, 0, typed)?;
@@ -51,6 +55,7 @@ pub(super) fn join(args: &Args, dir: &Path, token: &NodeToken, typed: &Typed) ->
     let has_secret = |secret: &str| token.files.values().any(|text| text.trim() == secret.trim());
     for (option, differs) in [
         ("--name", args.name.as_ref().is_some_and(|name| *name != token.site)),
+        ("--encryption", args.encryption && !token.settings.contains_key("encryption_keys_file")),
         ("--bucket", args.bucket.iter().any(|bucket| !lists("buckets", "name", bucket))),
         (ACCESS_KEY_VARIABLE, std::env::var(ACCESS_KEY_VARIABLE).is_ok_and(|key| !lists("users", "access_key", &key))),
         (SECRET_KEY_VARIABLE, std::env::var(SECRET_KEY_VARIABLE).is_ok_and(|secret| !has_secret(&secret))),
@@ -85,6 +90,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     let own = resources.snapshot.rules.own_site(settings.replicator.site_name.as_deref());
     let site = own.map_err(|why| anyhow!("{}: {why}", settings.replicator.rules_dir.display()))?.site_id.clone();
 
+    let is_shareable = matches!(settings.replicator.journal, crate::journal::Settings::Sqlite(_));
     let mut replicator = read_yaml(&file)?;
     let store = replicator.as_object_mut().and_then(|keys| keys.remove("store")).unwrap_or_default();
     let token = NodeToken {
@@ -94,6 +100,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         drives_per_node,
         store: Some(block.store.to_string()),
         converts: true,
+        files: is_shareable.then(sharing_marker).into_iter().collect(),
         ..NodeToken::default()
     };
     let mut token = token.with_settings(dir, &store)?;
@@ -112,7 +119,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         admin_listen: probes.local_addr()?,
         host: members::host(&token.members[0]).into(),
     };
-    validate(&node)?;
+    validate(&node, None)?;
     node.convert(&replicator)?;
     Ok((vec![probes], commands::for_others(args, &node, all)?))
 }
@@ -152,16 +159,20 @@ fn create<'a>(
     let console = token.settings.get("console").is_some_and(|section| section.is_object()).then_some(console);
     let console_listen = console.as_ref().map(TcpListener::local_addr).transpose()?;
     let node = NewNode { dir, token, position, drives, s3_listen, console_listen, admin_listen, host };
-    validate(&node)?;
-    let is_first = token.members.first() == Some(member);
-    node.write(is_first.then_some(replicator))?;
-    let mut reserved = if is_first { vec![s3, probes, peer, admin] } else { vec![s3, probes] };
+    let zone = args.cluster.zone.as_deref();
+    validate(&node, zone)?;
+    // A site that an earlier release runs has its replicator on the first node alone.
+    let is_shared = token.files.contains_key(&sharing_marker().0);
+    let creates_site = if is_shared { !args.cluster.nodes.is_empty() } else { token.members.first() == Some(member) };
+    let replicator = (is_shared || creates_site).then_some(replicator);
+    let mut reserved = if replicator.is_some() { vec![s3, probes, peer, admin] } else { vec![s3, probes] };
+    node.write_with(NodeOptions { replicator, creates_site, zone })?;
     reserved.extend(console);
     Ok((node, reserved))
 }
 
-fn validate(node: &NewNode<'_>) -> anyhow::Result<()> {
-    let Err(problems) = config::store_text(&node.dir.join(STORE), &node.configuration()?) else { return Ok(()) };
+fn validate(node: &NewNode<'_>, zone: Option<&str>) -> anyhow::Result<()> {
+    let Err(problems) = config::store_text(&node.dir.join(STORE), &node.configuration_in(zone)?) else { return Ok(()) };
     bail!("{}", problems.iter().map(site::in_words_of_options).collect::<Vec<_>>().join("; "))
 }
 

@@ -170,12 +170,21 @@ pub fn abandon_obstacle(nodes: &Nodes, lost: &[PoolId]) -> Option<String> {
     let (given_up, kept): (Vec<_>, Vec<_>) =
         stages.all_in(PoolStage::Attached).into_iter().partition(|id| lost.contains(id));
     let own = nodes.topology.pool_with(nodes.own);
+    let is_only_cut_off = |(node, _): &(usize, _)| {
+        let pool = nodes.topology.pool_with(*node).id;
+        let is_seen = nodes.up().any(|(_, other)| other.pools.contains(&pool) && !other.unreachable.contains(node));
+        given_up.contains(&pool) && nodes.state(*node).is_none() && is_seen
+    };
     Some(if nodes.own().group.is_none() {
         "this node has not found its store yet".into()
     } else if let Some(id) = lost.iter().find(|id| stages.of(**id).is_none()) {
         format!("the store has never used a pool {id}")
     } else if let Some(id) = given_up.iter().find(|id| has(**id, |quorum| quorum.k)) {
         format!("pool {id} has enough drives to be read; replace its lost nodes and drives, or drain it")
+    } else if let Some((_, member)) = nodes.topology.members().find(is_only_cut_off) {
+        format!("other nodes still reach {}; check the network of this node", member.name)
+    } else if nodes.serving().any(|(_, state)| state.release != nodes.own().release) {
+        "the nodes run different releases; finish the upgrade first".into()
     } else if kept.is_empty() {
         "no other pool holds data, so nothing would be left".into()
     } else if let Some(id) = kept.iter().find(|id| !has(**id, |quorum| quorum.write())) {

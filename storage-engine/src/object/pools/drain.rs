@@ -10,7 +10,7 @@ use crate::object::set::ErasureSet;
 use crate::object::set::scan::Depth;
 use crate::object::{Bucket, Error, Objects};
 use crate::quorum::doubt::InDoubt;
-use crate::record::{BucketId, POOL_MAP, Record};
+use crate::record::{BucketId, Record};
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -144,7 +144,7 @@ impl<'a> Pass<'a> {
         while !self.is_cancelled() {
             let scan = set.scan_with(id, "", after.as_deref(), PAGE_KEYS, Depth::All, InDoubt::Fail).await?;
             let source = Source { set, bucket, floors: store.feed.floors(id).await? };
-            let keys = scan.keys.iter().filter(|found| bucket.is_some() || found.key != POOL_MAP);
+            let keys = scan.keys.iter().filter(|found| !found.records.iter().any(super::relocate::stays_in_set));
             let moves: Vec<_> = keys.map(|found| self.drain_key(&source, &found.records).boxed()).collect();
             let (begun, before) = (Instant::now(), requests());
             let mut moves = stream::iter(moves).buffer_unordered(KEYS_AT_ONCE).boxed();

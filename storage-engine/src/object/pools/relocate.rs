@@ -9,9 +9,8 @@ use crate::object::set::across::Elsewhere;
 use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::BlobSet;
 use crate::object::set::union::{merge_version, rank};
-use crate::object::system::SPARES;
 use crate::quorum::participant::{has_no_components, later_components};
-use crate::record::{BucketId, MOVED, POOL_MAP, Record};
+use crate::record::{BucketId, MOVED, POOL_MAP, Record, SPARES};
 use crate::version::{Version, VersionId, merge};
 use futures::future::try_join_all;
 use std::sync::{Arc, OnceLock};
@@ -106,7 +105,7 @@ impl<'a> VersionAt<'a> {
 }
 
 /// Whether this is a copy that every set or pool keeps for itself.
-fn stays_in_set(record: &Record) -> bool {
+pub(super) fn stays_in_set(record: &Record) -> bool {
     record.bucket == BucketId::SYSTEM && (record.key() == POOL_MAP || record.key().starts_with(SPARES))
 }
 

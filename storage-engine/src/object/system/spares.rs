@@ -7,15 +7,13 @@ use super::document::{DocumentContent, SystemDocument, birth};
 use crate::object::Error;
 use crate::object::set::ErasureSet;
 use crate::object::set::ballot::{NewId, RecordDraft};
-use crate::record::BucketId;
+use crate::record::{BucketId, SPARES};
 use crate::version::{Order, Version};
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The prefix of the copies. The ID of their pool and the key of the original follow.
-pub(in crate::object) const SPARES: &str = "spare/";
 /// The prefixes of the system objects that are copied. Each comes after those that it refers to.
 const ESSENTIAL: [&str; 6] =
     ["master-key/", "account-pages/", "accounts", "deciding-site/", "bucket-document/", "bucket/"];
@@ -57,18 +55,19 @@ impl SystemObjects {
         }
         // Copies that are no longer updated must go, or they could bring back what is deleted later.
         let mut originals = Vec::new();
-        for prefix in if sets.len() > 1 { &ESSENTIAL[..] } else { &[] } {
-            originals.push(self.documents(prefix).await?);
+        // What a record refers to is read after it, and written before it.
+        for prefix in if sets.len() > 1 { &ESSENTIAL[..] } else { &[] }.iter().rev() {
+            originals.insert(0, self.documents(prefix).await?);
         }
         let mut outcome = Ok(());
         for set in &sets {
-            match self.update_spares_in(set, &originals).await {
-                // A full pool gets its copies with the next change.
-                Ok(()) | Err(Error::Full) => {}
-                failed => outcome = failed,
-            }
+            outcome = outcome.and(self.update_spares_in(set, &originals).await);
         }
-        outcome.map(|()| *copied() = state)
+        match outcome {
+            // A full store must be able to add a pool. The next pass tries again.
+            Err(Error::Full) => Ok(()),
+            outcome => outcome.map(|()| *copied() = state),
+        }
     }
 
     async fn update_spares_in(&self, set: &ErasureSet, originals: &[Vec<SystemDocument>]) -> Result<(), Error> {
@@ -101,7 +100,7 @@ impl SystemObjects {
         Ok(())
     }
 
-    /// Writes each system object of which the remaining pools have only a copy. Nothing else may use the store meanwhile.
+    /// Writes each system object whose copy is the latest that the remaining pools have. Nothing else may use the store meanwhile.
     pub(in crate::object) async fn restore_from_spares(&self) -> Result<(), Error> {
         let mut newest: BTreeMap<String, SystemDocument> = BTreeMap::new();
         for set in self.first_sets().await? {
@@ -114,8 +113,11 @@ impl SystemObjects {
             }
         }
         for (key, copy) in newest {
-            // A delete marker is live too, so a deleted bucket does not return.
-            if !self.sets.read_key(BucketId::SYSTEM, &key).await?.iter().any(|record| record.version.is_live()) {
+            // A later record may be a delete marker. An earlier one may have been replaced in the lost pool.
+            let records = self.sets.read_key(BucketId::SYSTEM, &key).await?;
+            let mut births =
+                records.iter().filter(|it| it.version.is_live()).filter_map(|it| it.version.birth.as_ref());
+            if !births.any(|birth| birth.order > copy.order || birth.metadata == copy.content.fields) {
                 self.put_document(&key, &copy.content).await?;
             }
         }

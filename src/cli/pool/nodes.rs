@@ -1,0 +1,223 @@
+//! Adds and removes a pool of nodes. Each running node changes its own configuration, and applies it without a restart.
+use super::file::ConfigFile;
+use super::{POLL_INTERVAL, StoreArgs, list};
+use crate::cli::output;
+use crate::cli::site::lines::quoted;
+use crate::cli::site::node::{TOKEN_VARIABLE, current_token};
+use crate::cli::socket::{self, Error};
+use crate::cli::status::FRESH_STATUS;
+use crate::report::SiteReport;
+use crate::setup::node::members;
+use crate::{config, exit, setup};
+use anyhow::anyhow;
+use std::path::Path;
+use std::time::Duration;
+use storage_cluster::admin::{self, Command, CommandError, PoolCommand};
+use storage_cluster::{ClusterSettings, Member, PoolSettings};
+use storage_engine::identity::IdentityFiles;
+use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
+use storage_engine::object::pools::{PoolId, SetId};
+use tokio::time::{Instant, sleep};
+
+/// How long a pool may take to leave. The primary first waits for running uploads.
+const LEAVE_WAIT_MAX: Duration = Duration::from_secs(150);
+
+/// The node whose configuration file the command uses.
+pub(super) struct Node {
+    pub cluster: ClusterSettings,
+    address: String,
+    files: IdentityFiles,
+}
+
+fn failed(error: CommandError) -> Error {
+    match error {
+        CommandError::Unreachable { .. } => Error::Unknown(error.into()),
+        other => Error::Refused(other.to_string()),
+    }
+}
+
+fn is_in(node: &NodeReport, pool: PoolId) -> bool {
+    node.pool.unwrap_or(SetId::FIRST.pool) == pool
+}
+
+impl Node {
+    /// Returns `None` unless the file is that of a node.
+    pub fn of(file: &ConfigFile) -> Option<Node> {
+        let settings = config::store_text(&file.path, &file.text).ok()?;
+        let cluster = settings.cluster?;
+        Some(Node { address: cluster.own_member()?.address.clone(), cluster, files: settings.api.files })
+    }
+
+    async fn report(&self) -> Result<ClusterReport, Error> {
+        admin::send(&self.address, self.files.clone(), Command::Status).await.map_err(failed)
+    }
+
+    pub async fn send(&self, command: PoolCommand) -> Result<ClusterReport, Error> {
+        admin::send_for_pools(&self.address, self.files.clone(), command).await.map_err(failed)
+    }
+
+    /// Sends a command about the pool `id` to the nodes of all other pools.
+    async fn send_to_others(&self, id: PoolId, command: PoolCommand) -> anyhow::Result<()> {
+        let report = admin::send(&self.address, self.files.clone(), Command::Status).await?;
+        let mut failures = Vec::new();
+        for node in report.nodes.iter().filter(|node| node.role != NodeRole::Removed && !is_in(node, id)) {
+            let sent = admin::send_for_pools(&node.address, self.files.clone(), command.clone()).await;
+            failures.extend(sent.err().map(|error| format!("{}: {error}", node.name)));
+        }
+        anyhow::ensure!(failures.is_empty(), crate::words::some_of(&failures, "; "));
+        Ok(())
+    }
+
+    /// Deletes a pool that was never attached from the configuration of all nodes.
+    pub async fn withdraw(&self, id: PoolId) -> Result<(), Error> {
+        self.send_to_others(id, PoolCommand::Forget(id)).await.map_err(Error::Unknown)
+    }
+
+    /// Waits until nothing depends on the nodes of a removed pool, and has the others forget it. Returns what to do next.
+    pub async fn release(&self, id: PoolId) -> Result<String, Error> {
+        let begun = Instant::now();
+        while self.report().await?.nodes.iter().any(|node| is_in(node, id) && node.role != NodeRole::Removed) {
+            if begun.elapsed() > LEAVE_WAIT_MAX {
+                return Err(Error::Unknown(anyhow!(
+                    "the nodes of pool {id} are still needed; see `isthmus store nodes`"
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(match self.send_to_others(id, PoolCommand::Forget(id)).await {
+            Ok(()) => "its nodes can be switched off, and the others no longer have it in their configuration".into(),
+            Err(why) => format!("its nodes can be switched off. Some others still list it, which does no harm: {why}"),
+        })
+    }
+}
+
+/// Waits until another pool elects the primary. A caller who may not see the nodes does not wait.
+pub(super) async fn until_primary_leaves(site: &Path, id: PoolId) -> Result<(), Error> {
+    let begun = Instant::now();
+    while begun.elapsed() < LEAVE_WAIT_MAX {
+        let cluster = match socket::ask::<SiteReport>(site, hyper::Method::GET, FRESH_STATUS).await {
+            Err(Error::Refused(_)) => return Ok(()),
+            answer => answer.ok().and_then(|report| report.store?.cluster),
+        };
+        if cluster.iter().flat_map(|it| &it.nodes).any(|node| node.role == NodeRole::Primary && !is_in(node, id)) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(Error::Unknown(anyhow!("pool {id} is drained, but no other pool has a primary yet; see `isthmus store nodes`")))
+}
+
+/// Adds a pool with these nodes, each of which has these drives, and prints the commands that start them.
+pub(super) async fn add(
+    store: &StoreArgs,
+    site: &Path,
+    addresses: &[String],
+    drives: &[String],
+    parity: Option<u8>,
+) -> Result<u8, Error> {
+    let file = store.file(site)?;
+    let Some((node, file)) = file.as_ref().and_then(|file| Some((Node::of(file)?, file))) else {
+        return Err(Error::Refused(
+            "--nodes needs the store.yaml of a running node; run the command on one, with --config FILE".into(),
+        ));
+    };
+    let members = members::parse(addresses).map_err(|error| Error::Refused(format!("--nodes: {error:#}")))?;
+    let drives_per_node = crate::cli::site::expand_drives(drives).map_err(Error::Refused)?.len().max(1);
+    let used = list(site).await?.pools.iter().map(|pool| pool.id).max();
+    let report = node.report().await?;
+    let pool = define(&node.cluster, &report, used, PoolSettings { id: 0, members, drives_per_node, parity })?;
+    let id = pool.id;
+    if let Some(down) =
+        report.nodes.iter().find(|node| matches!(node.role, NodeRole::Down | NodeRole::Refused) && !is_in(node, id))
+    {
+        return Err(Error::Refused(format!(
+            "{} is {}; all nodes must be up to add a pool",
+            down.name,
+            down.role.name()
+        )));
+    }
+    let mut intended = node.cluster.clone();
+    intended.pools.extend(Some(pool.clone()).filter(|pool| !node.cluster.pools.contains(pool)));
+    intended
+        .check(file.settings.drives.len(), file.settings.parity)
+        .map_err(|error| Error::Refused(error.to_string()))?;
+    // With the pool in this node's file, repeating the command continues with the same one.
+    node.send(PoolCommand::Add(pool.clone())).await?;
+    node.send_to_others(id, PoolCommand::Add(pool.clone())).await.map_err(|why| {
+        Error::Unknown(anyhow!(
+            "{why}. Repeat the command once all nodes run this release and can write their configuration"
+        ))
+    })?;
+    let commands = start_commands(file, &pool, drives).map_err(Error::Unknown)?;
+    if store.output.is_data() {
+        output::data(
+            store.output,
+            &serde_json::json!({ "configured": id, "members": pool.members, "commands": commands }),
+        );
+        return Ok(exit::OK);
+    }
+    say!("CONFIGURED  all nodes list pool {id}, which takes objects once its own nodes have started");
+    for (member, command) in pool.members.iter().zip(&commands) {
+        say!("\nOn {}, run:\n  {command}", members::host(member));
+    }
+    if commands.is_empty() {
+        let names = Vec::from_iter(pool.members.iter().map(|member| member.name.as_str())).join(", ");
+        say!("\nStart {names} with a copy of {}, in which you set store.drives and cluster.node.", file.path.display());
+    }
+    Ok(exit::OK)
+}
+
+/// Gives a new pool its ID and the names of its nodes, or returns the entry that an earlier run has made.
+fn define(
+    cluster: &ClusterSettings,
+    report: &ClusterReport,
+    used: Option<PoolId>,
+    mut pool: PoolSettings,
+) -> Result<PoolSettings, Error> {
+    let shape = |pool: &PoolSettings| {
+        (Vec::from_iter(pool.members.iter().map(|it| it.address.clone())), pool.drives_per_node, pool.parity)
+    };
+    if let Some(same) = cluster.pools.iter().find(|other| shape(other) == shape(&pool)) {
+        return Ok(same.clone());
+    }
+    if let Some(PoolSettings { id, .. }) = cluster.pools.iter().find(|other| Some(other.id) > used) {
+        return Err(Error::Refused(format!(
+            "pool {id} still waits for its nodes; start them, or run `isthmus store pool remove {id}`"
+        )));
+    }
+    pool.id =
+        used.unwrap_or(1).checked_add(1).ok_or_else(|| Error::Refused("the store has used all pool IDs".into()))?;
+    let numbers = report.nodes.iter().filter_map(|node| node.name.strip_prefix("node")?.parse::<u32>().ok());
+    let last = numbers.map(u64::from).fold(report.nodes.len() as u64, u64::max);
+    (last + 1..).zip(&mut pool.members).for_each(|(number, member)| member.name = format!("node{number}"));
+    Ok(pool)
+}
+
+/// Returns the command for each new node, or nothing if the configuration was written by hand.
+fn start_commands(file: &ConfigFile, pool: &PoolSettings, drives: &[String]) -> anyhow::Result<Vec<String>> {
+    if !setup::node::exists(file.dir()) {
+        return Ok(Vec::new());
+    }
+    let (token, s3) = (current_token(file.dir())?, file.settings.s3_listen);
+    let command = |member: &Member| {
+        // Nodes that share a machine get their own paths and ports.
+        let is_shared = members::is_here(member)
+            || pool.members.iter().any(|it| it != member && members::host(it) == members::host(member));
+        let own = |path: &str| {
+            quoted(&if is_shared { format!("{}-{}", path.trim_end_matches('/'), member.name) } else { path.into() })
+        };
+        let dir = own(&file.dir().components().as_path().display().to_string());
+        let mut command = format!("{TOKEN_VARIABLE}={token} isthmus site {dir} --node {}", member.name);
+        if !drives.is_empty() {
+            command += &format!(" --drives {}", Vec::from_iter(drives.iter().map(|pattern| own(pattern))).join(" "));
+        }
+        let ip = if s3.ip().is_loopback() || s3.ip().is_unspecified() {
+            s3.ip()
+        } else {
+            members::listen_address(member).ip()
+        };
+        let listen = std::net::SocketAddr::new(ip, if is_shared { 0 } else { s3.port() });
+        format!("{command} --listen {}", quoted(&listen.to_string()))
+    };
+    Ok(pool.members.iter().map(command).collect())
+}
