@@ -24,6 +24,11 @@ case "${1:-}" in
     MODULE=measure
     : "${ISTHMUS_BINARY:?set it to the path of an optimised isthmus binary}"
     ;;
+  site)
+    shift
+    MODULE=sites
+    : "${ISTHMUS_BINARY:?set it to the path of an optimised isthmus binary}"
+    ;;
   *)
     MODULE=failures
     [ -n "${ISTHMUS_BINARY:-}" ] || cargo build --locked

@@ -53,6 +53,7 @@ ALL = [
     Scenario(admin.nodes_console, four_nodes=True, allows_ha=True),
     Scenario(metrics.nodes_monitoring, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_primary_loss, four_nodes=True, allows_ha=True),
+    Scenario(nodes.nodes_standby, four_nodes=True),
     Scenario(nodes.nodes_drain, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_rollout, four_nodes=True, allows_ha=True),
     Scenario(nodes.nodes_volumes_lost, four_nodes=True, allows_ha=True),

@@ -1,6 +1,7 @@
 """Disrupts a store on four nodes, which must keep serving and replicating."""
 
 import json
+import re
 import time
 import uuid
 from contextlib import ExitStack
@@ -76,6 +77,19 @@ def nodes_primary_loss(mesh: Mesh) -> None:
     """Kill the primary's worker under load. S3 and replication must continue without it."""
     _, node = primary_on_own_worker(mesh.sites[0])
     lose_node(mesh, node)
+
+
+def nodes_standby(mesh: Mesh) -> None:
+    """Kill the active replicator's worker under load. The standby must take over, without PostgreSQL."""
+    site = mesh.sites[0]
+    workers = placement(site, "replicator")
+    expect(len(set(workers.values())) == 2, f"the replicators run on {workers}")
+    pod = next(pod for pod, node in workers.items() if node != site.cluster.control_plane)
+    site.kube.delete("pod", *(workers.keys() - {pod}))
+    site.wait_healthy()
+    roles = re.findall("This replicator (is active|stands by)", site.kube.kubectl("logs", pod))
+    expect(roles[-1] == "is active", f"{pod} has not taken over from the deleted pod")
+    lose_node(mesh, workers[pod])
 
 
 def nodes_replicator_loss(mesh: Mesh) -> None:

@@ -9,7 +9,7 @@ from harness.faults import crash
 from harness.kube import Json
 from harness.mesh import Mesh
 from harness.paths import REPOSITORY
-from harness.site import REPLICATOR_POD, Options, Site, selector
+from harness.site import Options, Site, selector
 
 from .nodes import LARGE_BYTES, note, placement, primary
 
@@ -100,7 +100,8 @@ def retire_pool(mesh: Mesh, site: Site) -> None:
 
 def resyncs(mesh: Mesh) -> set[str]:
     """Returns the log lines in which a replicator reports lost data or a lost position in the change feed."""
-    lines = (line for site in mesh.sites for line in site.kube.kubectl("logs", REPLICATOR_POD).splitlines())
+    logs = (site.kube.kubectl("logs", selector("replicator"), "--tail=-1") for site in mesh.sites)
+    lines = (line for text in logs for line in text.splitlines())
     return {line for line in lines if "comparing all keys" in line or "has lost data" in line}
 
 

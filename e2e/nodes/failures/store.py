@@ -69,7 +69,8 @@ class Node:
 
     def spawn(self, *command: str | Path) -> None:
         with self.data.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen(["ip", "netns", "exec", self.name, *command], stdout=log, stderr=log)
+            # Unlike `ip netns exec`, this does not keep the disks of other nodes mounted.
+            self.process = subprocess.Popen(["nsenter", f"--net=/run/netns/{self.name}", *command], stdout=log, stderr=log)
 
     def update_peak_mib(self) -> int:
         if self.process and self.process.poll() is None:
@@ -106,13 +107,17 @@ class Node:
             return False
 
 
+def create_bridge() -> None:
+    is_private = os.getpid() == 1 and len(socket.if_nameindex()) == 1
+    expect(is_private, "the harness needs private namespaces; start it with `just nodes`")
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+    run("ip", "link", "add", "name", "br0", "address", "02:00:00:00:00:fe", "up", "type", "bridge")
+    run("ip", "address", "add", "192.0.2.254/24", "dev", "br0")
+
+
 class Store:
     def __init__(self) -> None:
-        is_private = os.getpid() == 1 and len(socket.if_nameindex()) == 1
-        expect(is_private, "the harness needs private namespaces; start it with `just nodes`")
-        run("mount", "-t", "tmpfs", "tmpfs", "/run")
-        run("ip", "link", "add", "name", "br0", "address", "02:00:00:00:00:fe", "up", "type", "bridge")
-        run("ip", "address", "add", "192.0.2.254/24", "dev", "br0")
+        create_bridge()
         self.nodes = [Node(number) for number in range(1, 5)]
 
     def create(self, directory: Path) -> None:

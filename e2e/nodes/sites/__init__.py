@@ -1,0 +1,1 @@
+"""Runs a whole site on four machines, with a peer, through failures and restarts."""
