@@ -48,12 +48,9 @@ spec:
           {{- include "isthmus.container" . | nindent 10 }}
           args: [replicator, --config, /etc/isthmus/replicator.yaml]
           workingDir: /run/isthmus
-          {{- if or $hasStandby .Values.replicator.extraEnv }}
-          env:
-            {{- if $hasStandby }}
-            - {name: ISTHMUS_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-            {{- end }}
-            {{- include "isthmus.items" .Values.replicator.extraEnv | indent 12 }}
+          {{- $address := dict "name" "ISTHMUS_POD_IP" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.podIP")) }}
+          {{- with prepend (.Values.replicator.extraEnv | default list) (and $hasStandby $address) | compact }}
+          env: {{ toJson . }}
           {{- end }}
           ports:
             - {name: peers, containerPort: 8443}

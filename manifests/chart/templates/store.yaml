@@ -35,12 +35,9 @@ spec:
         - name: store
           {{- include "isthmus.container" $ | nindent 10 }}
           args: [store, --config, /etc/isthmus/store.yaml, --create-drive-directories, --wait-for-replicator]
-          {{- if or $hasNodes $.Values.store.extraEnv }}
-          env:
-            {{- if $hasNodes }}
-            - {name: ISTHMUS_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-            {{- end }}
-            {{- include "isthmus.items" $.Values.store.extraEnv | indent 12 }}
+          {{- $zone := dict "name" "ISTHMUS_ZONE" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.labels['topology.kubernetes.io/zone']")) }}
+          {{- with prepend ($.Values.store.extraEnv | default list) (and $hasNodes $zone) | compact }}
+          env: {{ toJson . }}
           {{- end }}
           ports:
             - {name: s3, containerPort: 9000}

@@ -42,7 +42,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
         second.client().delete_object().bucket("photos").key(key).send().await.unwrap();
         until_link(&node3, |link| link.braked_versions > 0 || key == "k1").await;
     }
-    succeeds(dir, "suspend photos-to-ams --socket 4").await;
+    succeeds(dir, "suspend --peer ams --socket 4").await;
     put(&third, "k3").await;
 
     process::kill(first.process).await;
@@ -56,7 +56,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
         prints(dir, &format!("status --socket {node}"), &["node1 is down"]).await;
         prints(dir, &format!("store heal-status --config {node}"), &["node1 is down", "fra-node3/drives"]).await;
     }
-    succeeds(dir, "resume photos-to-ams --socket 2").await;
+    succeeds(dir, "resume --peer ams --socket 2").await;
     assert_eq!(arrives(&ams.client(), "k3").await, b"k3");
     until_link(&node3, |link| link.parked_versions > 0 && link.braked_versions > 0).await;
     assert_eq!(arrives(&ams.client(), "k2").await, b"k2");
