@@ -70,7 +70,9 @@ class Node:
     def spawn(self, *command: str | Path) -> None:
         with self.data.with_suffix(".log").open("ab") as log:
             # Unlike `ip netns exec`, this does not keep the disks of other nodes mounted.
-            self.process = subprocess.Popen(["nsenter", f"--net=/run/netns/{self.name}", *command], stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                ["nsenter", f"--net=/run/netns/{self.name}", *command], stdout=log, stderr=log
+            )
 
     def update_peak_mib(self) -> int:
         if self.process and self.process.poll() is None:

@@ -112,7 +112,8 @@ class Site:
             wait("replication resumes", probe, 90, 0.05)
             return time.monotonic() - since
 
-        return parallel(seconds, [partial(self.write, node), partial(node.get, REPLICATED, key)])
+        probes: list[Callable[[], object]] = [partial(self.write, node), partial(node.get, REPLICATED, key)]
+        return parallel(seconds, probes)
 
     def _verify(self) -> None:
         self.wait_healthy()

@@ -15,6 +15,9 @@ pub type PoolId = u8;
 /// The most erasure sets in a pool.
 pub const SETS_MAX: usize = 32;
 
+/// Stands for the abandoned pools among the retired ones of a cursor.
+pub(crate) const ABANDONED: PoolId = 0;
+
 const OTHER_SETS: u32 = 32;
 const RETIRED: u32 = 33;
 const FIRST_ROUNDS: u32 = 34;
@@ -159,7 +162,10 @@ impl Cursor {
         self.with(mark, |here, mark| {
             let has_lost =
                 |(at, mark): &(Option<Position>, _)| at.as_ref().map_or(!here.is_partial, |at| at.has_lost(mark));
-            Some(here.beside(&mark)?.iter().any(has_lost))
+            // The mark may be older than the abandoned pool, and so have no position in it.
+            let has_abandoned =
+                here.retired.contains(&ABANDONED) && !mark.retired.contains(&ABANDONED) && !mark.is_partial;
+            Some(has_abandoned || here.beside(&mark)?.iter().any(has_lost))
         })
     }
 }

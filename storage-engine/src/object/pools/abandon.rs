@@ -27,7 +27,7 @@ impl PoolMap {
 impl Objects {
     /// Removes pools without moving their data. They must not be attached, and nothing else may use the store meanwhile.
     ///
-    /// Every earlier position in the change feed becomes invalid, which makes the replicator resync the site.
+    /// The end of the change feed then shows a loss of data, which makes the replicator resync the site.
     pub(crate) async fn abandon_pools(&self, lost: &[PoolId]) -> Result<(), Error> {
         let sets = &self.0.sets;
         let before = sets.load().await?.map.clone();

@@ -1,6 +1,7 @@
 //! [`View`]: the pool map together with the sets that this process has. Each operation uses one view throughout.
 use super::map::{PoolEntry, PoolMap};
 use super::{KeyHash, Pool, PoolId, PoolState, SetId};
+use crate::feed::sets::ABANDONED;
 use crate::object::Error;
 use crate::object::set::ErasureSet;
 use crate::record::{BucketId, COLD_COPIES};
@@ -57,10 +58,9 @@ impl View {
         self.state(set.id.pool) == Some(PoolState::Active)
     }
 
-    /// Returns the pools that a cursor may leave out. A lost pool is not among them, because its changes were not moved. The
-    /// ID 0 stands in for it, and tells readers that the store has had several pools.
+    /// Returns the pools that a cursor may leave out. A lost pool is not among them, because its changes were not moved.
     pub(crate) fn passed_pools(&self) -> impl Iterator<Item = PoolId> {
-        self.retired().map(|id| if self.entry(id).is_some_and(|pool| pool.is_lost) { 0 } else { id })
+        self.retired().map(|id| if self.entry(id).is_some_and(|pool| pool.is_lost) { ABANDONED } else { id })
     }
 
     /// Returns the pools that were drained or abandoned.
