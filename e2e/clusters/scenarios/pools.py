@@ -66,7 +66,8 @@ def add_pool(mesh: Mesh, site: Site) -> None:
     # These are the values of the installation, which lack the new pool.
     expect_refusal(lambda: installer.apply(site), "pools.2 is missing")
     budgets = [budget["status"]["expectedPods"] for budget in site.kube.items("pdb")]
-    expect(sum(budgets) == len(site.pods("store")) + 1, f"the budgets cover {budgets} pods, not each pod once")
+    pods = site.pods("store") + site.pods("replicator")
+    expect(sum(budgets) == len(pods), f"the budgets cover {budgets} pods, not each pod once")
 
 
 def drain_with_crash(mesh: Mesh, site: Site) -> None:

@@ -97,6 +97,11 @@ class Machine(Node):
         except OSError:
             return False
 
+    def create_versioned(self, bucket: str) -> bool:
+        with translated_errors():
+            self.client.create_bucket(Bucket=bucket)
+            return bool(self.client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"}))
+
     def put(self, bucket: str, key: str, body: bytes) -> bool:
         with translated_errors():
             return bool(self.client.put_object(Bucket=bucket, Key=key, Body=body))

@@ -1,6 +1,8 @@
 """The failures of a whole site. Each fails on a wrong result, and prints its timings."""
 
+import json
 import random
+import re
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -54,6 +56,24 @@ def loss(site: Site) -> None:
         for node in site.nodes:
             site.lead(node)
             lose(site, node)
+
+
+def buckets(site: Site) -> None:
+    """Loses the primary of a site with a thousand more replicated buckets."""
+    first, names = site.nodes[0], [f"team-{number}" for number in range(1000)]
+    parallel(lambda name: [machine.create_versioned(name) for machine in (first, site.peer)], names)
+    grants = site.peer.home / "rules/peer-fra.yaml"
+    grants.write_text(re.sub(r"( *- ){bucket: .*\n", r"\g<0>\1{bucket: team-*}\n", grants.read_text()))
+    rule = (first.home / f"rules/{REPLICATED}-to-ams.yaml").read_text().split("  synchronous")[0]
+    for name in names:
+        (first.home / f"rules/{name}.yaml").write_text(rule.replace(REPLICATED, name))
+    wait("all links run", lambda: len(json.loads(first.isthmus("status", "-o", "json"))["links"]) > len(names))
+    with site.load():
+        site.lead(first)
+        lose(site, first)
+    parallel(lambda name: first.put(name, "key", name.encode()), names)
+    for name in names:
+        wait(f"{name} replicates", partial(site.peer.get, name, "key"), 30, 0.2)
 
 
 def power(site: Site) -> None:
@@ -174,4 +194,4 @@ def upgrade(site: Site) -> None:
         lose(site, first)
 
 
-ALL: dict[str, Callable[[Site], None]] = {run.__name__: run for run in (loss, power, slow, restart, upgrade)}
+ALL: dict[str, Callable[[Site], None]] = {run.__name__: run for run in (loss, buckets, power, slow, restart, upgrade)}
