@@ -17,7 +17,7 @@ from harness.expect import expect, log, wait
 from harness.process import parallel
 
 from .machine import Machine
-from .site import LOCAL, Site
+from .site import LOCAL, REPLICATED, Site
 
 MIB = 1 << 20
 UPLOAD_SECONDS = 60
