@@ -115,7 +115,7 @@ def upload(node: Machine, body: bytes, seconds: float = 0) -> str:
     return key
 
 
-def upload_rate(node: Machine, count: int = 10) -> float:
+def upload_rate(node: Machine, count: int = 40) -> float:
     body, started = bytes(16 * MIB), time.monotonic()
     for _ in range(count):
         upload(node, body)
