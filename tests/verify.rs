@@ -402,7 +402,7 @@ async fn what_is_under_way_is_no_difference_and_what_the_peer_added_neither() {
 }
 
 /// Changes of every kind on few keys, until told to stop.
-async fn keep_writing(fra: Objects, stop: CancellationToken) -> u64 {
+async fn keep_writing(fra: Objects, stop: CancellationToken, rounds: tokio::sync::watch::Sender<u64>) {
     let mut round = 0u64;
     while !stop.is_cancelled() {
         let key = format!("busy/{}", round % 7);
@@ -415,10 +415,10 @@ async fn keep_writing(fra: Objects, stop: CancellationToken) -> u64 {
             fra.delete(BUCKET, &key, Some(version.id), Conditions::default(), false).await.unwrap();
         }
         round += 1;
+        rounds.send_replace(round);
         // As much as the link can follow on one busy core.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    round
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -426,13 +426,15 @@ async fn under_load_what_is_under_way_is_never_a_difference() {
     let world = World::with(Setup::default()).await;
     world.shows("the link starts", |link| link.state == "live").await;
     let stop = CancellationToken::new();
-    let writing = tokio::spawn(keep_writing(world.fra.clone(), stop.clone()));
-    for _ in 0..5 {
+    let (count, rounds) = tokio::sync::watch::channel(0);
+    let writing = tokio::spawn(keep_writing(world.fra.clone(), stop.clone(), count));
+    // On a busy machine, five comparisons can end before any key is written twice.
+    for _ in (0..).take_while(|done| *done < 5 || *rounds.borrow() <= 7 && !writing.is_finished()) {
         let found = world.verify(false).await;
         assert!(found.differences() == 0 && found.error.is_none(), "{found:?}");
     }
     stop.cancel();
-    assert!(writing.await.unwrap() > 7, "it was written meanwhile");
+    writing.await.unwrap();
     assert_eq!(world.verify_settled().await.verdict, "equal");
 }
 
