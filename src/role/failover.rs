@@ -34,6 +34,11 @@ const EARLIER_JOURNAL_WAIT: Duration = Duration::from_secs(300);
 /// The address at which the other replicators reach this one, if it is not that of the default route.
 const ADDRESS_VARIABLE: &str = "ISTHMUS_POD_IP";
 
+/// A reason not to take over that is no failure.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Waiting(&'static str);
+
 pub(super) async fn serve(
     mut settings: config::Replicator,
     file: &Path,
@@ -69,9 +74,10 @@ pub(super) async fn serve(
         let owner = format!("{}@{}", entropy::id().as_simple(), reachable(peer));
         let stored = StoredJournal { store: remote.store.clone(), owner, path: path.clone() };
         let (active, seen) = watch::channel(None);
+        let failure = watch::Sender::default();
         let journal = tokio::select! {
-            journal = wait_for_journal(&stored, &replication, &remote.store, &active) => Arc::new(journal),
-            () = standby::serve(listeners.clone(), remote.store.clone(), seen, &stop) => break,
+            journal = wait_for_journal(&stored, &replication, &remote.store, &active, &failure) => Arc::new(journal),
+            () = standby::serve(listeners.clone(), remote.store.clone(), seen, failure.subscribe(), &stop) => break,
         };
         tracing::info!("This replicator is active.");
         let (ending, fenced) = (stop.child_token(), journal.ended());
@@ -132,12 +138,14 @@ async fn renew(stored: &StoredJournal) {
     }
 }
 
-/// Waits until this replicator has the lease and the journal. `active` has the peer listener of the one that does meanwhile.
+/// Waits until this replicator has the lease and the journal. `active` has the peer listener of the one that does meanwhile,
+/// and `failure` says why this one cannot take over.
 async fn wait_for_journal(
     stored: &StoredJournal,
     replication: &Replication,
     store: &NetworkStore,
     active: &watch::Sender<Option<SocketAddr>>,
+    failure: &watch::Sender<Option<String>>,
 ) -> SqliteJournal {
     let (mut logged, mut unserved_since) = (String::new(), None);
     loop {
@@ -152,6 +160,8 @@ async fn wait_for_journal(
                     Ok(journal) => return journal,
                     Err(error) => {
                         release(stored).await;
+                        failure
+                            .send_replace((!error.is::<Waiting>()).then(|| format!("cannot take over: {error:#}\n")));
                         format!("{error:#}")
                     }
                 }
@@ -159,6 +169,9 @@ async fn wait_for_journal(
             Ok(holder) => {
                 let address = holder.split_once('@').and_then(|(_, address)| address.parse().ok());
                 active.send_if_modified(|active| std::mem::replace(active, address) != address);
+                if failure.borrow().is_some() && standby::is_served(store).await {
+                    failure.send_replace(None);
+                }
                 "another replicator is active".into()
             }
             Err(error) => error.to_string(),
@@ -187,7 +200,7 @@ async fn take_or_create(
     if !has_history {
         if standby::is_served(store).await {
             *unserved_since = None;
-            anyhow::bail!("a replicator without journal_in_store is active");
+            anyhow::bail!(Waiting("a replicator without journal_in_store is active"));
         }
         // Every link registers a consumer, except one that imports.
         let resources = replication.snapshot().rules;
@@ -196,7 +209,7 @@ async fn take_or_create(
         let has_waited = unserved_since.get_or_insert_with(Instant::now).elapsed() > EARLIER_JOURNAL_WAIT;
         anyhow::ensure!(
             is_new || has_waited,
-            "waiting up to five minutes for the replicator that has the site's journal"
+            Waiting("waiting up to five minutes for the replicator that has the site's journal")
         );
     }
     stored.install(copy).await?;

@@ -96,7 +96,10 @@ pub(super) async fn until_primary_leaves(site: &Path, id: PoolId) -> Result<(), 
     let begun = Instant::now();
     while begun.elapsed() < LEAVE_WAIT_MAX {
         let cluster = match socket::ask::<SiteReport>(site, hyper::Method::GET, FRESH_STATUS).await {
-            Err(Error::Refused(_)) => return Ok(()),
+            Err(Error::Refused(why)) => {
+                eprintln!("UNCHECKED  whether a node of pool {id} is still the primary: {why}");
+                return Ok(());
+            }
             answer => answer.ok().and_then(|report| report.store?.cluster),
         };
         if cluster.iter().flat_map(|it| &it.nodes).any(|node| node.role == NodeRole::Primary && !is_in(node, id)) {

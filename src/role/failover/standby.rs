@@ -32,11 +32,12 @@ pub(super) async fn serve(
     listeners: Listeners,
     store: Arc<NetworkStore>,
     active: watch::Receiver<Option<SocketAddr>>,
+    failure: watch::Receiver<Option<String>>,
     stop: &CancellationToken,
 ) {
     let probes = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
-        .route("/readyz", get(readyz))
+        .route("/readyz", get(move |store| readyz(store, failure.borrow().clone())))
         .route("/metrics", get(metrics))
         .fallback(|| async { unavailable("this replicator stands by; ask the active one, or run `isthmus status`\n") });
     let commands =
@@ -65,8 +66,8 @@ async fn relay(client: Client, mut active: watch::Receiver<Option<SocketAddr>>) 
 
 /// A replicator that waits for another must be ready, or a rollout would never reach that one. It must not reach it
 /// before the store can keep the journal, which it can from the release that knows its locations.
-async fn readyz(State(store): State<Arc<NetworkStore>>) -> Result<&'static str, Refusal> {
-    store.trouble().map_or(Ok(()), |why| Err(unavailable(why)))?;
+async fn readyz(State(store): State<Arc<NetworkStore>>, failure: Option<String>) -> Result<&'static str, Refusal> {
+    store.trouble().or(failure).map_or(Ok(()), |why| Err(unavailable(why)))?;
     let locations = store.locations().await.map_err(unavailable)?;
     locations.map(|_| "standing by\n").ok_or_else(|| unavailable("waiting for the store to be upgraded\n"))
 }
