@@ -47,6 +47,7 @@ use crate::event::EventRegistry;
 use crate::object::Objects;
 use bucket::{cors, inventory, lifecycle, notification, policy, public, replication, request_metrics};
 use handler::S3Handler;
+use minio::compatibility::{self, LikeMinio};
 use object::{acl, encryption, html_form, list, lock, multipart, read, restore, tag, write};
 use request::{detour, document};
 use s3s::config::{S3Config, StaticConfigProvider};
@@ -182,6 +183,9 @@ macro_rules! operations {
             {
                 fn run(handler: &S3Handler, mut request: S3Request<$input>) -> ResponseFuture<'_, $output> {
                     Box::pin(async move {
+                        if request.extensions.get::<LikeMinio>().is_some() {
+                            Box::pin(compatibility::adjust(&handler.objects, &request.headers, &mut request.input)).await?;
+                        }
                         if let Some(call) = forward::Call::of(&mut request) {
                             let forwarded = forward::intercept(handler, call).await?;
                             if let Some(reply) = forwarded {

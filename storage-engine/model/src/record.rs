@@ -147,7 +147,8 @@ pub struct Record {
     /// Whether the drive missed the original write and received this record through healing. The record is then left
     /// out of this drive's change feed, to avoid duplicates.
     pub is_late: bool,
-    /// The encryption that this store applied, by the bucket's default, to a replica that arrived unencrypted.
+    /// The encryption that this store applied, by the bucket's default, to a replica that arrived unencrypted, or with
+    /// SSE-S3 in a bucket that names a key.
     pub default_encryption: Option<Box<Encryption>>,
     /// Unknown fields from a newer release, which are preserved.
     pub unknown: Fields,
@@ -186,9 +187,9 @@ impl Record {
     pub fn id(&self) -> VersionId {
         self.version.id
     }
-    /// Returns how this store encrypts the version: as its writer requested, or else by the bucket's default.
+    /// Returns how this store encrypts the version: by the bucket's default if that was applied, or as its writer requested.
     pub fn encryption(&self) -> Option<&Encryption> {
-        self.version.birth.as_ref()?.encryption.as_ref().or(self.default_encryption.as_deref())
+        self.default_encryption.as_deref().or(self.version.birth.as_ref()?.encryption.as_ref())
     }
     /// Whether the record is encrypted. Releases without encryption support would misread it as plaintext.
     pub fn is_encrypted(&self) -> bool {

@@ -211,10 +211,7 @@ impl Transaction<'_> {
             return self.apply(AccountRequest::Detach { from: group, policies, groups: Vec::new() }).map(drop);
         }
         if policies.is_empty() {
-            let deny =
-                json!({"Sid": "GroupIsDisabled", "Effect": "Deny", "Action": ["s3:*", "admin:*"], "Resource": "*"});
-            policies
-                .push(self.generate_policy(DISABLING_PREFIX, json!({"Version": "2012-10-17", "Statement": [deny]}))?);
+            policies.push(self.generate_policy(DISABLING_PREFIX, denial())?);
         }
         self.apply(AccountRequest::Attach { to: group, policies, groups: Vec::new() }).map(drop)
     }
@@ -289,5 +286,21 @@ impl Transaction<'_> {
                 self.draft.set(id, None);
             }
         }
+    }
+}
+
+/// Returns the policy document of a disabled group.
+fn denial() -> Value {
+    let deny = json!({"Sid": "GroupIsDisabled", "Effect": "Deny", "Action": ["s3:*", "admin:*"], "Resource": "*"});
+    json!({"Version": "2012-10-17", "Statement": [deny]})
+}
+
+impl ManagedPolicy {
+    /// Returns a policy that disables the group that has it, and its name, which ends in `id`.
+    pub fn disabling(id: &str) -> (String, ManagedPolicy) {
+        (
+            format!("{DISABLING_PREFIX}{id}"),
+            ManagedPolicy { document: denial(), is_generated: true, ..ManagedPolicy::default() },
+        )
     }
 }

@@ -307,9 +307,7 @@ impl FeedReader {
         for news in self.told.news(version, here) {
             self.told.note(version.id, &news, here);
             // A migration imports the bucket's whole history, of which only the newest changes are events.
-            if news.at < self.since
-                && self.bucket.migration.as_ref().is_some_and(|state| state.covers(news.at.millis()))
-            {
+            if news.at < self.since && self.bucket.migration.as_ref().is_some_and(|state| state.covers(news.at)) {
                 continue;
             }
             let name = format.names(news.name).find(|name| wanted.rule.covers(*name, &version.key));

@@ -172,12 +172,13 @@ impl Sender {
         let here = self.objects.origin();
         let migration = self.objects.bucket(&self.bucket.name).await.unwrap_or_else(|_| self.bucket.clone()).migration;
         // The old store has sent the events of the changes that a migration imports.
-        let is_imported = |news: &VersionChange| migration.as_ref().is_some_and(|state| state.covers(news.at.millis()));
+        let is_imported = |news: &VersionChange| migration.as_ref().is_some_and(|state| state.covers(news.at));
         let mut by_key: BTreeMap<&str, KeyChanges> = BTreeMap::new();
         for event in events {
             let version = Arc::new(event.version.clone());
             let news = place.told.news(&version, here).into_iter();
-            let news = news.filter(|news| self.receiver.takes_replicated && !is_imported(news) || news.origin == *here);
+            let news =
+                news.filter(|news| !is_imported(news) && (self.receiver.takes_replicated || news.origin == *here));
             by_key.entry(&event.version.key).or_default().extend(news.map(|news| (version.clone(), news)));
         }
         // A version that was changed again comes with its last change, and brings the earlier ones.

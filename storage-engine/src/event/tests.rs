@@ -363,7 +363,7 @@ async fn imported_versions_cause_no_events_even_if_they_are_read_after_the_cutov
     begin(&objects, "logs").await;
     book.set_rules(&objects, "logs", &all_to(&["every-site"])).await.unwrap();
     let mut imported = born("k", 1, VersionKind::DeleteMarker);
-    imported.birth.as_mut().unwrap().order.origin = Origin::new("old");
+    imported.birth.as_mut().unwrap().order.origin = objects.origin().clone();
     objects.apply("logs", imported, None, None).await.unwrap();
     end(&objects, "logs").await;
     put(&objects, "logs", "k").await;

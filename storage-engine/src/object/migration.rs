@@ -5,9 +5,12 @@
 //! - `control` executes the replicator's requests, which `message` defines.
 //! - `upstream` sends requests through a `client` and makes writes wait during a hold. `reply` and `xml` read the responses.
 //! - `traffic` logs the forwarded writes in memory, and `uploads` records the open multipart uploads on the drives.
+//! - `receipts` logs the acknowledged writes durably, and `compatibility` records that an old store was MinIO.
 mod client;
+mod compatibility;
 mod control;
 mod message;
+mod receipts;
 mod reply;
 mod state;
 #[cfg(test)]
@@ -18,10 +21,12 @@ mod upstream;
 pub(crate) mod xml;
 
 pub use client::{OldClient, OldConnector, OldRequest, OldResponse, Payload, SendError};
+pub use message::{FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest};
 pub use message::{
     HOLD_MILLIS_MAX, MigrationPhase, MigrationRequest, MigrationStatus, OldBucket, OldKeys, OpenUpload, WriteMark,
     WrittenKeys,
 };
+pub use receipts::{Receipt, ReceiptBatch};
 pub(crate) use reply::{ForwardError, LOOP_CODE, LOOP_HEADER, Reply};
 pub use state::Migration;
 pub(super) use traffic::Migrations;

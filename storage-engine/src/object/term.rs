@@ -44,6 +44,9 @@ impl Objects {
         if let Some(connector) = self.0.migrations.connector.get() {
             objects.set_old_connector(connector.clone());
         }
+        if let Some(is_on) = self.0.migrations.is_like_minio.get() {
+            objects.set_minio_compatibility(*is_on);
+        }
         if let Some(cluster) = self.0.encryptor.cluster.get() {
             objects.set_cluster(cluster.clone());
         }

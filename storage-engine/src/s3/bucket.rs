@@ -14,10 +14,12 @@ pub(super) mod replication;
 pub(super) mod request_metrics;
 
 use super::handler::{S3Handler, owner, timestamp};
+use super::minio::compatibility::{self, LikeMinio};
 use super::minio::unsupported::{DELETE_VERSIONS, FORCE_CREATE, FORCE_DELETE, is_set};
 use super::object::acl::NewBucketAccess;
 use super::request::text;
 use super::security::access::sender;
+use crate::access::Ownership;
 use crate::object::{DocumentKind, Error, Versioning};
 use s3s::dto::{
     Bucket, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput, DeleteBucketInput,
@@ -36,16 +38,23 @@ pub async fn create(
     handler: &S3Handler,
     request: S3Request<CreateBucketInput>,
 ) -> S3Result<S3Response<CreateBucketOutput>> {
-    let S3Request { input, headers, extensions, .. } = request;
+    let S3Request { input, mut headers, extensions, .. } = request;
     let wanted = input.create_bucket_configuration.and_then(|c| c.location_constraint);
     if let Some(wanted) = wanted
         && !["", NO_REGION, &handler.region].contains(&wanted.as_str())
+        && !compatibility::is_on(&handler.objects).await?
     {
         return Err(s3_error!(
             IllegalLocationConstraintException,
             "The location constraint must be this store's region, {}.",
             handler.region
         ));
+    }
+    if extensions.get::<LikeMinio>().is_some()
+        && input.object_ownership.is_none()
+        && handler.ownership == Ownership::Enforced
+    {
+        headers.remove("x-amz-acl");
     }
     let access = NewBucketAccess::of(handler, input.object_ownership, &headers)?;
     let sender = sender(&extensions)?;
@@ -118,7 +127,8 @@ pub async fn list(
     let mut all = handler.objects.listed_buckets().await.map_err(|e| handler.unread(e))?;
     let recreated = handler.accounts.now().recreated.clone();
     all.iter_mut().for_each(|b| b.owner = recreated.owner(b));
-    all.retain(|b| b.name.starts_with(&prefix) && b.name > after && sender.sees(b));
+    let compatibility = handler.objects.minio_compatibility().await.map_err(|e| handler.unread(e))?;
+    all.retain(|b| b.name.starts_with(&prefix) && b.name > after && sender.sees(b, compatibility.covers(b)));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let continuation_token = if all.len() > limit { Some(all[limit - 1].name.clone()) } else { None };
     let shown = all.into_iter().take(limit).map(|b| Bucket {

@@ -20,6 +20,7 @@ pub(super) use response::{insert_body, respond};
 use super::bucket::listen;
 use super::error::custom;
 use super::handler::S3Handler;
+use super::minio::compatibility::LikeMinio;
 use super::object::{acl, encryption, tag};
 use super::request::text::to_xml;
 use super::security::access::write_options;
@@ -54,6 +55,12 @@ pub(super) fn intercept<'a>(handler: &'a S3Handler, mut call: Call<'a>) -> BoxFu
             return object_acl(handler, upstream, &call).await.map(Some);
         }
         if operation == "ListObjects" && listen::is_asked(call.uri) {
+            return Ok(None);
+        }
+        // MinIO has no key with a leading slash, so the copy gives the same empty listing.
+        let has_slash =
+            operation.starts_with("ListObject") && route.parameter("prefix").is_some_and(|it| it.starts_with('/'));
+        if has_slash && call.extensions.get::<LikeMinio>().is_some() {
             return Ok(None);
         }
         if !allow::is_forwarded(operation) {

@@ -1,10 +1,12 @@
 //! Compatibility with MinIO's clients and monitoring.
 //!
 //! `endpoints` serves the URLs below `/minio/`, with `health` and `metrics`. `listing` adds metadata to listings, and
-//! `unsupported` refuses the other extensions. Listening for events is in `bucket/listen.rs`.
+//! `unsupported` refuses the other extensions. `compatibility` accepts what only MinIO does.
+//! Listening for events is in `bucket/listen.rs`.
 //!
 //! Source: the requests that minio-go 7 and `mc` send, and the responses of MinIO 2025-01-20.
 mod availability;
+pub(super) mod compatibility;
 pub(super) mod endpoints;
 pub(super) mod health;
 pub(super) mod listing;

@@ -5,13 +5,20 @@ use crate::account::sharing;
 use crate::api::framing::MessageReader;
 use crate::api::message::{ApiAnswer, UNKNOWN_OPERATION, status_of};
 use crate::feed::activity;
+use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations};
 use crate::s3::admin::relay::SEND_OPERATION;
 use hyper::body::Incoming;
 use std::time::Duration;
 
-pub(super) const OPERATIONS: [&str; 5] =
-    [sharing::OPERATION, activity::OPERATION, journal::OPERATION, locations::OPERATION, SEND_OPERATION];
+pub(super) const OPERATIONS: [&str; 6] = [
+    sharing::OPERATION,
+    activity::OPERATION,
+    journal::OPERATION,
+    locations::OPERATION,
+    SEND_OPERATION,
+    FORWARDING_OPERATION,
+];
 
 /// Answers one of the [`OPERATIONS`].
 pub(super) async fn answer(server: &ApiServer, operation: &str, body: Incoming) -> HttpAnswer {
@@ -35,6 +42,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (FORWARDING_OPERATION, _) => {
+            serde_json::to_vec(&server.objects.forwarding(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (locations::OPERATION, _) => serde_json::to_vec(&server.objects.locations()),
         (SEND_OPERATION, _) => {

@@ -1,5 +1,7 @@
 //! Executes the requests with which a replicator starts, holds, completes and rolls back a migration.
 use super::client::OldConnector;
+use super::compatibility;
+use super::message::{ForwardingAnswer, ForwardingRequest};
 use super::message::{MigrationPhase, MigrationRequest, MigrationStatus, OldBucket, WriteMark};
 use super::state::{Migration, require};
 use super::upstream::{SECRET_NAME, Upstream, probe};
@@ -23,6 +25,32 @@ impl Objects {
     pub async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
         let buckets = self.buckets().await?;
         Ok(buckets.iter().filter_map(|bucket| Some(status(&Upstream::in_any_phase(self, bucket)?, None))).collect())
+    }
+
+    /// Executes a request about forwarding. A bucket without a migration has no receipts.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub fn forwarding(&self, request: ForwardingRequest) -> BoxFuture<'_, Result<ForwardingAnswer, Error>> {
+        Box::pin(async move {
+            let mut answer = ForwardingAnswer::default();
+            match request {
+                ForwardingRequest::FromMinio { url } => {
+                    answer.is_like_minio = compatibility::add_server(self, url).await?
+                }
+                ForwardingRequest::Receipts { bucket } => {
+                    if let Some(upstream) = find(self, &bucket).await? {
+                        answer.batches = upstream.receipts().await?;
+                    }
+                }
+                ForwardingRequest::RemoveReceipts { bucket, ids } => {
+                    if let Some(upstream) = find(self, &bucket).await? {
+                        upstream.remove_receipts(ids).await?;
+                    }
+                }
+            }
+            Ok(answer)
+        })
     }
 
     /// Executes a request about a bucket's migration, and returns the state after it. Returns `None` if the bucket does
@@ -68,9 +96,10 @@ async fn execute(seen: Upstream, request: MigrationRequest) -> Result<MigrationS
     }
     let _turn = seen.traffic.turn.lock().await;
     let mut current = seen.release_expired().await?;
-    let next = decide(&current, &request, secret)?;
+    let mut next = decide(&current, &request, secret)?;
     let mut left_open = Vec::new();
     if current.state.is_active() && !next.is_active() {
+        next.ended_at = Some(current.objects.0.clock.present().bits());
         left_open = current.recorded_uploads().await?;
         let must_wait = matches!(request, MigrationRequest::Complete { abandon_uploads: false, .. });
         require(left_open.is_empty() || !must_wait, "multipart uploads are still open at the old store")?;

@@ -1,6 +1,7 @@
 //! The requests that read and change the migration state of a bucket, and their answers.
 //!
 //! They are sent as JSON over the private API, and some are stored, so a field must never be renamed.
+use super::receipts::ReceiptBatch;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -139,4 +140,30 @@ pub struct OpenUpload {
     pub upload_id: String,
     /// The time since this store last forwarded a request for the upload, at most since its process started.
     pub idle_millis: u64,
+}
+
+/// The name of a [`ForwardingRequest`] in the private API.
+pub const FORWARDING_OPERATION: &str = "forwarding";
+
+/// A request about forwarding that does not change the phase of a migration.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ForwardingRequest {
+    /// Reads the oldest receipts of a bucket's forwarded writes.
+    Receipts { bucket: String },
+    /// Removes the batches of receipts that were read last.
+    RemoveReceipts { bucket: String, ids: Vec<String> },
+    /// Turns `minio_compatibility` on for the buckets from this old store, and for new buckets.
+    FromMinio { url: String },
+}
+
+/// The answer to a [`ForwardingRequest`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ForwardingAnswer {
+    pub batches: Vec<ReceiptBatch>,
+    /// Whether [`ForwardingRequest::FromMinio`] has taken effect, which the configuration can prevent.
+    pub is_like_minio: bool,
 }

@@ -1,6 +1,7 @@
 //! [`Migration`]: the durable migration state of a bucket, and its transitions. Pure.
 use super::message::{HOLD_MILLIS_MAX, MigrationPhase, OldBucket, WriteMark};
 use crate::object::Error;
+use crate::version::Hlc;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,6 +18,9 @@ pub struct Migration {
     pub(super) old: OldBucket,
     /// The credentials, as `system::secret` stores them.
     pub(super) secret: BTreeMap<String, String>,
+    /// The HLC value at the cutover, which separates imported changes from local ones even if the clocks differ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ended_at: Option<u64>,
     hold: Option<Hold>,
 }
 
@@ -44,6 +48,7 @@ impl Migration {
             is_abandoned: false,
             old: OldBucket { keys: None, ..old.clone() },
             secret,
+            ended_at: None,
             hold: None,
         }
     }
@@ -54,8 +59,8 @@ impl Migration {
     }
 
     /// Whether a change at this time was made before the cutover.
-    pub(crate) fn covers(&self, millis: u64) -> bool {
-        self.is_active() || millis <= self.since_millis
+    pub(crate) fn covers(&self, at: Hlc) -> bool {
+        self.is_active() || self.ended_at.map_or(at.millis() <= self.since_millis, |end| at.bits() <= end)
     }
 
     /// Whether a write must wait.

@@ -1,6 +1,8 @@
 //! What this process knows about the forwarded requests of each migrating bucket. A restart or takeover loses all of it.
 use super::client::{OldClient, OldConnector};
+use super::compatibility::Compatibility;
 use super::message::{WriteMark, WrittenKeys};
+use super::receipts::ReceiptLog;
 use super::state::Migration;
 use crate::entropy;
 use crate::record::BucketId;
@@ -21,6 +23,10 @@ const ERROR_LIFETIME: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(crate) struct Migrations {
     pub(crate) connector: OnceLock<Arc<dyn OldConnector>>,
+    /// The setting `minio_compatibility`, if the configuration has it.
+    pub(crate) is_like_minio: OnceLock<bool>,
+    /// What migrations have made of that setting, and when that was read.
+    pub(super) compatibility: Mutex<Option<(Instant, Compatibility)>>,
     buckets: Mutex<BTreeMap<BucketId, Arc<Traffic>>>,
 }
 
@@ -47,6 +53,7 @@ pub(super) struct Traffic {
     pub(super) requests: AtomicU64,
     /// When each recorded multipart upload was last used, by upload ID.
     pub(super) uploads: Mutex<BTreeMap<String, Instant>>,
+    pub(super) receipts: ReceiptLog,
     log: Mutex<WriteLog>,
     /// The last error, when it happened, and when an error was last logged.
     error: Mutex<Option<(String, Instant, Instant)>>,
@@ -71,6 +78,7 @@ impl Traffic {
             client: tokio::sync::Mutex::default(),
             requests: AtomicU64::new(0),
             uploads: Mutex::default(),
+            receipts: ReceiptLog::default(),
             log: Mutex::default(),
             error: Mutex::default(),
         })

@@ -110,6 +110,9 @@ impl Upstream {
     /// Admits a write to `keys`, after waiting for the end of any hold. Returns the old store to send it to, or `None` if
     /// the migration has been completed and the write is local.
     pub(crate) async fn begin_write(&self, keys: Vec<String>, begins_upload: bool) -> Result<Option<Upstream>, Error> {
+        if self.traffic.receipts.is_full() {
+            self.save_receipts().await?;
+        }
         loop {
             let mut changes = self.objects.0.buckets.changes();
             let current = self.reload().await?;
@@ -132,9 +135,12 @@ impl Upstream {
         }
     }
 
-    /// Confirms that a forwarded write may be acknowledged. A new primary does not wait for the writes of a deposed one,
+    /// Saves a forwarded write's receipt, and confirms that the write may be acknowledged.
+    ///
+    /// A new primary does not wait for the writes of a deposed one,
     /// so this reads from the drives, which only the current primary can do.
     pub(crate) async fn confirm_write(&self) -> Result<(), Error> {
+        self.save_receipts().await?;
         if self.objects.0.encryptor.cluster.get().is_some() {
             Box::pin(self.objects.0.system.document(SECRET_NAME)).await?;
         }
@@ -169,6 +175,9 @@ impl Upstream {
                 write.unanswered.fetch_add(1, Ordering::Relaxed);
             }
             let result = exchange(&*client, &request, payload).await;
+            if let (Some(_), Ok(reply)) = (write, &result) {
+                self.traffic.receipts.add(&request, reply);
+            }
             unread = lock(&lent).take();
             let is_unknown = matches!(result, Err(ForwardError::Unknown(_))) && unread.is_none();
             if let Some(write) = write.filter(|_| !is_unknown) {

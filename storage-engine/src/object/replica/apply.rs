@@ -10,6 +10,7 @@ use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::{BlobSet, StoredBody};
 use crate::object::{Body, BodyClaims, Bucket, Error, Objects, PieceLayout, Protection, Store, Versioning};
 use crate::record::BucketId;
+use crate::version::EncryptionMethod;
 use crate::version::{Birth, Encryption, Hlc, Version, VersionKind, merge};
 
 /// The outcome of applying a replica from another site.
@@ -215,11 +216,16 @@ impl Store {
             return Ok(Some(BlobSet::default()));
         }
         let default = match &source {
-            _ if birth.encryption.is_some() => None,
             BytesSource::Copy(_, encryption) => encryption.clone(),
             _ => bucket.default_encryption(),
         };
-        let encryption = birth.encryption.as_ref().or(default.as_ref());
+        // SSE-S3 leaves the key to this store, so it must not bypass the key that the bucket names.
+        let default = default.filter(|default| {
+            birth.encryption.as_ref().is_none_or(|required| {
+                required.method == EncryptionMethod::Store && matches!(default.method, EncryptionMethod::Named(_))
+            })
+        });
+        let encryption = default.as_ref().or(birth.encryption.as_ref());
         let data = match source {
             BytesSource::Stored(data) => return Ok(Some(data)),
             BytesSource::Stream(body) | BytesSource::Copy(body, _) => {

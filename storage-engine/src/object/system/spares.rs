@@ -15,8 +15,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The prefixes of the system objects that are copied. Each comes after those that it refers to.
-const ESSENTIAL: [&str; 6] =
-    ["master-key/", "account-pages/", "accounts", "deciding-site/", "bucket-document/", "bucket/"];
+const ESSENTIAL: [&str; 7] = [
+    "master-key/",
+    "account-pages/",
+    "accounts",
+    "deciding-site/",
+    "minio-compatibility",
+    "bucket-document/",
+    "bucket/",
+];
 const WRITES_AT_ONCE: usize = 32;
 
 /// Tells whether the copies are current.

@@ -107,12 +107,7 @@ pub fn request(
     }
     check_version(request.query.get("versionId").map(String::as_str))?;
     for sent in headers.keys() {
-        let name = match sent.as_str() {
-            lenient::EXPIRES => "expires",
-            lenient::IF_MATCH => "if-match",
-            lenient::IF_NONE_MATCH => "if-none-match",
-            name => name,
-        };
+        let name = lenient::sent_name(sent.as_str());
         if !names.iter().any(|names| is_listed(names, name)) {
             continue;
         }

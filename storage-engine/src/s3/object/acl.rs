@@ -9,6 +9,7 @@ use crate::access::{Acl, Ownership, Users};
 use crate::object::DocumentKind;
 use crate::s3::error::custom;
 use crate::s3::handler::{S3Handler, owner, traced, version_id};
+use crate::s3::minio::compatibility::LikeMinio;
 use crate::s3::security::access::sender;
 use crate::s3::security::rules::BucketRules;
 use crate::version::Version;
@@ -193,8 +194,12 @@ pub fn of_new_object(
     (bucket, key): (&str, &str),
 ) -> S3Result<Option<String>> {
     let sender = sender(extensions)?;
-    let asked = in_headers(headers, &handler.accounts.now().users)?;
     let rules = sender.rules()?;
+    // MinIO ignores a canned ACL, so the object stays private.
+    if !rules.has_lists() && extensions.get::<LikeMinio>().is_some() && headers.contains_key("x-amz-acl") {
+        return Ok(None);
+    }
+    let asked = in_headers(headers, &handler.accounts.now().users)?;
     let bucket_owner = handler.owner_of(rules);
     if !rules.has_lists() {
         let check = |list| check_uncounted(&list, bucket_owner, sender.is_open_to_all(bucket, key));

@@ -14,6 +14,7 @@ mod signature;
 use crate::object::{Body as Bytestream, Objects};
 use crate::percent;
 use crate::s3::error::{self, custom};
+use crate::s3::minio::compatibility;
 use crate::s3::request::checksum::UPLOAD_BYTES_MAX;
 use crate::s3::request::withheld::{UnsizedBody, WrongSize, data_of};
 use crate::s3::security::access::{Connection, Signed};
@@ -52,7 +53,6 @@ pub struct FormHandler {
     /// The s3s service that authorizes and runs requests whose signature is already verified.
     pub inner: S3Service,
     pub secrets: Secrets,
-    /// The object layer, used here only for its clock.
     pub objects: Objects,
 }
 
@@ -83,6 +83,7 @@ impl FormHandler {
         let (head, splitter) = read_head(&parts.headers, &mut incoming).await?;
         let fields = FormFields::new(head)?;
         let key = fields.key()?;
+        let key = compatibility::stored_key(&self.objects, bucket, &key).await?.unwrap_or(key);
         let labels = parts.extensions.get::<RequestLabels>().cloned().unwrap_or_default();
         let _ = labels.form_key.set(key.clone()); // a request has one form
         let signed = self.authenticate(&fields, &labels).await?;

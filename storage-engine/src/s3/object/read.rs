@@ -4,6 +4,7 @@ use crate::object::OpenedVersion;
 use crate::s3::bucket::{lifecycle, replication};
 use crate::s3::error::{custom, header, with_headers};
 use crate::s3::handler::{S3Handler, timestamp, version_id};
+use crate::s3::minio::compatibility;
 use crate::s3::request::body::outgoing;
 use crate::s3::request::checksum::{self, show_checksums};
 use crate::s3::request::lenient;
@@ -212,6 +213,7 @@ pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3R
     output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
     output.body = Some(outgoing(&opened, span.bytes).await?);
     let mut headers = read_from(&opened);
+    headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
 }
@@ -245,6 +247,7 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
     output.expires = input.response_expires.or(output.expires);
     let mut headers = tag::count_header(tag_count(&opened));
     headers.extend(read_from(&opened));
+    headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
 }

@@ -49,6 +49,7 @@ macro_rules! content_headers {
         fields
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .chain($crate::s3::request::lenient::in_utf8(&$headers))
             .collect::<std::collections::BTreeMap<_, _>>()
     }};
 }

@@ -5,6 +5,7 @@
 //! - Options in the query become headers (`options.rs`).
 //! - XML bodies are read and verified (`document.rs`).
 //! - Headers that S3 tolerates are corrected (`lenient.rs`).
+//! - Keys lose their leading slashes as at MinIO (`compatibility.rs`).
 //! - Requests to listen for events become listings (`listen.rs`).
 //!
 //! The rewritten request continues in the inner service, which verifies no signature. Only this route and form uploads
@@ -13,6 +14,7 @@ use super::document::{carries_document, in_one_piece};
 use super::{lenient, options};
 use crate::percent;
 use crate::s3::bucket::listen;
+use crate::s3::minio::compatibility::Renamed;
 use crate::s3::security::access::{Authorizer, Signed};
 use crate::s3::security::auth::is_of_signature;
 use hyper::http::Extensions;
@@ -38,8 +40,9 @@ pub struct Detour {
 
 #[async_trait::async_trait]
 impl S3Route for Detour {
-    fn is_match(&self, method: &Method, uri: &Uri, headers: &HeaderMap, _: &mut Extensions) -> bool {
+    fn is_match(&self, method: &Method, uri: &Uri, headers: &HeaderMap, extensions: &mut Extensions) -> bool {
         carries_document(method, uri)
+            || extensions.get::<Renamed>().is_some()
             || options::are_in_query(uri)
             || lenient::is_needed(method, headers)
             || listen::is_call(method, uri)
@@ -67,6 +70,9 @@ impl Detour {
             request.extensions.insert(signed);
         }
         options::merge_query(&request.method, &request.uri, &mut request.headers)?;
+        if let Some(renamed) = request.extensions.remove::<Renamed>() {
+            renamed.apply(&mut request.uri, &mut request.headers);
+        }
         let is_listening = listen::is_call(&request.method, &request.uri);
         request.uri = without_signature(&request.uri);
         if is_listening {

@@ -1,4 +1,4 @@
-//! Rewrites headers that S3 accepts but s3s would refuse: dates in other formats, invalid ranges and lists of ETags. Pure.
+//! Rewrites headers that S3 accepts but s3s would refuse: dates in other formats, invalid ranges, lists of ETags and UTF-8. Pure.
 //!
 //! Such a header is converted to the format that s3s reads, removed if S3 ignores it, or moved to a reserved header that no client can
 //! send.
@@ -14,6 +14,13 @@ pub const EXPIRES: &str = "x-isthmus-expires";
 /// The internal header that carries an `If-Match` condition with several ETags.
 pub const IF_MATCH: &str = "x-isthmus-if-match";
 pub const IF_NONE_MATCH: &str = "x-isthmus-if-none-match";
+/// The content headers whose value may be UTF-8, each with the internal header that carries such a value.
+const IN_UTF8: [(&str, &str); 4] = [
+    ("cache-control", "x-isthmus-cache-control"),
+    ("content-disposition", "x-isthmus-content-disposition"),
+    ("content-language", "x-isthmus-content-language"),
+    ("content-type", "x-isthmus-content-type"),
+];
 
 /// Dates that are conditions.
 const DATES: [&str; 4] = [
@@ -65,7 +72,21 @@ fn changes(method: &Method, headers: &HeaderMap) -> impl Iterator<Item = (&'stat
         let change = change(name, text);
         (change != Change::Leave).then_some((name, change))
     };
-    names.filter_map(change)
+    let is_utf8 = |value: &HeaderValue| str::from_utf8(value.as_bytes()).is_ok_and(|text| !text.is_ascii());
+    let of_content = if method.is_safe() { &[][..] } else { &IN_UTF8 };
+    let moved = of_content.iter().filter(move |(name, _)| headers.get(*name).is_some_and(is_utf8));
+    names.filter_map(change).chain(moved.map(|(name, to)| (*name, Change::Move(to))))
+}
+
+/// Returns the name under which the client has sent a header.
+pub fn sent_name(name: &str) -> &str {
+    name.strip_prefix("x-isthmus-").unwrap_or(name)
+}
+
+/// Returns the content headers that were moved because they are not ASCII, under their own names.
+pub fn in_utf8(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
+    let text = |moved: &str| String::from_utf8(headers.get(moved)?.as_bytes().into()).ok();
+    IN_UTF8.iter().filter_map(move |(name, moved)| Some(((*name).to_owned(), text(moved)?)))
 }
 
 fn change(name: &str, text: &str) -> Change {

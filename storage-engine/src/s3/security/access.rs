@@ -168,7 +168,7 @@ impl Sender {
 
     /// Whether ListBuckets shows `bucket` to the sender. It does if the sender may list all buckets, owns this one, or has a
     /// user policy that allows listing it. Public buckets of other users are not shown.
-    pub fn sees(&self, bucket: &Bucket) -> bool {
+    pub fn sees(&self, bucket: &Bucket, is_like_minio: bool) -> bool {
         let may = |action, resource| {
             let request = AccessRequest { user: self.user.as_deref(), action, resource, facts: &*self.facts };
             let terms = Terms { owner: bucket.owner.as_deref(), ..Terms::default() };
@@ -176,6 +176,7 @@ impl Sender {
         };
         may("s3:ListAllMyBuckets", access::resource("", None))
             || may("s3:ListBucket", access::resource(&bucket.name, None))
+            || is_like_minio && may("s3:GetBucketLocation", access::resource(&bucket.name, None))
     }
 
     /// Whether the sender may list `bucket`, an existing bucket other than the one that the request addresses. `rules` holds

@@ -22,6 +22,8 @@ use std::sync::Arc;
 /// Longest validity of a presigned request in seconds: seven days, as in S3.
 const PRESIGNED_SECONDS_MAX: u64 = 604_800;
 
+/// Makes [`admit`] accept every region.
+pub const ANY_REGION: &str = "*";
 /// The regions that clients sign for by default. DuckDB uses the empty one.
 const REGIONS_OF_CLIENTS: [&str; 2] = ["us-east-1", ""];
 
@@ -222,7 +224,8 @@ fn scope_matches(scope: &str, region: &str, service: &str) -> Result<(), String>
     let mut from_end = scope.rsplit('/');
     match (from_end.next(), from_end.next(), from_end.next()) {
         (Some("aws4_request"), Some(named), Some(theirs))
-            if named == service && (theirs == region || REGIONS_OF_CLIENTS.contains(&theirs)) =>
+            if named == service
+                && (theirs == region || region == ANY_REGION || REGIONS_OF_CLIENTS.contains(&theirs)) =>
         {
             Ok(())
         }

@@ -18,6 +18,7 @@ use crate::s3::bucket::{listen, request_metrics};
 use crate::s3::error;
 use crate::s3::forward;
 use crate::s3::handler::KEY_BYTES_MAX;
+use crate::s3::minio::compatibility;
 use crate::s3::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
 use crate::s3::minio::unsupported;
 use crate::s3::object::html_form::{FormHandler, is_form};
@@ -123,9 +124,11 @@ impl RequestGate {
         });
         let for_pages = preflight::of_answer(&self.objects, &self.cors_origins, &parts, &path).await;
         let admitted = match client {
-            Ok(_) if is_admin => admin::check_mechanism(&parts.headers)
-                .and_then(|()| auth::admit(&parts, &self.region, self.objects.now_millis())),
-            Ok(_) => self.admit(&parts, &path).await,
+            Ok(_) if is_admin => match admin::check_mechanism(&parts.headers) {
+                Ok(()) => self.admit_signature(&parts).await,
+                refused => refused,
+            },
+            Ok(_) => self.admit(&mut parts, &path).await,
             Err(error) => Err(error),
         };
         let body = if body.is_end_stream() { Body::empty() } else { Body::http_body_unsync(body) };
@@ -225,13 +228,13 @@ impl RequestGate {
     }
 
     /// Refuses requests that are malformed or that the store cannot accept now. `path` begins with the bucket.
-    async fn admit(&self, parts: &Parts, path: &str) -> S3Result<()> {
+    async fn admit(&self, parts: &mut Parts, path: &str) -> S3Result<()> {
         if let Some(Completeness::Unchecked) = self.objects.completeness() {
             return Err(error::try_later(
                 "the store started on empty or too few drives, and has not been checked for data loss",
             ));
         }
-        auth::admit(parts, &self.region, self.objects.now_millis())?;
+        self.admit_signature(parts).await?;
         self.domains.check(&self.objects, parts).await?;
         names_fit(path)?;
         unsupported::check_request(parts, path)?;
@@ -240,7 +243,19 @@ impl RequestGate {
         {
             return Err(error::try_later(&why));
         }
+        if compatibility::may_matter(parts, path) {
+            Box::pin(compatibility::mark(&self.objects, parts, path)).await?;
+        }
         Ok(())
+    }
+
+    /// Checks the form of a request's signature. With `minio_compatibility`, it may name any region.
+    async fn admit_signature(&self, parts: &Parts) -> S3Result<()> {
+        let admit = |region| auth::admit(parts, region, self.objects.now_millis());
+        match admit(&self.region) {
+            Err(_) if admit(auth::ANY_REGION).is_ok() && compatibility::is_on(&self.objects).await? => Ok(()),
+            admitted => admitted,
+        }
     }
 }
 

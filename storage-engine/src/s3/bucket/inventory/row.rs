@@ -60,7 +60,7 @@ fn date(millis: u64) -> Option<String> {
 }
 
 fn encryption(entry: &ListEntry, birth: &Birth) -> &'static str {
-    match birth.encryption.as_ref().or(entry.default_encryption.as_deref()).map(|encryption| &encryption.method) {
+    match entry.default_encryption.as_deref().or(birth.encryption.as_ref()).map(|encryption| &encryption.method) {
         None => "NOT-SSE",
         Some(EncryptionMethod::Customer(_)) => "SSE-C",
         Some(EncryptionMethod::Named(_)) => "SSE-KMS",
