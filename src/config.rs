@@ -105,6 +105,10 @@ pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
     Ok(value_of(path, "/compact_metrics")? == true)
 }
 
+pub(crate) fn minio_compatibility(path: &Path) -> Option<bool> {
+    value_of(path, "/store/minio_compatibility").ok()?.as_bool()
+}
+
 pub(crate) fn keeps_journal_in_store(path: &Path) -> bool {
     value_of(path, "/journal_in_store").is_ok_and(|value| value == true)
 }

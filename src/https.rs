@@ -7,11 +7,13 @@
 pub mod client;
 pub mod credentials;
 mod proxy;
+mod self_signed;
 pub mod signing;
 pub mod transport;
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
+use rustls::client::WebPkiServerVerifier;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -47,10 +49,12 @@ fn tcp() -> HttpConnector {
 /// Fails if the CA bundle is invalid or empty.
 pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
+    let mut bundle = Vec::new();
     match ca {
         Some(pem) => {
             for certificate in CertificateDer::pem_slice_iter(pem) {
                 let certificate = certificate.map_err(|e| format!("the CA bundle is not valid PEM: {e}"))?;
+                bundle.push(certificate.clone());
                 roots.add(certificate).map_err(|e| format!("the CA bundle has an invalid certificate: {e}"))?;
             }
             if roots.is_empty() {
@@ -63,6 +67,14 @@ pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
         }
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    Ok(tls.map_err(|e| e.to_string())?.with_root_certificates(roots).with_no_client_auth())
+    let tls = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+    let tls = tls.map_err(|e| e.to_string())?;
+    // A system without CAs can still use plain HTTP.
+    if roots.is_empty() {
+        return Ok(tls.with_root_certificates(roots).with_no_client_auth());
+    }
+    let usual =
+        WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build().map_err(|e| e.to_string())?;
+    let verifier = Arc::new(self_signed::Verifier { usual, bundle });
+    Ok(tls.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }

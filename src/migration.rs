@@ -10,10 +10,12 @@ mod old_store;
 pub mod plan;
 pub(crate) mod policy;
 pub mod settings;
+pub(crate) mod uploads;
 mod xml;
 
 pub use error::Error;
 pub use finding::{Finding, Severity};
+pub(crate) use old_store::creation_times;
 pub use old_store::{check_bucket, is_minio, list_buckets};
 
 #[cfg(test)]

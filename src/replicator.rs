@@ -358,6 +358,7 @@ impl Replicator {
         self.refill.judge_start().await;
         while !stop.is_cancelled() {
             let Snapshot { rules: mut set, accepted, .. } = rules.borrow_and_update().clone();
+            self.links.kms_keys.send_replace(crate::rule::kms_key::of_rules(&accepted));
             self.migrations.lay_over(&mut set);
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
@@ -484,7 +485,7 @@ impl Replicator {
     /// Starts comparing a rule's bucket with its peers, and resends missing versions if `repair` is set. If a
     /// comparison is already running, its report is returned. Returns `None` if the rule is not active.
     pub fn verify(&self, rule: &str, repair: bool) -> Option<VerifyReport> {
-        self.verifications.start(rule, None, repair, false)
+        self.verifications.start(rule, None, verifications::Scope { repair, ..Default::default() })
     }
 
     /// Returns the report of a rule's last comparison with its peers, or the progress of a running one.

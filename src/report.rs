@@ -3,6 +3,7 @@
 pub mod answer;
 pub mod cause;
 pub mod consumer;
+pub(crate) mod coverage;
 pub mod forecast;
 pub mod guarantee;
 pub mod health;
@@ -16,6 +17,7 @@ pub mod lost;
 pub mod migration;
 pub mod pools;
 pub mod redundancy;
+pub(crate) mod requests;
 pub mod resources;
 pub mod scan;
 pub mod site;

@@ -101,3 +101,11 @@ fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Re
         .and_then(|()| storage_engine::drive::permissions::publish(file))
         .with_context(|| format!("cannot write {}", file.display()))
 }
+
+/// Applies the keys of a configuration file that the store's settings have no field for.
+async fn apply_file(node: &StoreNode, file: &std::path::Path) {
+    node.limit_rates(crate::config::rate_limits_in(file)).await;
+    if let Some(is_on) = crate::config::minio_compatibility(file) {
+        node.objects().set_minio_compatibility(is_on);
+    }
+}

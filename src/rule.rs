@@ -13,6 +13,7 @@ mod guarantees;
 mod import;
 pub(crate) mod index;
 pub mod judge;
+pub(crate) mod kms_key;
 pub mod migration;
 mod pattern;
 pub mod plan;

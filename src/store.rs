@@ -27,7 +27,7 @@ pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
 use storage_engine::object::locations::Locations;
-use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
+use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
 pub use storage_engine::object::{
     Applied, Body, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout,
     Stretch,
@@ -188,6 +188,10 @@ pub trait Store: Send + Sync + 'static {
     /// Lists the migration states of all buckets.
     async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
         Ok(Vec::new())
+    }
+    /// Executes a request about the forwarding of a migration. Returns `None` if the store does not know such requests.
+    async fn forwarding(&self, _request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        Ok(None)
     }
     /// Executes a request about conditional or synchronous writes. `body` and the returned body are the data of a forwarded
     /// write. A store that does not support these options returns [`Error::Invalid`].

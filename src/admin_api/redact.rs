@@ -2,6 +2,7 @@
 //!
 //! Error messages can quote a key, so they are hidden as on the status page. The site's verdict stays the same.
 use super::{ApiError, ErrorCode};
+use crate::report::coverage::Coverage;
 use crate::report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
 use crate::report::migration::MigrationReport;
 use crate::report::{LinkReport, PoolReport, SiteReport, StoreReport, VerifyReport};
@@ -101,6 +102,12 @@ impl HideKeys for MigrationReport {
             .iter_mut()
             .filter_map(|bucket| bucket.problem.as_mut())
             .for_each(|problem| problem.examples.clear());
+    }
+}
+
+impl HideKeys for Coverage {
+    fn hide_keys(&mut self) {
+        self.unchecked.iter_mut().for_each(|problem| problem.examples.clear());
     }
 }
 

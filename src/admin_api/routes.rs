@@ -15,10 +15,12 @@ use crate::joining::verdict::ReadBack;
 use crate::report::answer::{
     ConflictReport, DeleteReport, Explained, ReleaseReport, RetryReport, RowReport, VersionRow,
 };
+use crate::report::coverage::Coverage;
 use crate::report::guarantee::{MovedRole, RoleMove};
 use crate::report::lock::LockPage;
 use crate::report::lost::LostReport;
 use crate::report::migration::MigrationReport;
+use crate::report::requests::RequestRate;
 use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome, RuleRequest};
 use crate::report::software::SoftwareReport;
 use crate::report::transport::TransportReport;
@@ -122,6 +124,11 @@ fn status() -> Vec<Route> {
         Route::new::<Vec<MigrationReport>>(Method::GET, "/migrations", "ListMigrations", INFO)
             .about("List the migrations from other stores.")
             .hiding_keys::<Vec<MigrationReport>>(),
+        Route::new::<Vec<Coverage>>(Method::GET, "/migrations/coverage", "GetMigrationCoverage", INFO)
+            .about("List the buckets that only one store of a migration serves, and what a cutover cannot check.")
+            .hiding_keys::<Vec<Coverage>>(),
+        Route::new::<Vec<RequestRate>>(Method::GET, "/external-requests", "ListExternalRequests", INFO)
+            .about("Count the replicator's recent requests to each external store and queue."),
         Route::new::<Vec<ConsumerReport>>(Method::GET, "/consumers", "ListConsumers", INFO)
             .about("List the consumers of the change feeds."),
         Route::new::<ReadBack>(Method::GET, "/replicate", "GetReplicationSetup", INFO)
@@ -198,6 +205,7 @@ fn control() -> Vec<Route> {
             .required::<String>("rule", "The rule.")
             .optional::<bool>("repair", "Send again what the peers lack.")
             .optional::<bool>("existing", "Include the older versions that the rule skips.")
+            .optional::<bool>("content", "Read and compare the object data too.")
             .hiding_keys::<VerifyReport>(),
         Route::new::<ReleaseReport>(Method::POST, "/release", "ReleaseDeletes", &["admin:ReleaseDeletes"])
             .about("Replicate the deletes that the mass-delete brake holds.")

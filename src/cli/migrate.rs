@@ -6,13 +6,17 @@ mod text;
 
 use super::output::{self, Format};
 use super::socket::{self, Method};
-use super::{RequestArgs, watch};
+use super::{RequestArgs, status, verify, watch};
 use crate::exit;
 use crate::joining::migrate::{Change, Changed, Setup};
 use crate::migration::plan;
+use crate::report::coverage::Coverage;
 use crate::report::migration::{MigrationReport, Phase};
+use crate::report::verification::Outcome;
 use crate::rule::migration::DesiredPhase;
 use source::SourceArgs;
+use std::path::Path;
+use text::View;
 
 /// The subcommands of `isthmus migrate`.
 #[derive(clap::Subcommand, Debug)]
@@ -40,6 +44,7 @@ pub enum MigrateVerb {
         watch: watch::Watch,
     },
     /// Prove that both stores are equal, then serve the buckets from this site; cannot be undone.
+    #[command(mut_arg("compare_contents", |flag| flag.hide(false)))]
     Cutover(ChangeArgs),
     /// Stop copying and stay with the old store, which has every write.
     Rollback(ChangeArgs),
@@ -72,6 +77,9 @@ pub struct ChangeArgs {
     /// Return once the work has begun; the site continues it.
     #[arg(long, visible_alias = "detach")]
     no_wait: bool,
+    /// First read every object from both stores, and stop if any data differs or is unreadable.
+    #[arg(long, hide = true)]
+    compare_contents: bool,
     #[command(flatten)]
     request: RequestArgs,
 }
@@ -99,7 +107,7 @@ pub async fn run(verb: &MigrateVerb) -> u8 {
         MigrateVerb::Status { selection, request, watch } => {
             Ok(watch.run(async || status(selection, request).await.unwrap_or_else(|error| error.report())).await)
         }
-        MigrateVerb::Cutover(args) => submit(args, args.change(DesiredPhase::Cutover)).await,
+        MigrateVerb::Cutover(args) => cut_over(args).await,
         MigrateVerb::Rollback(args) => submit(args, args.change(DesiredPhase::Rollback)).await,
         MigrateVerb::Abandon { change: args, .. } => submit(args, args.change(DesiredPhase::Abandon)).await,
     };
@@ -138,9 +146,52 @@ async fn start(args: &StartArgs) -> Result<u8, socket::Error> {
     submit(&args.change, change).await
 }
 
+async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
+    let socket = &args.request.socket;
+    // The site refuses a selection that is wrong, and a new bucket that this request makes it notice.
+    let coverage = coverage(socket).await?;
+    if let Ok([report]) = selected(&args.selection, socket).await.as_deref() {
+        let waiting: Vec<_> =
+            report.buckets.iter().filter(|it| !it.phase.is_final() && it.phase != Phase::RolledBack).collect();
+        if let Some(coverage) = coverage.iter().find(|it| it.from == report.from && !waiting.is_empty()) {
+            let unchecked = output::escaped(&coverage.unchecked).into_iter();
+            eprint!("{}", text::unchecked(unchecked.filter(|it| !args.compare_contents || it.reason != "Contents")));
+        }
+        for bucket in
+            waiting.iter().filter(|it| args.compare_contents && (it.phase != Phase::Pending || it.problem.is_none()))
+        {
+            let compared = verify::compare_contents(socket, format!("migration:{}", bucket.bucket)).await?;
+            eprint!("{}", verify::text(&output::escaped(&compared)));
+            // Versions that are still being copied are checked while they are.
+            if compared.links.iter().any(|link| matches!(link.outcome(), Outcome::Different | Outcome::Unknown)) {
+                eprintln!("NOT CUT OVER  the contents of bucket {} are not known to be equal", bucket.bucket);
+                return Ok(verify::code(&compared));
+            }
+        }
+    } else if args.compare_contents {
+        return Err(socket::Error::Refused("select one migration and its buckets; see: isthmus migrate status".into()));
+    }
+    submit(args, args.change(DesiredPhase::Cutover)).await
+}
+
+/// Makes the site list the buckets of its old stores. The result is empty if its release cannot.
+async fn coverage(socket: &Path) -> Result<Vec<Coverage>, socket::Error> {
+    match socket::ask(socket, Method::GET, "/migrations/coverage").await {
+        Err(socket::Error::Refused(_)) => Ok(Vec::new()),
+        answer => answer,
+    }
+}
+
 async fn submit(args: &ChangeArgs, change: Change) -> Result<u8, socket::Error> {
-    let changed: Changed = socket::send(&args.request.socket, "/migrate", &change).await?;
-    let report = follow::follow(&args.request.socket, &changed, args.no_wait).await?;
+    if args.compare_contents && change.phase != DesiredPhase::Cutover {
+        return Err(socket::Error::Refused("--compare-contents is an option of `isthmus migrate cutover`".into()));
+    }
+    let socket = &args.request.socket;
+    if matches!(change.phase, DesiredPhase::Copy | DesiredPhase::Rollback) && change.setup.is_none() {
+        coverage(socket).await?;
+    }
+    let changed: Changed = socket::send(socket, "/migrate", &change).await?;
+    let report = follow::follow(socket, &changed, args.no_wait).await?;
     // A rollback or an abandonment can lose the race against a cutover, and the other way round.
     let expected = match change.phase {
         DesiredPhase::Copy => None,
@@ -150,12 +201,18 @@ async fn submit(args: &ChangeArgs, change: Change) -> Result<u8, socket::Error> 
     };
     let is_late =
         report.buckets.iter().any(|it| it.phase.is_final() && expected.is_some_and(|phase| phase != it.phase));
-    let code = show(&[report], args.request.output);
+    let code = show(vec![report], &coverage(socket).await?, &args.selection, &args.request).await;
     Ok(if is_late { exit::DEGRADED } else { code })
 }
 
 async fn status(selection: &Selection, request: &RequestArgs) -> Result<u8, socket::Error> {
-    let mut reports: Vec<MigrationReport> = socket::ask(&request.socket, Method::GET, follow::REPORTS).await?;
+    let coverage = coverage(&request.socket).await?;
+    Ok(show(selected(selection, &request.socket).await?, &coverage, selection, request).await)
+}
+
+/// Returns the reports on the selected buckets.
+async fn selected(selection: &Selection, socket: &Path) -> Result<Vec<MigrationReport>, socket::Error> {
+    let mut reports: Vec<MigrationReport> = socket::ask(socket, Method::GET, follow::REPORTS).await?;
     reports.retain_mut(|report| {
         report.buckets.retain(|it| selection.buckets.is_empty() || selection.buckets.contains(&it.bucket));
         !report.buckets.is_empty() && selection.from.as_ref().is_none_or(|from| *from == report.from)
@@ -165,22 +222,37 @@ async fn status(selection: &Selection, request: &RequestArgs) -> Result<u8, sock
         Some(name) => {
             Err(socket::Error::Refused(format!("no migration of {name}; list all with: isthmus migrate status")))
         }
-        None => Ok(show(&reports, request.output)),
+        None => Ok(reports),
     }
 }
 
 /// Prints the reports, and returns the exit code.
-fn show(reports: &[MigrationReport], format: Format) -> u8 {
-    if format.is_data() {
-        output::data(format, &reports);
-    } else if reports.is_empty() {
+async fn show(
+    reports: Vec<MigrationReport>,
+    coverage: &[Coverage],
+    selection: &Selection,
+    request: &RequestArgs,
+) -> u8 {
+    let rates = status::external_requests(&request.socket).await;
+    let view = |report: MigrationReport| View {
+        coverage: coverage.iter().find(|it| it.from == report.from).cloned(),
+        requests: rates.iter().find(|rate| rate.endpoint == report.from).cloned(),
+        report,
+    };
+    let views: Vec<View> = reports.into_iter().map(view).collect();
+    let is_of_all = selection.buckets.is_empty();
+    if request.output.is_data() {
+        output::data(request.output, &views);
+    } else if views.is_empty() {
         say!("This site has no migration. Begin with: isthmus migrate plan --from URL");
     } else {
-        say_all!(reports.iter().map(|report| text::report(&output::escaped(report))).collect::<Vec<_>>().join("\n"));
+        say_all!(
+            views.iter().map(|view| text::report(&output::escaped(view), is_of_all)).collect::<Vec<_>>().join("\n")
+        );
     }
-    if reports.iter().any(|report| report.phase() == Phase::Unknown) {
+    if views.iter().any(|view| view.report.phase() == Phase::Unknown) {
         exit::UNKNOWN
-    } else if reports.iter().any(|report| report.problems().next().is_some()) {
+    } else if views.iter().any(|view| view.report.problems().next().is_some() || is_of_all && view.leaves_buckets()) {
         exit::DEGRADED
     } else {
         exit::OK

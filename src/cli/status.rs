@@ -12,6 +12,7 @@ use crate::exit;
 use crate::joining::access::PeerAccess;
 use crate::report::health::node_reasons;
 use crate::report::locations::{shared_disks, zones};
+use crate::report::requests::RequestRate;
 use crate::report::software::SoftwareReport;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
@@ -37,6 +38,7 @@ struct Status<'a> {
     /// `None` if the process does not say.
     software: Option<SoftwareReport>,
     locations: Locations,
+    external_requests: Vec<RequestRate>,
 }
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
@@ -48,9 +50,10 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     let peer_access: Option<Vec<PeerAccess>> = socket::get(path, "/peer-access").await.ok();
     let software: Option<SoftwareReport> = socket::get(path, "/software").await.ok();
     let locations = locations(path).await;
+    let external_requests = external_requests(path).await;
     let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
-        output::data(format, &Status { report: &report, peer_access, software, locations });
+        output::data(format, &Status { report: &report, peer_access, software, locations, external_requests });
     } else {
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
@@ -59,7 +62,12 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         let mut links = std::mem::take(&mut report.links);
         links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
         let report = SiteReport { links, ..output::escaped(&report) };
-        say_all!(render(&report, format) + &location_lines(&locations) + &format!("\nRELEASE  {releases}\n{access}"));
+        say_all!(
+            render(&report, format)
+                + &request_lines(&external_requests)
+                + &location_lines(&locations)
+                + &format!("\nRELEASE  {releases}\n{access}")
+        );
     }
     code
 }
@@ -72,6 +80,15 @@ pub(super) async fn store_alone(site: &Path) -> Option<StoreReport> {
 /// Asks where the drives are. An older process does not say.
 pub(super) async fn locations(site: &Path) -> Locations {
     socket::get(site, "/locations").await.unwrap_or_default()
+}
+
+/// Asks for the rate of requests to external stores. An older process does not say.
+pub(super) async fn external_requests(site: &Path) -> Vec<RequestRate> {
+    socket::get(site, "/external-requests").await.unwrap_or_default()
+}
+
+fn request_lines(rates: &[RequestRate]) -> String {
+    rates.iter().map(|rate| format!("\nREQUESTS  {rate}\n")).collect()
 }
 
 /// Prints why the replicator has not answered, and the state of the store if that is known. Returns the exit code.

@@ -6,6 +6,7 @@ use super::socket::{self, Method};
 use crate::exit;
 use crate::report::verification::Outcome;
 use crate::report::{LinkVerify, VerifyReport};
+use std::path::Path;
 use std::time::Duration;
 
 /// How often the state of a running comparison is asked for.
@@ -16,6 +17,15 @@ const PROGRESS: Duration = Duration::from_secs(10);
 /// Arguments of `isthmus verify`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
+    #[command(flatten)]
+    comparison: Comparison,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// What to compare, and how.
+#[derive(clap::Args, Debug)]
+struct Comparison {
     /// Name of the ReplicationRule.
     rule: String,
     /// Resend the versions that are missing or different at a peer.
@@ -24,14 +34,15 @@ pub struct Args {
     /// Also compare and send objects the rule skips: those older than the rule, and those found in a recreated bucket.
     #[arg(long, requires = "repair")]
     existing: bool,
-    #[command(flatten)]
-    request: RequestArgs,
+    /// Also read every object at both ends, and compare its data.
+    #[arg(long)]
+    content: bool,
 }
 
 /// Runs the comparison and prints the result. Exit code: 0 if equal or repaired, 1 if different or behind, 2 if
 /// unknown.
 pub async fn run(args: &Args) -> u8 {
-    let report = match compare(args).await {
+    let report = match compare(&args.request.socket, &args.comparison).await {
         Ok(report) => report,
         Err(e) => return e.report(),
     };
@@ -42,11 +53,16 @@ pub async fn run(args: &Args) -> u8 {
     code(&report)
 }
 
+/// Compares a rule's buckets, including their data, and repairs what it can.
+pub(super) async fn compare_contents(socket: &Path, rule: String) -> Result<VerifyReport, socket::Error> {
+    compare(socket, &Comparison { rule, repair: true, existing: false, content: true }).await
+}
+
 /// Starts a comparison and waits for its end.
-async fn compare(args: &Args) -> Result<VerifyReport, socket::Error> {
-    let socket = &args.request.socket;
+async fn compare(socket: &Path, args: &Comparison) -> Result<VerifyReport, socket::Error> {
     let (repair, existing) = (args.repair.to_string(), args.existing.to_string());
     let start = socket::with_query("/verify", &[("rule", &args.rule), ("repair", &repair), ("existing", &existing)]);
+    let start = if args.content { start + "&content=true" } else { start };
     let state = socket::with_query("/verify", &[("rule", &args.rule)]);
     let mut report: VerifyReport = socket::ask(socket, Method::POST, &start).await?;
     if (report.repair, report.existing) != (args.repair, args.existing) {
@@ -117,6 +133,10 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
             format!("{verdict}  {place}: {} versions.{next}\n{cost}\n", link.differences())
         }
     };
+    if link.contents > 0 {
+        let objects = output::count(link.contents, "object");
+        out += &format!("The data of {objects} ({}) was read and compared.\n", output::bytes(link.content_bytes));
+    }
     match link.excluded {
         Some(0) => {}
         Some(count) => {

@@ -131,6 +131,11 @@ pub struct StoreFile {
     /// Requests are still authorized as usual. Default: none.
     #[serde(default)]
     cors_allowed_origins: Vec<String>,
+    /// Accepts requests as MinIO does: any signing region, keys with a leading slash, canned ACLs, and UTF-8 in metadata.
+    /// Default: on for the buckets that are migrated from MinIO, and for those that are created afterwards.
+    #[allow(dead_code, reason = "`config::minio_compatibility` reads the key")]
+    #[serde(default)]
+    minio_compatibility: Option<bool>,
     /// Serves MinIO's metrics URLs at the S3 port without a bearer token. They show the names and sizes of all buckets.
     /// Default: false.
     #[serde(default)]

@@ -14,7 +14,8 @@ use crate::store::s3::rest::Rest;
 use crate::store::{AccountRequest, Administration, s3};
 pub(super) use convert::convert;
 pub use export::EXPORT_BYTES_MAX;
-use export::{Export, Root};
+pub(crate) use export::Export;
+use export::Root;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use storage_engine::account::{ACCOUNTS_CAPACITY_BYTES, AccountList, MIGRATION_SOURCE};
@@ -41,10 +42,15 @@ pub struct Summary {
 /// # Errors
 /// The accounts could not be read completely, or the store refused them. A refused import still applies revocations.
 pub async fn import(rest: &Rest, export: Option<&[u8]>, store: &dyn Administration) -> Result<Summary, Error> {
-    let Some(export) = read(rest, export).await? else { return Ok(not_minio()) };
-    let from = source_name(&rest.endpoint().url);
+    apply(read(rest, export).await?.as_ref(), &rest.endpoint().url, store).await
+}
+
+/// Imports what [`read`] has returned for the old store at `url`.
+pub(crate) async fn apply(export: Option<&Export>, url: &str, store: &dyn Administration) -> Result<Summary, Error> {
+    let Some(export) = export else { return Ok(not_minio()) };
+    let from = source_name(url);
     let local = store.administer(AccountRequest::List).await?.accounts.unwrap_or_default();
-    let (accounts, summary) = convert(&export, &local, &from);
+    let (accounts, summary) = convert(export, &local, &from);
     store.administer(AccountRequest::Replace { from, accounts, kept: None }).await?;
     Ok(summary)
 }
@@ -84,7 +90,7 @@ fn not_minio() -> Summary {
 }
 
 /// Reads the accounts from `file` or from MinIO. Returns `None` without a file if the old store is not MinIO.
-async fn read(rest: &Rest, file: Option<&[u8]>) -> Result<Option<Export>, Error> {
+pub(crate) async fn read(rest: &Rest, file: Option<&[u8]>) -> Result<Option<Export>, Error> {
     let Some(file) = file else { return fetch(rest).await };
     let export = Export::parse(file).map_err(|why| Error {
         reason: "ExportInvalid",

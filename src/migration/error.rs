@@ -17,7 +17,8 @@ impl Error {
     /// Describes a failure to read `subject` from the old store. `permission` is the action that the request needs.
     pub(super) fn reading(subject: &str, permission: &str, error: s3::Error) -> Error {
         let (reason, detail) = match &error {
-            s3::Error::Denied(_) => {
+            s3::Error::Denied(said) => {
+                let permission = if said.contains("kms:") { "kms:Decrypt" } else { permission };
                 (Error::ACCESS_DENIED, format!("access is denied; allow {permission} for the migration's access key"))
             }
             s3::Error::Unreachable(_) | s3::Error::Silent(_) => {
@@ -32,7 +33,10 @@ impl Error {
                         "the access key or secret key was rejected; correct the migration's credentials"
                     }
                     "CredentialsMissing" => {
-                        "no credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+                        let cause = message.split_once(": ").map_or("", |(_, cause)| cause);
+                        &format!(
+                            "no credentials were found ({cause}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+                        )
                     }
                     "WrongRegion" => "it is in another region; correct the migration's region",
                     _ => message.as_str(),

@@ -1,10 +1,13 @@
 //! Read-only requests to the old store, with retries. A failure is never mistaken for a missing setting.
 use super::error::Error;
 use super::xml::Element;
+use crate::store::external::remote::Remote;
 use crate::store::s3;
 use crate::store::s3::rest::{Request, Rest};
+use crate::store::s3::vendor::Vendor;
 use bytes::Bytes;
 use hyper::Method;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The largest bucket configuration or page of bucket names.
@@ -40,8 +43,20 @@ pub async fn body(request: Request, bytes_max: usize) -> Result<Bytes, s3::Error
 /// # Errors
 /// The list could not be read completely.
 pub async fn list_buckets(rest: &Rest) -> Result<Vec<String>, Error> {
+    Ok(buckets(rest).await?.into_keys().collect())
+}
+
+/// Returns when each bucket was created, in Unix milliseconds, or `None` if the keys may not list the buckets.
+pub(crate) async fn creation_times(rest: &Rest) -> Result<Option<BTreeMap<String, u64>>, Error> {
+    match buckets(rest).await {
+        Err(error) if error.reason == Error::ACCESS_DENIED => Ok(None),
+        buckets => buckets.map(Some),
+    }
+}
+
+async fn buckets(rest: &Rest) -> Result<BTreeMap<String, u64>, Error> {
     const SUBJECT: &str = "the list of buckets";
-    let mut names = Vec::new();
+    let mut buckets = BTreeMap::new();
     let mut token = String::new();
     for _ in 0..BUCKET_PAGES_MAX {
         let request = || {
@@ -52,12 +67,11 @@ pub async fn list_buckets(rest: &Rest) -> Result<Vec<String>, Error> {
         let bytes = bytes.map_err(|error| Error::reading(SUBJECT, "s3:ListAllMyBuckets", error))?;
         let page = Element::parse(&bytes, &["ListAllMyBucketsResult"])
             .map_err(|why| Error::invalid(SUBJECT, &why.to_string()))?;
-        names
-            .extend(page.all("Buckets").flat_map(|all| all.all("Bucket")).map(|bucket| bucket.text("Name").to_owned()));
+        let listed = page.all("Buckets").flat_map(|all| all.all("Bucket"));
+        buckets.extend(listed.map(|bucket| (bucket.text("Name").to_owned(), bucket.millis("CreationDate"))));
         token = page.text("ContinuationToken").to_owned();
         if token.is_empty() {
-            names.sort();
-            return Ok(names);
+            return Ok(buckets);
         }
     }
     Err(Error::invalid(SUBJECT, "the listing does not end"))
@@ -70,11 +84,9 @@ pub async fn list_buckets(rest: &Rest) -> Result<Vec<String>, Error> {
 pub async fn check_bucket(rest: &Rest, bucket: &str) -> Result<(), Error> {
     let subject = format!("bucket {bucket}");
     // MinIO reads a whole directory for even one key, so the prefix is a directory that does not exist.
-    let request = || rest.object(Method::GET, bucket, "").query("versions", "").query("prefix", ".isthmus/absent/");
-    let bytes = retry(|| body(request(), DOCUMENT_BYTES_MAX)).await;
-    let bytes = bytes.map_err(|error| Error::reading(&subject, "s3:ListBucketVersions", error))?;
-    let roots = ["ListVersionsResult", "ListObjectVersionsResult", "ListObjectVersionsOutput"];
-    Element::parse(&bytes, &roots).map(drop).map_err(|why| Error::invalid(&subject, &why.to_string()))
+    let remote = Remote { rest: rest.clone(), bucket: bucket.into(), server: Default::default() };
+    let page = remote.try_page(".isthmus/absent/", &Default::default(), 1, "").await;
+    page.map(drop).map_err(|error| Error::reading(&subject, "s3:ListBucketVersions", error))
 }
 
 /// Whether the old store is MinIO, whose policies have their own meaning.
@@ -87,10 +99,10 @@ async fn identify(rest: &Rest) -> Result<bool, s3::Error> {
     match response.header("server").unwrap_or_default() {
         "AmazonS3" => return Ok(false),
         "MinIO Console" => return Err(s3::Error::Unreadable("it comes from MinIO's web console".into())),
-        server if server.starts_with("MinIO") => return Ok(true),
+        _ if rest.vendor() == Some(Vendor::Minio) => return Ok(true),
         _ => {}
     }
-    // A proxy may have replaced the header. MinIO's admin API answers in JSON, even to refuse a request.
+    // A proxy may have replaced all of its headers. MinIO's admin API answers in JSON, even to refuse a request.
     let response = rest.path(Method::GET, QUOTA_PATH).query("bucket", "minio").send_unchecked().await?;
     match response.status.as_u16() {
         501 => return Ok(false),

@@ -2,6 +2,7 @@
 //!
 //! `contents` lists each bucket one page at a time, `sample` reads a few versions, and `text` formats the result.
 mod contents;
+mod requests;
 mod sample;
 mod text;
 
@@ -20,11 +21,16 @@ use storage_engine::object::bucket::name;
 /// The subject of findings about the old store as a whole.
 const SUBJECT: &str = "old store";
 /// What every migration from MinIO should know, because no request can find it out.
-const MINIO_NOTES: [(&str, &str); 3] = [
+const MINIO_NOTES: [(&str, &str); 4] = [
+    (
+        "MinioCompatibility",
+        "the migration turns on store.minio_compatibility for its buckets and for new ones, so any signing region, leading \
+      slashes, canned ACLs and UTF-8 in metadata work as at MinIO; set it to true at the sites that you replicate to",
+    ),
     (
         "HiddenKeys",
-        "MinIO does not list a/b while an object named a exists, and unlisted keys are not copied; if applications \
-      write such keys, remove all versions of the shorter one first",
+        "MinIO does not list a/b while an object named a exists, and such keys are copied only if they are written during \
+      the migration; if applications have such keys, remove all versions of the shorter one first",
     ),
     (
         "TemporaryCredentials",
@@ -32,8 +38,8 @@ const MINIO_NOTES: [(&str, &str); 3] = [
     ),
     (
         "ServerSettings",
-        "server settings are not copied; for MinIO's behavior, review store.region, store.cors_allowed_origins, \
-      store.minio_event_format and store.minio_public_metrics",
+        "server settings are not copied; for MinIO's behavior, review store.region, store.s3_domains, \
+      store.cors_allowed_origins, store.minio_event_format and store.minio_public_metrics",
     ),
 ];
 
@@ -100,7 +106,8 @@ pub async fn plan(rest: &Rest, buckets: &[String], export: Option<&[u8]>) -> Res
     for name in names {
         plan.buckets.push(plan_bucket(rest, &name, is_minio, &mut sample, &mut plan.findings).await);
     }
-    if plan.buckets.iter().all(|bucket| bucket.size.is_some()) {
+    if let Some(sizes) = plan.buckets.iter().map(|bucket| bucket.size).collect::<Option<Vec<_>>>() {
+        plan.findings.push(Finding::note("Requests", SUBJECT, requests::describe(&sizes, is_minio)));
         match sample.estimate_seconds(rest).await {
             Ok(seconds) => plan.estimated_seconds = Some(seconds),
             Err(error) => plan.findings.push(Finding::warning("SampleFailed", SUBJECT, error.message)),
@@ -109,7 +116,7 @@ pub async fn plan(rest: &Rest, buckets: &[String], export: Option<&[u8]>) -> Res
     if is_minio {
         plan.findings.extend(MINIO_NOTES.map(|(code, message)| Finding::note(code, SUBJECT, message)));
     } else {
-        let message = "its listings do not show encryption; SSE-C versions cannot be copied, and others that are encrypted need \
+        let message = "its listings do not show encryption; SSE-C versions cannot be copied, and SSE-KMS versions need \
             a master key here";
         plan.findings.push(Finding::note("EncryptionUnknown", SUBJECT, message));
     }

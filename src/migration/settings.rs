@@ -8,8 +8,9 @@ use super::error::Error;
 use super::finding::Finding;
 use super::old_store::is_minio;
 use crate::store::s3::rest::Rest;
-use crate::store::{ProvisionRequest, Provisioning};
+use crate::store::{self, ProvisionRequest, Provisioning};
 pub(super) use convert::convert;
+use std::time::Duration;
 use storage_engine::object::Versioning;
 use storage_engine::s3::provision::settings::BucketMirror;
 
@@ -21,7 +22,15 @@ pub struct Settings {
     pub(super) findings: Vec<Finding>,
     /// The master keys, tiers and notification targets that the local store must have.
     pub(super) requirements: Vec<Finding>,
+    /// Whether the default encryption is only what the old store gives every bucket. It is kept if there is a master key.
+    is_encryption_automatic: bool,
+    pub(crate) is_from_minio: bool,
+    /// The prefixes below which the old store's lifecycle rules delete.
+    pub(crate) expiring_prefixes: Vec<String>,
 }
+
+/// How often a migration copies settings and accounts. It bounds how long a key that was revoked at the old store works here.
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Settings {
     /// Whether the bucket has Object Lock.
@@ -65,12 +74,22 @@ pub async fn apply(settings: &Settings, store: &dyn Provisioning) -> Result<Vec<
 }
 
 async fn send(settings: &Settings, store: &dyn Provisioning, is_dry_run: bool) -> Result<Vec<Finding>, Error> {
-    let mirror = BucketMirror { is_dry_run, ..settings.mirror.clone() };
-    let answer = store.provision(ProvisionRequest::Mirror(Box::new(mirror))).await?.ok_or_else(|| Error {
+    let mut mirror = BucketMirror { is_dry_run, ..settings.mirror.clone() };
+    let mut answer = store.provision(ProvisionRequest::Mirror(Box::new(mirror.clone()))).await;
+    let mut unencrypted = None;
+    if settings.is_encryption_automatic
+        && let Err(store::Error::Invalid(why)) = answer
+    {
+        unencrypted = Some(format!("its objects are stored without encryption: {why}"));
+        mirror.source.default_encryption = None;
+        answer = store.provision(ProvisionRequest::Mirror(Box::new(mirror))).await;
+    }
+    let answer = answer?.ok_or_else(|| Error {
         reason: "StoreRefused",
         message: "the local store's release cannot copy bucket settings; upgrade it".into(),
     })?;
     let subject = format!("bucket {}", settings.mirror.bucket);
     let skipped = answer.skipped.into_iter().map(|message| Finding::warning("RuleSkipped", &subject, message));
-    Ok(settings.findings.iter().cloned().chain(skipped).collect())
+    let unencrypted = unencrypted.map(|message| Finding::warning("MasterKeyNeeded", &subject, message));
+    Ok(settings.findings.iter().cloned().chain(skipped).chain(unencrypted).collect())
 }

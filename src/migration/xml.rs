@@ -24,6 +24,11 @@ impl Element {
         self.find(path).map_or("", |element| &element.text)
     }
 
+    /// Returns the time at a path in Unix milliseconds, or 0 if there is none.
+    pub(super) fn millis(&self, path: &str) -> u64 {
+        self.text(path).parse::<jiff::Timestamp>().map_or(0, |time| time.as_millisecond().try_into().unwrap_or(0))
+    }
+
     pub(super) fn child_mut(&mut self, name: &str) -> Option<&mut Element> {
         self.children.iter_mut().find(|child| child.name == name)
     }

@@ -19,6 +19,7 @@ pub mod verbs {
     pub use super::commands::*;
 }
 
+use super::verifications::Scope;
 use super::{Replicator, transport};
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::report::LinkReport;
@@ -71,6 +72,8 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .route("/software", get(software))
         .route("/transport", get(transports).post(measure_transport))
         .route("/migrations", get(migrations))
+        .route("/migrations/coverage", get(coverage))
+        .route("/external-requests", get(async || Json(crate::store::s3::meter::rates())))
         .route("/versions", get(versions))
         .route("/lost", get(lost))
         .route("/locations", get(locations))
@@ -157,6 +160,10 @@ async fn migrations(State(replicator): State<Arc<Replicator>>) -> impl IntoRespo
     Json(replicator.migrations.reports(&replicator.rules.borrow().rules))
 }
 
+async fn coverage(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
+    RouteGroup::Store.respond(replicator.migrations.coverage().await)
+}
+
 /// The query parameters that select one page of the lost versions.
 #[derive(Deserialize)]
 struct LostQuery {
@@ -177,11 +184,18 @@ pub struct VerifyQuery {
     /// Includes versions that the rule leaves where they are because they are older than it.
     #[serde(default)]
     existing: bool,
+    /// Reads and compares the object data too.
+    #[serde(default)]
+    content: bool,
 }
 
 async fn verify(State(replicator): State<Arc<Replicator>>, Query(query): Query<VerifyQuery>) -> impl IntoResponse {
-    let report = replicator.verifications.start(&query.rule, None, query.repair, query.existing);
-    RouteGroup::Comparison.respond(report.ok_or_else(|| no_rule(&query.rule)))
+    let VerifyQuery { rule, repair, existing, content } = query;
+    RouteGroup::Comparison.respond(if content && replicator.verifications.runs_without_content(&rule) {
+        Err(AdminError::Conflict(format!("rule {rule} is already being verified without its contents; wait for that")))
+    } else {
+        replicator.verifications.start(&rule, None, Scope { repair, existing, content }).ok_or_else(|| no_rule(&rule))
+    })
 }
 
 async fn verify_report(

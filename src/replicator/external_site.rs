@@ -53,7 +53,7 @@ impl ExternalSite {
 
     async fn follow_resources(mut self, store: &ExternalStore) {
         let worker = Worker::start("external-store-settings");
-        let mut watched = BTreeSet::new();
+        let mut watched = BTreeSet::<(String, String)>::new();
         // When the watched buckets last changed, or were in doubt.
         let mut stable_since = Instant::now();
         let mut existing = Vec::new();
@@ -81,14 +81,16 @@ impl ExternalSite {
                 stable_since = Instant::now();
             }
             if buckets != watched {
-                store.watch(buckets.clone());
+                store.watch_prefixes(buckets.iter().cloned());
                 watched = buckets;
             }
             let doc = doc.unwrap_or_else(|| self.applied.clone());
             let warning = "Cannot load the settings of the external store; the previous ones stay active.";
             worker.try_pass(warning, self.reload(store, doc)).await;
             if stable_since.elapsed() > CATALOG_GRACE {
-                let keep = |name: &str, bucket: &str| name != CATALOG || watched.contains(bucket) || is_canary(bucket);
+                let keep = |name: &str, bucket: &str| {
+                    name != CATALOG || watched.iter().any(|(it, _)| it == bucket) || is_canary(bucket)
+                };
                 worker.try_pass("Cannot remove unused catalogs.", retain_catalogs(&*self.journal, keep)).await;
                 stable_since = Instant::now();
             }
@@ -109,16 +111,19 @@ impl ExternalSite {
     }
 }
 
-/// Returns the local buckets that a rule of the site names, or that a peer may write to. Patterns select from `existing`.
-fn replicated_buckets(set: &RuleSet, site: &str, existing: &[String]) -> BTreeSet<String> {
-    let of_rules = set.rules.values().filter(|rule| rule.site == site).map(|rule| &rule.bucket);
+/// Returns the local buckets and prefixes that a rule of the site names, or that a peer may write to. Patterns select from
+/// `existing`.
+fn replicated_buckets(set: &RuleSet, site: &str, existing: &[String]) -> BTreeSet<(String, String)> {
+    let of_rules = set.rules.values().filter(|rule| rule.site == site).map(|rule| (&rule.bucket, &rule.filter.prefix));
     let of_grants = set
         .peers
         .values()
         .flat_map(|peer| &peer.inbound)
         .filter(|grant| !grant.is_pattern())
-        .map(|grant| &grant.bucket);
+        .map(|grant| (&grant.bucket, &grant.prefix));
     let index = Index::of(set);
-    let of_patterns = existing.iter().filter(|bucket| index.is_granted(set, bucket));
-    of_rules.chain(of_grants).chain(of_patterns).cloned().collect()
+    let granted = existing.iter().filter(|bucket| index.is_granted(set, bucket));
+    let of_patterns = granted
+        .flat_map(|bucket| set.peers.values().filter_map(move |peer| Some((bucket, &peer.grant(bucket)?.prefix))));
+    of_rules.chain(of_grants).chain(of_patterns).map(|(bucket, prefix)| (bucket.clone(), prefix.clone())).collect()
 }

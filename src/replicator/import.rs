@@ -2,12 +2,15 @@
 //!
 //! `sources` keeps one external store per Peer, and `gate` checks the two buckets of each link. `send/import.rs` copies the
 //! versions. [`Import`] gives a migration the progress of a link, and the proof that both buckets are equal.
+//! `read_back` finds the writes that the migration has forwarded.
 mod gate;
+mod read_back;
 mod sources;
 
 pub use super::send::endpoint::endpoint;
 pub use super::send::import::{Difference, Error, Frozen, Proof};
 pub(super) use gate::{Gate, report};
+pub(super) use read_back::local_id;
 pub(super) use sources::settings;
 pub(super) use sources::{Sources, drop_unused_catalogs};
 
@@ -17,23 +20,29 @@ use super::send::link_watch::LinkWatch;
 use crate::journal::LinkId;
 use crate::link::Settings;
 use crate::rule::plan::LinkView;
+use crate::store::external::hidden::Suspects;
 use crate::store::source::Source;
 use crate::store::{self, Cursor};
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_engine::version::Version;
 
 /// The most differences that a proof lists. It counts all of them.
 const DIFFERENCES_MAX: usize = 1_000;
 /// The most keys that [`Import::changed_since`] returns.
 const CHANGED_KEYS_MAX: usize = 10_000;
+const CHANGED_VERSIONS_MAX: usize = 100_000;
 /// The changes that are read from the feed at once.
 const CHANGES_AT_ONCE: usize = 1_000;
 /// The keys that are compared or repaired at once. A cutover holds writes meanwhile.
 const KEYS_AT_ONCE: usize = 64;
 /// How long to wait for the link to measure its backlog.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Keys that could not be repaired, each with the reason.
+type Failures = Vec<(String, Error)>;
 
 /// How far an import has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,29 +105,36 @@ impl Import {
     /// Lists these keys at the source again, or all keys for `None`, and repairs the local bucket where that is possible.
     /// This process must own the link.
     pub async fn sync(&self, keys: Option<&[String]>) -> Result<(), Error> {
-        self.compare(keys, true).await.map(drop)
+        self.sync_readable(keys).await?.pop().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// Like [`Import::sync`], and returns the first keys that could not be copied, each with the reason.
+    pub(crate) async fn sync_readable(&self, keys: Option<&[String]>) -> Result<Failures, Error> {
+        let mut failures = Failures::new();
+        self.compare(keys, Some(&mut failures)).await.map(|_| failures)
     }
 
     /// Lists these keys at the source again, or all keys for `None`, and compares them with the local bucket.
     pub async fn prove(&self, keys: Option<&[String]>) -> Result<Proof, Error> {
-        self.compare(keys, false).await
+        self.compare(keys, None).await
     }
 
-    async fn compare(&self, keys: Option<&[String]>, repairs: bool) -> Result<Proof, Error> {
-        self.importer.list_again(keys).await?;
-        let mut proof = Proof::default();
+    /// With `failures`, it also repairs the differences.
+    async fn compare(&self, keys: Option<&[String]>, mut failures: Option<&mut Failures>) -> Result<Proof, Error> {
+        let differences = self.importer.list_again(keys).await?;
+        let mut proof = Proof { count: differences.len() as u64, differences, ..Proof::default() };
         if let Some(keys) = keys {
             for keys in keys.chunks(KEYS_AT_ONCE) {
                 let comparing: Vec<_> =
                     keys.iter().map(|key| self.importer.compare_key(&self.settings, key).boxed()).collect();
-                self.add(&mut proof, futures::future::try_join_all(comparing).await?, repairs).await?;
+                self.add(&mut proof, futures::future::try_join_all(comparing).await?, &mut failures).await?;
             }
             return Ok(proof);
         }
         let mut after: Option<String> = None;
         loop {
             let (page, end) = self.importer.compare_page(&self.settings, after.as_deref()).await?;
-            self.add(&mut proof, vec![page], repairs).await?;
+            self.add(&mut proof, vec![page], &mut failures).await?;
             if end.is_none() {
                 return Ok(proof);
             }
@@ -126,13 +142,30 @@ impl Import {
         }
     }
 
-    async fn add(&self, proof: &mut Proof, parts: Vec<Proof>, repairs: bool) -> Result<(), Error> {
-        if repairs {
-            let route = self.watch.route.borrow().clone().ok_or(Error::NotOwned)?;
-            let repairing: Vec<_> = (parts.iter().flat_map(|part| &part.differences))
-                .map(|difference| self.importer.repair(&route, &self.settings, difference).boxed())
-                .collect();
-            stream::iter(repairing).buffer_unordered(KEYS_AT_ONCE).try_collect::<()>().await?;
+    async fn repair(&self, parts: &[Proof]) -> Result<Failures, Error> {
+        let route = &self.watch.route.borrow().clone().ok_or(Error::NotOwned)?;
+        let repairing: Vec<_> = (parts.iter().flat_map(|part| &part.differences))
+            .map(|it| async move { (it.key.clone(), self.importer.repair(route, &self.settings, it).await) }.boxed())
+            .collect();
+        let mut repairing = stream::iter(repairing).buffer_unordered(KEYS_AT_ONCE);
+        let mut failures = Failures::new();
+        while let Some((key, result)) = repairing.next().await {
+            match result {
+                Err(error @ (Error::Source(_) | Error::Local(_))) => failures.push((key, error)),
+                result => result?,
+            }
+        }
+        Ok(failures)
+    }
+
+    async fn add(
+        &self,
+        proof: &mut Proof,
+        parts: Vec<Proof>,
+        failures: &mut Option<&mut Failures>,
+    ) -> Result<(), Error> {
+        if let Some(failures) = failures.as_mut().filter(|failures| failures.len() < DIFFERENCES_MAX) {
+            failures.extend(self.repair(&parts).await?);
         }
         for part in parts {
             proof.versions += part.versions;
@@ -154,19 +187,36 @@ impl Import {
 
     /// Returns the keys at the source that are known to have changed after `mark`, or `None` if there are too many.
     pub async fn changed_since(&self, mark: &Cursor) -> Result<Option<Vec<String>>, Error> {
+        let keys = |versions: Vec<Version>| versions.into_iter().map(|version| version.key).collect::<BTreeSet<_>>();
+        Ok(self.changes_since(mark).await?.map(keys).map(Vec::from_iter))
+    }
+
+    /// Like [`Import::changed_since`], with the versions that have changed.
+    pub(crate) async fn changes_since(&self, mark: &Cursor) -> Result<Option<Vec<Version>>, Error> {
+        let mut versions = Vec::new();
         let end = self.mark().await?;
         let mut cursor = mark.clone();
         let mut keys = BTreeSet::new();
         while !cursor.has_passed(&end) {
             let batch = self.importer.changes(&self.view.rule.bucket, Some(&cursor), CHANGES_AT_ONCE).await;
             let batch = batch.map_err(Error::Source)?;
-            keys.extend(batch.events.into_iter().map(|event| event.version.key));
-            if keys.len() > CHANGED_KEYS_MAX {
+            keys.extend(batch.events.iter().map(|event| event.version.key.clone()));
+            versions.extend(batch.events.into_iter().map(|event| event.version));
+            if keys.len() > CHANGED_KEYS_MAX || versions.len() > CHANGED_VERSIONS_MAX {
                 return Ok(None);
             }
             cursor = batch.cursor;
         }
-        Ok(Some(keys.into_iter().collect()))
+        Ok(Some(versions))
+    }
+
+    /// Returns the keys at the source that may hide others.
+    pub(crate) fn suspects(&self) -> Suspects {
+        self.importer
+            .remote
+            .current()
+            .map(|external| external.suspects(&self.importer.source_bucket))
+            .unwrap_or_default()
     }
 
     /// Waits for this process's writes to the local bucket, and holds back new ones until the result is dropped.

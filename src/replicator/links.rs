@@ -21,6 +21,7 @@ use super::send::link_watch::LinkWatch;
 use super::tasks::Tasks;
 use crate::report::cause::{Causes, Failure, JournalCause, PeerCause};
 use crate::report::{ConditionReport, LinkReport, PeerReport, ProofReport};
+use crate::rule::kms_key::KmsKeys;
 use crate::rule::plan::{self, Change, LinkName, LinkView};
 use crate::rule::refs::Refs;
 use crate::rule::{FarDoc, ForeignDoc, RuleSet};
@@ -127,6 +128,8 @@ pub(super) struct Links {
     /// The bandwidth and transfer limits that the links share.
     pub limits: SiteLimits,
     pub activity: Arc<Activity>,
+    /// Set before the rules that it belongs to are applied.
+    pub kms_keys: watch::Sender<KmsKeys>,
     /// The external stores that imports read.
     sources: Sources,
     /// The pace of background verification, which the links share.
@@ -158,7 +161,7 @@ impl Links {
         comparer: Comparer,
         tasks: Tasks,
     ) -> Self {
-        let (limits, activity, state) = Default::default();
+        let (limits, activity, kms_keys, state) = Default::default();
         let sources = Sources::new(shared.clone(), refs.clone(), tasks.clone());
         Links {
             sources,
@@ -172,6 +175,7 @@ impl Links {
             limits,
             turns: Arc::default(),
             activity,
+            kms_keys,
             state,
         }
     }
@@ -216,6 +220,14 @@ impl Links {
         let link = state.links.get(name)?;
         let view = link.gate.as_ref()?.borrow().clone();
         Import::new(view, link.watch.clone(), self.shared.clone())
+    }
+
+    /// Returns the import that writes a key of a local bucket, if there is one.
+    pub fn importer_of(&self, bucket: &str, key: &str) -> Option<Arc<Importer>> {
+        let mut imports = plan::imports(&self.applied(), &self.site).into_iter();
+        let (name, _) =
+            imports.find(|(_, view)| view.rule.bucket == bucket && key.starts_with(&view.rule.filter.prefix))?;
+        self.watch(&name)?.importer
     }
 
     /// Returns the external stores that imports read, by Peer name.
@@ -369,7 +381,7 @@ impl Links {
         // At an S3 endpoint the gate reports what does not fit, and keeps the link from sending. Otherwise the bucket
         // watcher reports it and the link's loop obeys.
         let (show_conditions, watched) = watch::channel(Vec::new());
-        let importer = self.sources.importer(&view);
+        let importer = self.sources.importer(&view, self.kms_keys.subscribe());
         let (far_end, trouble, gate, conditions) = match &view.peer {
             FarDoc::Site(peer) => {
                 let Some(connection) = connections.get(&peer.name) else { return };
@@ -445,7 +457,7 @@ impl Links {
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: tell_trouble, unfit };
-        self.tasks.spawn_until(stop, gate_task.check_forever());
+        self.tasks.spawn_until(stop, gate_task.check_forever(self.kms_keys.subscribe()));
         Gateway { far_end, trouble, gate, conditions }
     }
 

@@ -4,22 +4,29 @@
 //! journal. Every replicator may start, renew or roll back, because each is one atomic, idempotent request to the store.
 //! Only the owner of the bucket's import link copies and cuts over. It shares its report through the journal.
 mod bucket;
+mod coverage;
 mod cutover;
 mod decide;
+mod inventory;
+mod losses;
 mod old_store;
 mod progress;
+mod receipts;
 mod setup;
 mod state;
 
 use super::links::Links;
 use super::resources::SiteResources;
+use crate::report::coverage::Coverage;
 use crate::report::migration::{MigrationReport, Problem};
 use crate::rule::RuleSet;
 use crate::rule::refs::Refs;
 use crate::rule::watch_directory::Snapshot;
 use crate::store::{self, Administration, Provisioning};
 use bucket::BucketTask;
+use losses::Losses;
 use old_store::OldStore;
+use receipts::Receipts;
 use state::{BucketId, State};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -44,6 +51,10 @@ pub(crate) struct Migrations {
     links: Arc<Links>,
     /// Makes the replicator plan its links again.
     replan: Arc<Notify>,
+    /// By URL.
+    old_stores: watch::Sender<BTreeMap<String, Arc<OldStore>>>,
+    /// Keeps a reload from replacing an inventory that was saved meanwhile.
+    inventory_turn: tokio::sync::Mutex<()>,
     /// No other lock is taken while this one is held.
     state: Mutex<State>,
 }
@@ -70,6 +81,8 @@ impl Migrations {
             rules: rules.clone(),
             links: links.clone(),
             replan: replan.clone(),
+            old_stores: watch::Sender::default(),
+            inventory_turn: Default::default(),
             state: Mutex::default(),
         })
     }
@@ -82,6 +95,20 @@ impl Migrations {
     /// Returns the report of each migration, including those whose resource was deleted too early.
     pub(super) fn reports(&self, set: &RuleSet) -> Vec<MigrationReport> {
         self.state().reports(set.migrations.values().filter(|doc| doc.site == self.site))
+    }
+
+    /// Returns what each migration leaves out. It asks the old stores for their buckets.
+    pub(super) async fn coverage(&self) -> Result<Vec<Coverage>, store::Error> {
+        let docs = self.rules.borrow().rules.migrations.clone();
+        let mut all = Vec::new();
+        for doc in docs.values().filter(|doc| doc.site == self.site) {
+            let url = &doc.from.endpoint;
+            _ = timeout(RELOAD_INTERVAL * 3, self.old_stores.subscribe().wait_for(|all| all.contains_key(url))).await;
+            let old = self.old_stores.borrow().get(url).cloned();
+            let old = old.ok_or_else(|| store::Error::Unavailable("the migrations are not loaded yet".into()))?;
+            all.push(Box::pin(coverage::of(self, &old, doc)).await?);
+        }
+        Ok(all)
     }
 
     /// Keeps one task running for each bucket of a Migration. Dropping the future stops them.
@@ -106,6 +133,7 @@ impl Migrations {
                     AbortOnDropHandle::new(tokio::spawn(worker::inherit(task.run())))
                 });
             }
+            self.old_stores.send_replace(old_stores.clone());
             let pause = if is_loaded && docs.is_empty() { IDLE_INTERVAL } else { RELOAD_INTERVAL };
             if let Ok(Err(_)) = timeout(pause, rules.changed()).await {
                 return;
@@ -117,8 +145,24 @@ impl Migrations {
     async fn reload(&self, is_wanted: impl Fn(&BucketId) -> bool) -> anyhow::Result<()> {
         let records = self.shared.store.migrations().await?;
         self.state().records = records;
-        let saved = state::saved_reports(self.shared.journal.verb_states().await?);
+        let is_copying = !self.state().copying.is_empty();
+        let losses = if is_copying { Losses::read(&*self.shared.store).await? } else { Losses::default() };
+        self.state().losses = losses;
+        let _turn = self.inventory_turn.lock().await;
+        let entries = self.shared.journal.verb_states().await?;
         let is_complete = self.rules.borrow().is_complete();
+        let mut inventories = BTreeMap::new();
+        for (subject, json) in &entries {
+            let Some(url) = subject.strip_prefix(inventory::SUBJECT_PREFIX) else { continue };
+            let is_used = self.rules.borrow().rules.migrations.values().any(|doc| doc.from.endpoint == url);
+            if is_complete && !is_used {
+                self.shared.journal.set_verb_state(subject, None).await?;
+            } else if let Ok(inventory) = serde_json::from_str(json) {
+                inventories.insert(url.to_owned(), inventory);
+            }
+        }
+        self.state().inventories = inventories;
+        let saved = state::saved_reports(entries);
         for id in saved.keys() {
             if is_complete && !is_wanted(id) {
                 self.shared.journal.set_verb_state(&id.subject(), None).await?;
@@ -132,6 +176,10 @@ impl Migrations {
     async fn request(&self, bucket: &str, request: MigrationRequest) -> Result<MigrationStatus, Problem> {
         let status = self.shared.store.migration(bucket, request).await.map_err(store_problem)?;
         status.ok_or_else(|| Problem::new("Interrupted", "the local bucket no longer exists"))
+    }
+
+    fn receipts<'a>(&'a self, bucket: &'a str) -> Receipts<'a> {
+        Receipts { store: &*self.shared.store, bucket }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

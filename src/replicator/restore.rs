@@ -1,4 +1,4 @@
-//! Restores the versions that the local store has lost, by reading their data from peer sites.
+//! Restores the versions that the local store has lost, by reading their data from peer sites or the source of an import.
 //!
 //! `sources` selects the peers, `fetch` reads one version from one peer, and `attempts` schedules retries. The store
 //! verifies the data against its own record and changes nothing else, so a peer needs no grant to supply it. For the same
@@ -9,6 +9,7 @@ mod sources;
 
 use super::read::ReadSources;
 use crate::report::lost::{LostReport, LostVersionReport};
+use crate::store::source::Source as _;
 use crate::store::{Error, LostEntry, Store};
 use attempts::Attempts;
 use futures::{StreamExt, stream};
@@ -128,7 +129,8 @@ impl Restorer {
         let id: VersionId = version_id.parse().map_err(|_| format!("invalid version ID {version_id:?}"))?;
         let is_cut = |link: &_| self.peers.drills.cut_by(link).is_some();
         let sources = sources::of(&self.peers.links.applied(), &self.peers.site, bucket, key, is_cut);
-        if sources.is_empty() {
+        let importer = self.peers.links.importer_of(bucket, key);
+        if sources.is_empty() && importer.is_none() {
             return Err("the key is not replicated to or from a peer site".into());
         }
         let version =
@@ -140,6 +142,15 @@ impl Restorer {
                 Ok(()) => return Ok(()),
                 Err(why) => reasons.push(format!("{}: {why}", source.peer)),
             }
+        }
+        if let Some(importer) = importer {
+            let restore =
+                async { self.store.restore_data(bucket, key, id, importer.read_version(bucket, key, id).await?).await };
+            let Err(error) = restore.await else {
+                tracing::info!(bucket, key, version_id, "Restored a lost version from the source of its import.");
+                return Ok(());
+            };
+            reasons.push(format!("the source of the import: {error}"));
         }
         Err(reasons.join("; "))
     }

@@ -1,7 +1,7 @@
 //! Reports on the external buckets that this site reads: those of its own store, and the sources of its imports.
 use super::links::Links;
 use crate::drill::is_canary;
-use crate::report::{LinkReport, ScanReport};
+use crate::report::{ConditionReport, LinkReport, ScanReport};
 use crate::store::external::{BucketState, ExternalStore, Problem};
 use crate::store::{Error, Store};
 use std::collections::HashMap;
@@ -26,17 +26,30 @@ pub(super) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport
     let scans = reports(store, links);
     let scans: HashMap<_, _> = scans.iter().map(|scan| ((scan.peer.as_ref(), &scan.bucket), scan)).collect();
     let applied = links.applied();
-    let qualify = |link: LinkReport| {
+    let sources: HashMap<_, _> = links.external_sources().into_iter().collect();
+    let qualify = |mut link: LinkReport| {
         let name = match applied.rules.get(&link.rule).and_then(|rule| rule.source()) {
             Some(source) => (Some(&source.peer), &source.bucket),
             // Only replicators write to a canary bucket, so its changes are always known.
             None if store.external().is_some() && !is_canary(&link.bucket) => (None, &link.bucket),
             None => return link,
         };
+        let external = name.0.map_or(store.external(), |peer| sources.get(peer).map(|source| &**source));
+        link.conditions.extend(external.and_then(|external| unreadable_keys(external, name.1)));
         let scan = scans.get(&name).copied();
         scan.unwrap_or(&ScanReport::default()).qualify(link)
     };
     measured.into_iter().map(qualify).collect()
+}
+
+fn unreadable_keys(store: &ExternalStore, bucket: &str) -> Option<ConditionReport> {
+    let failed = store.failed_keys(bucket);
+    let Problem { reason, message } = failed.values().next()?;
+    // The status is shown to users who may not list the bucket.
+    let keys = crate::words::count(failed.len(), "key");
+    let message =
+        format!("the changes of {keys} cannot be read; `isthmus verify` and the log name the keys: {message}");
+    Some(ConditionReport { reason: reason.clone(), message, holds: false })
 }
 
 fn report(peer: Option<String>, store: &ExternalStore, state: BucketState) -> ScanReport {

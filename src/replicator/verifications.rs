@@ -9,14 +9,27 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 
+/// What a comparison does besides comparing records.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Scope {
+    /// Resends the missing versions.
+    pub repair: bool,
+    /// Also covers the existing versions that the rule skips.
+    pub existing: bool,
+    /// Reads and compares the object data.
+    pub content: bool,
+}
+
+/// The last comparison of each rule, by rule name.
+type Reports = BTreeMap<String, (watch::Receiver<VerifyReport>, Scope)>;
+
 /// The requested comparisons of a site: at most one runs per rule.
 pub(super) struct Verifications {
     links: Arc<Links>,
     comparer: Comparer,
     tasks: Tasks,
-    /// The last comparison of each rule, by rule name. Held while a comparison is started, so that two requests cannot
-    /// both start one.
-    reports: Mutex<BTreeMap<String, watch::Receiver<VerifyReport>>>,
+    /// Held while a comparison is started, so that two requests cannot both start one.
+    reports: Mutex<Reports>,
 }
 
 impl Verifications {
@@ -24,33 +37,41 @@ impl Verifications {
         Verifications { links, comparer, tasks, reports: Mutex::default() }
     }
 
-    /// Starts comparing a rule's bucket with its peers, or only with `peer` if given. With `repair`, missing versions are
-    /// resent. With `existing`, the comparison also covers the existing versions that the rule skips.
+    /// Starts comparing a rule's bucket with its peers, or only with `peer` if given.
     ///
     /// If a comparison of the rule is already running, its report is returned. Returns `None` if the rule is not active.
-    pub fn start(&self, rule: &str, peer: Option<&str>, repair: bool, existing: bool) -> Option<VerifyReport> {
+    pub fn start(&self, rule: &str, peer: Option<&str>, scope: Scope) -> Option<VerifyReport> {
+        let Scope { repair, existing, content } = scope;
         let mut reports = self.reports();
-        if let Some(running) = reports.get(rule).map(|v| v.borrow().clone()).filter(|v| v.is_running()) {
+        if let Some(running) = reports.get(rule).map(|(report, _)| report.borrow().clone()).filter(|v| v.is_running()) {
             return Some(running);
         }
         let is_meant =
             |link: &ActiveLink| link.view.rule.name == rule && peer.is_none_or(|peer| link.name.peer == peer);
-        let comparison =
-            |link: ActiveLink| Comparison { existing, ..self.comparer.comparison(&link.view, link.watch, repair) };
+        let comparison = |link: ActiveLink| Comparison {
+            existing,
+            content,
+            ..self.comparer.comparison(&link.view, link.watch, repair)
+        };
         let links: Vec<_> = self.links.active().into_iter().filter(is_meant).map(comparison).collect();
         if links.is_empty() {
             return None;
         }
         let (progress, report) = watch::channel(verify::begun(rule, repair, &links));
         let first = report.borrow().clone();
-        reports.insert(rule.into(), report);
+        reports.insert(rule.into(), (report, scope));
         self.tasks.spawn(verify::run(links, progress));
         Some(first)
     }
 
     /// Returns the report of a rule's last comparison, or the progress of a running one.
     pub fn report(&self, rule: &str) -> Option<VerifyReport> {
-        self.reports().get(rule).map(|v| v.borrow().clone())
+        self.reports().get(rule).map(|(report, _)| report.borrow().clone())
+    }
+
+    /// Whether a comparison of the rule is running that reads no object data.
+    pub fn runs_without_content(&self, rule: &str) -> bool {
+        self.reports().get(rule).is_some_and(|(report, scope)| report.borrow().is_running() && !scope.content)
     }
 
     /// Drops the report of a rule that no longer exists.
@@ -58,7 +79,7 @@ impl Verifications {
         self.reports().remove(rule);
     }
 
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<String, watch::Receiver<VerifyReport>>> {
+    fn reports(&self) -> MutexGuard<'_, Reports> {
         self.reports.lock().expect("the lock is not poisoned")
     }
 }

@@ -64,7 +64,7 @@ async fn serve(
     let node = StoreNode::open(&settings.store, clock.clone(), origin).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
-    node.limit_rates(config::rate_limits_in(file)).await;
+    super::apply_file(&node, file).await;
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
 
     if let Some(listener) = take_reserved(&mut reserved, settings.store.s3_listen) {

@@ -44,7 +44,7 @@ impl Active {
 /// Checks the resources against each other. `problems` are those of single resources and files.
 pub(super) fn snapshot(documents: &[&Active], mut problems: Vec<Problem>, previous: &Snapshot) -> Snapshot {
     let drafts: Vec<&Draft> = documents.iter().map(|document| &document.draft).collect();
-    let (rules, mismatches) = validate_borrowed(&drafts, Some(&previous.rules));
+    let (mut rules, mismatches) = validate_borrowed(&drafts, Some(&previous.rules));
     problems.extend(mismatches);
     let mut accepted = BTreeMap::new();
     for document in documents {
@@ -56,6 +56,7 @@ pub(super) fn snapshot(documents: &[&Active], mut problems: Vec<Problem>, previo
         // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
     }
+    problems.extend(super::kms_key::suspend_unsupported(&mut rules, &accepted));
     Snapshot { rules, problems, accepted }
 }
 

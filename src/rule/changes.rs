@@ -4,7 +4,7 @@ use super::accept::{UnusableField, parse_duration};
 use super::resource::changes::Changes;
 use super::resource::shared::Switch;
 
-/// AWS charges for listings, so scans are infrequent by default.
+/// The default, which `store/external/schedule.rs` lengthens for a large bucket with working events.
 const SCAN_INTERVAL_MILLIS: u64 = 5 * 60_000;
 const SCAN_INTERVAL_MILLIS_MIN: u64 = 1_000;
 
@@ -44,9 +44,12 @@ impl ChangesDoc {
         let scan_interval_millis = match scan_interval {
             None => SCAN_INTERVAL_MILLIS,
             Some(text) => {
-                parse_duration(text).filter(|millis| *millis >= SCAN_INTERVAL_MILLIS_MIN).ok_or_else(|| {
-                    UnusableField { field, message: format!("invalid scanInterval `{}`: use at least 1s", text.0) }
-                })?
+                let millis =
+                    parse_duration(text).filter(|millis| *millis >= SCAN_INTERVAL_MILLIS_MIN).ok_or_else(|| {
+                        UnusableField { field, message: format!("invalid scanInterval `{}`: use at least 1s", text.0) }
+                    })?;
+                // The default grows with the bucket. A millisecond keeps a chosen interval from being taken for it.
+                millis + u64::from(millis == SCAN_INTERVAL_MILLIS)
             }
         };
         let events = match (events, sqs, webhook) {

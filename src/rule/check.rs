@@ -10,6 +10,7 @@ pub mod no_effect;
 use super::accept::Doc;
 use super::index::Index;
 use super::judge::{Finding, judge, judge_request};
+use super::kms_key;
 use super::refs::Refs;
 use super::request::{Obstacle, drill, job};
 use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
@@ -220,6 +221,12 @@ impl Checked {
         }
         let index = Index::of(&rules);
         for (at, draft) in indices.into_iter().zip(&drafts) {
+            if let Doc::Rule(rule) = &draft.value
+                && self.documents[at].node.get("spec").is_some_and(|spec| spec.get(kms_key::FIELD).is_some())
+                && let Some(message) = kms_key::objection(rule, &rules)
+            {
+                self.report(at, format!("spec.{}", kms_key::FIELD), "InvalidSpec", message);
+            }
             self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules, &index));
         }
         for (at, named, request) in requests {

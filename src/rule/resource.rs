@@ -32,6 +32,7 @@ pub use replication_rule::ReplicationRule;
 pub use site::Site;
 pub use store_user::StoreUser;
 
+use super::kms_key;
 use kube::CustomResourceExt;
 use kube::core::cel::{CompiledSchema, ValidationErrors, Validator, compile_schema};
 use serde_json::Value as Json;
@@ -88,6 +89,7 @@ fn schema_of<K: CustomResourceExt>() -> Json {
 
 fn whole_schema_of<K: CustomResourceExt>() -> Json {
     let mut crd = serde_json::to_value(K::crd()).expect("a CRD is JSON");
+    kms_key::add_to(&mut crd);
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()
 }
 
@@ -130,7 +132,9 @@ impl Resource {
         match kind {
             "Site" => Ok(Resource::Site(Box::new(serde_json::from_value(document).map_err(message)?))),
             "Peer" => Ok(Resource::Peer(Box::new(serde_json::from_value(document).map_err(message)?))),
-            "ReplicationRule" => Ok(Resource::Rule(Box::new(serde_json::from_value(document).map_err(message)?))),
+            "ReplicationRule" => Ok(Resource::Rule(Box::new(
+                serde_json::from_value(kms_key::into_annotation(document)).map_err(message)?,
+            ))),
             "StoreUser" => Ok(Resource::User(Box::new(serde_json::from_value(document).map_err(message)?))),
             "Migration" => Ok(Resource::Migration(Box::new(serde_json::from_value(document).map_err(message)?))),
             other => Err(format!("unexpected kind {other}: expected one of {}", RULE_SET_KINDS.join(", "))),
@@ -142,7 +146,7 @@ impl Resource {
         let json = match self {
             Resource::Site(site) => serde_json::to_value(site),
             Resource::Peer(peer) => serde_json::to_value(peer),
-            Resource::Rule(rule) => serde_json::to_value(rule),
+            Resource::Rule(rule) => serde_json::to_value(rule).map(kms_key::into_spec),
             Resource::User(user) => serde_json::to_value(user),
             Resource::Migration(migration) => serde_json::to_value(migration),
         };

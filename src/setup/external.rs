@@ -45,7 +45,7 @@ impl NewExternalSite {
         lines.extend(self.keys.as_ref().map(|_| "credentialsSecretRef: {name: store-keys}".into()));
         lines.extend(self.ca.as_ref().map(|_| "caRef: {kind: ConfigMap, name: store-ca}".into()));
         lines.push("changes:".into());
-        lines.push("  scanInterval: 5m   # scans find the changes that no event reported".into());
+        lines.push("  events: Enabled   # scans find the changes that no event reported".into());
         lines.extend(self.sqs_queue.as_ref().map(|url| format!("  sqs: {{queueURL: {}}}", json!(url))));
         if self.has_webhook {
             let url = documents::endpoint(&self.host, self.admin_listen.port()).replacen("https", "http", 1);

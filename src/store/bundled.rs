@@ -17,7 +17,7 @@ use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination::{Reply, Request};
 use storage_engine::object::locations::Locations;
-use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
+use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
 use storage_engine::version::{Hlc, Version, VersionId};
@@ -162,6 +162,9 @@ impl Store for BundledStore {
     }
     async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error> {
         self.0.migration(bucket, request).await
+    }
+    async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        self.0.forwarding(request).await.map(Some)
     }
     async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
         self.0.migrations().await

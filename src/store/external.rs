@@ -4,17 +4,21 @@
 //! store's events keep the catalog current, and links read it as a feed. See docs/decisions/external-stores.md.
 //!
 //! - Without I/O: `xml`, `headers` and `listing` parse responses, `row` and `notes` define the catalog's content, `merge`
-//!   decides what a listing means, and `digest` computes checksums.
+//!   decides what a listing means, and `digest` computes checksums. `prefixes` says what to scan, `schedule` when, and
+//!   `hidden` what a scan may miss.
 //! - Access: `remote` reads the store, `catalog` the journal (with `batch` and `locks`), and `bucket` joins the two.
 //! - Finding changes: `observe` updates one key and `scan` all of them. `watch` runs both, driven by `events` and `hints`.
+//!   `failed_keys` retries single keys.
 //! - Serving: `feed` returns records and `read` data. `write` stores replicas under the lock in `key`.
 mod batch;
 mod bucket;
 mod catalog;
 mod digest;
 pub mod events;
+mod failed_keys;
 mod feed;
 mod headers;
+pub(crate) mod hidden;
 mod hints;
 pub mod key;
 pub mod listing;
@@ -22,11 +26,13 @@ mod locks;
 mod merge;
 mod notes;
 mod observe;
+mod prefixes;
 pub mod problem;
 mod read;
 pub(crate) mod remote;
 pub mod row;
 mod scan;
+pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -34,6 +40,8 @@ mod write;
 pub(crate) mod xml;
 
 pub use digest::Digester;
+pub(crate) use failed_keys::FailedKeys;
+pub(crate) use merge::version_id_of;
 pub use problem::Problem;
 pub use read::Opened;
 pub use row::is_provisional;
@@ -49,7 +57,8 @@ use catalog::Catalog;
 use events::{EventSettings, Events, Hint, HintKind, Hints};
 use futures::FutureExt;
 use key::KeyGuard;
-use notes::{COMPLETE, CONSUMER, Consumer, Scan};
+use notes::{COMPLETE, CONSUMER, Consumer, FAILED_KEYS, Scan};
+use prefixes::Prefixes;
 use problem::journal_failed;
 use remote::{Remote, Server};
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,6 +124,11 @@ pub struct ExternalStore {
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("the lock is not poisoned")
+}
+
+fn all_readable(mut failed: FailedKeys) -> Result<(), Error> {
+    let error = |(key, problem): (String, Problem)| Error::Unavailable(format!("{problem} (key {key:?})"));
+    failed.pop_first().map(error).map_or(Ok(()), Err)
 }
 
 /// Removes the catalogs for which `keep`, given the names of the store and the bucket, returns `false`.
@@ -187,12 +201,44 @@ impl ExternalStore {
 
     /// Sets the buckets that [`ExternalStore::run`] keeps current.
     pub fn watch(&self, buckets: BTreeSet<String>) {
+        self.watch_prefixes(buckets.into_iter().map(|bucket| (bucket, String::new())));
+    }
+
+    /// Like [`ExternalStore::watch`], for the keys that these pairs of a bucket and a prefix select.
+    pub(crate) fn watch_prefixes(&self, selected: impl Iterator<Item = (String, String)>) {
+        let mut buckets = BTreeMap::<String, Vec<String>>::new();
+        selected.for_each(|(bucket, prefix)| buckets.entry(bucket).or_default().push(prefix));
         self.watched.send_modify(|watched| {
-            watched.retain(|name, _| buckets.contains(name));
-            for name in buckets {
-                watched.entry(name.clone()).or_insert_with(|| Arc::new(Watched::new(self, name)));
+            watched.retain(|name, _| buckets.contains_key(name));
+            for (name, prefixes) in buckets {
+                let watched = watched.entry(name.clone()).or_insert_with(|| Arc::new(Watched::new(self, name)));
+                let prefixes = Prefixes::of(prefixes);
+                // The events of keys that were not selected have been dropped.
+                if !std::mem::replace(&mut *locked(&watched.prefixes), prefixes.clone()).includes(&prefixes) {
+                    watched.rescan();
+                }
             }
         });
+    }
+
+    fn prefixes(&self, bucket: &str) -> Prefixes {
+        self.watched.borrow().get(bucket).map(|watched| locked(&watched.prefixes).clone()).unwrap_or_default()
+    }
+
+    /// Returns the time between health checks of a bucket, which grows from `usual` while working events show it to be idle.
+    pub(crate) fn probe_interval(&self, bucket: &str, usual: Duration) -> Duration {
+        let watched = self.watched.borrow().get(bucket).cloned();
+        watched.map_or(usual, |watched| schedule::probe_interval(usual, watched.idle_time(self)))
+    }
+
+    /// Returns the keys whose changes the catalog may lack, because they could not be read.
+    pub(crate) fn failed_keys(&self, bucket: &str) -> FailedKeys {
+        self.open_catalog(bucket).and_then(|catalog| catalog.note(&FAILED_KEYS)).unwrap_or_default()
+    }
+
+    /// Returns the keys that may have hidden others from the last scan.
+    pub(crate) fn suspects(&self, bucket: &str) -> hidden::Suspects {
+        self.open_catalog(bucket).and_then(|catalog| catalog.note(&COMPLETE)).unwrap_or_default().suspects
     }
 
     /// Scans the watched buckets and follows their events. It never returns.
@@ -217,25 +263,54 @@ impl ExternalStore {
 
     /// Scans a whole bucket now. On success, the catalog has every change that was made before the call.
     pub async fn scan(&self, bucket: &str, depth: Depth) -> Result<(), Error> {
+        all_readable(self.scan_readable(bucket, depth).await?)
+    }
+
+    /// Like [`ExternalStore::scan`], and returns the keys that it could not update.
+    pub(crate) async fn scan_readable(&self, bucket: &str, depth: Depth) -> Result<FailedKeys, Error> {
         let bucket = self.access(bucket).await?;
         // Concurrent scans are safe, so this one does not wait for another. The lock only postpones the periodic scan.
         let _lock = bucket.catalog.lock(scan::SCANNER, Duration::ZERO).await.ok();
-        let reads_attributes = depth == Depth::Attributes;
-        FutureExt::boxed(scan::run(
-            &bucket,
-            Scan { started_millis: bucket.now_millis(), reads_attributes, ..Scan::default() },
-        ))
-        .await
+        FutureExt::boxed(scan::run(&bucket, self.new_scan(bucket.name(), depth == Depth::Attributes))).await?;
+        bucket.retry_failed_keys().boxed().await
+    }
+
+    fn new_scan(&self, bucket: &str, reads_attributes: bool) -> Scan {
+        Scan {
+            started_millis: self.clock.now_millis(),
+            reads_attributes,
+            prefixes: self.prefixes(bucket),
+            ..Scan::default()
+        }
     }
 
     /// Updates these keys now, including their tags and locks.
     pub async fn refresh(&self, bucket: &str, keys: &[String]) -> Result<(), Error> {
+        all_readable(self.refresh_readable(bucket, keys).await?)
+    }
+
+    /// Like [`ExternalStore::refresh`], and returns the keys that it could not update.
+    pub(crate) async fn refresh_readable(&self, bucket: &str, keys: &[String]) -> Result<FailedKeys, Error> {
         let bucket = self.access(bucket).await?;
+        let mut failed = FailedKeys::new();
         for chunk in keys.chunks(watch::LOOKUPS_MAX) {
             let lookups: Vec<_> = chunk.iter().map(|key| self.refresh_key(&bucket, key).boxed()).collect();
-            futures::future::try_join_all(lookups).await?;
+            for (key, result) in chunk.iter().zip(futures::future::join_all(lookups).await) {
+                match result {
+                    Err(error) if Problem::of(&error).is_of_one_key() => {
+                        _ = failed.insert(key.clone(), Problem::of(&error))
+                    }
+                    result => result?,
+                }
+            }
         }
-        Ok(())
+        Ok(failed)
+    }
+
+    /// Updates a key now. If the store hides it, that includes the versions with these IDs, which are oldest first.
+    pub(crate) async fn refresh_among(&self, bucket: &str, key: &str, expected_ids: &[String]) -> Result<(), Error> {
+        let bucket = Bucket { expected_ids, ..self.access(bucket).await? };
+        self.refresh_key(&bucket, key).boxed().await
     }
 
     async fn refresh_key(&self, bucket: &Bucket<'_>, key: &str) -> Result<(), Error> {
@@ -252,7 +327,7 @@ impl ExternalStore {
         let scanned = self.catalog(bucket).await?.note(&COMPLETE).unwrap_or_default();
         let keys = watched.hints.keys();
         if watched.hints.needs_scan_after(scanned.started_millis) {
-            self.scan(bucket, Depth::Listing).await?;
+            self.scan_readable(bucket, Depth::Listing).await?;
         }
         self.refresh(bucket, &keys).await
     }
@@ -314,7 +389,8 @@ impl ExternalStore {
     pub async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         // Waiting is limited, because the callers would otherwise fail one after the other while the store is down.
         let _turn = tokio::time::timeout(SETTINGS_TTL, self.settings_reads.of(name).lock_owned()).await;
-        if let Some((info, _)) = locked(&self.bucket_settings).get(name).filter(|(_, at)| at.elapsed() < SETTINGS_TTL) {
+        let ttl = self.probe_interval(name, SETTINGS_TTL);
+        if let Some((info, _)) = locked(&self.bucket_settings).get(name).filter(|(_, at)| at.elapsed() < ttl) {
             return Ok(info.clone());
         }
         let remote = self.remote(name);
@@ -338,8 +414,7 @@ impl ExternalStore {
 
     /// Returns the end of a bucket's change feed, once the bucket's existing objects are before it.
     pub async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        let catalog = self.catalog(bucket).await?;
-        feed::await_first_scan(&catalog).await?;
+        let catalog = self.listed_catalog(bucket).await?;
         Ok(feed::cursor(&catalog, catalog.counters().await?.head))
     }
 
@@ -375,7 +450,7 @@ impl ExternalStore {
         after: Option<(String, VersionId)>,
         limit: usize,
     ) -> Result<Vec<Version>, Error> {
-        feed::list(&*self.catalog(bucket).await?, after, limit).await
+        feed::list(&*self.listed_catalog(bucket).await?, after, limit).await
     }
 
     /// Returns all records of about `limit` keys that have `prefix` and come after `after`.
@@ -386,7 +461,7 @@ impl ExternalStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Stretch, Error> {
-        feed::stretch(&*self.catalog(bucket).await?, prefix, after, limit).await
+        feed::stretch(&*self.listed_catalog(bucket).await?, prefix, after, limit).await
     }
 
     /// Streams a version's data.
@@ -454,7 +529,7 @@ impl ExternalStore {
         Ok(all)
     }
 
-    fn remote(&self, bucket: &str) -> Remote {
+    pub(crate) fn remote(&self, bucket: &str) -> Remote {
         Remote { rest: self.rest(), bucket: bucket.into(), server: self.server.clone() }
     }
 
@@ -474,8 +549,14 @@ impl ExternalStore {
         Ok(catalogs.entry(bucket.into()).or_insert_with(|| Arc::new(opened)).clone())
     }
 
+    /// Returns a bucket's catalog, once it has all selected keys.
+    async fn listed_catalog(&self, bucket: &str) -> Result<Arc<Catalog>, Error> {
+        let catalog = self.catalog(bucket).await?;
+        feed::await_first_scan(&catalog, &self.prefixes(bucket)).await.map(|()| catalog)
+    }
+
     async fn access(&self, bucket: &str) -> Result<Bucket<'_>, Error> {
-        Ok(Bucket { store: self, catalog: self.catalog(bucket).await?, remote: self.remote(bucket) })
+        Ok(Bucket { store: self, catalog: self.catalog(bucket).await?, remote: self.remote(bucket), expected_ids: &[] })
     }
 
     /// Queues a key of a watched bucket as if an event had named it.

@@ -5,10 +5,13 @@
 pub mod connect;
 pub mod dialect;
 pub(crate) mod distance;
+pub(crate) mod encryption;
 mod error;
 mod http;
 pub mod identity;
+pub(crate) mod key;
 pub mod list;
+pub(crate) mod meter;
 mod owner_acl;
 mod patience;
 pub mod probe;
@@ -17,6 +20,7 @@ pub mod send;
 mod signing;
 pub mod tier;
 pub mod upload;
+pub(crate) mod vendor;
 
 pub use connect::{Endpoint, Keys};
 pub use dialect::Dialect;
@@ -48,6 +52,9 @@ pub struct Target {
     has_lock: bool,
     /// Whether the ETag of an object is the MD5 of its bytes, also where the bucket encrypts.
     has_md5_etags: AtomicBool,
+    /// Whether the target stores any key as it is. That is found out when it first matters.
+    keeps_all_keys: tokio::sync::OnceCell<bool>,
+    encryption: encryption::Encryption,
     signing: signing::Signing,
     /// Whether so many uploads have been allowed at once that their bodies would not fit in memory.
     has_widened: AtomicBool,
@@ -65,6 +72,8 @@ impl Target {
             dialect,
             has_lock,
             has_md5_etags: false.into(),
+            keeps_all_keys: Default::default(),
+            encryption: Default::default(),
             signing: signing::Signing::default(),
             has_widened: false.into(),
             owner_acl: owner_acl::OwnerAcl::default(),

@@ -1,6 +1,7 @@
 //! Decides which Migration a command means, and computes its new spec. Pure.
 use super::{CA, Change, Setup};
 use crate::joining::error::Error;
+use crate::report::coverage::NOT_MIGRATED;
 use crate::report::migration::{MigrationReport, Phase};
 use crate::rule::migration::{DesiredPhase, IAM_EXPORT};
 use crate::rule::resource::migration::{MigratedBucket, MigrationSpec};
@@ -94,7 +95,13 @@ fn select_buckets(report: &MigrationReport, change: &Change) -> Result<Vec<Strin
     };
     let mut selected = change.buckets.clone();
     if selected.is_empty() {
-        selected.extend(report.buckets.iter().map(|it| it.bucket.clone()));
+        // A new bucket at the old store is left there only by name.
+        let takes_new = matches!(change.phase, DesiredPhase::Copy | DesiredPhase::Cutover);
+        let meant = report
+            .buckets
+            .iter()
+            .filter(|it| takes_new || it.problem.iter().all(|problem| problem.reason != NOT_MIGRATED));
+        selected.extend(meant.map(|it| it.bucket.clone()));
         if selected.iter().any(|bucket| obstacle(bucket).is_none()) {
             selected.retain(|bucket| obstacle(bucket).is_none());
         }

@@ -8,6 +8,7 @@ use super::{SUBJECT, Summary, administrators};
 use crate::migration::finding::{Finding, quoted};
 use crate::migration::policy;
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_engine::access::{action, canned_policies};
 use storage_engine::account::{
@@ -142,7 +143,13 @@ impl<'a> Converter<'a> {
         let export = self.export;
         let mut names = Names::new(self.local.groups.iter().map(|group| group.name.clone()), export.groups.keys());
         for (name, group) in &export.groups {
-            let policies = self.attached(export.group_policies.get(name).filter(|_| group.status == Status::Enabled));
+            let mut policies = self.attached(export.group_policies.get(name));
+            if group.status == Status::Disabled {
+                let id = hex::encode(&Sha256::digest(format!("{:?} {name}", self.from))[..16]);
+                let (denial, policy) = ManagedPolicy::disabling(&id);
+                self.accounts.policies.insert(denial.clone(), ManagedPolicy { from: self.from.clone(), ..policy });
+                policies.push(denial);
+            }
             let exists = self.local.groups.iter().any(|local| local.name == *name && local.policies == policies);
             let local_name = if exists { name.clone() } else { names.keep(name) };
             if !exists {
@@ -169,20 +176,17 @@ impl<'a> Converter<'a> {
             status == Status::Disabled || self.local.users.iter().any(|local| local.name == name && local.disabled);
         user.policies =
             if is_root { vec!["consoleAdmin".into()] } else { self.attached(export.user_policies.get(name)) };
+        let mut is_in_disabled_group = false;
         let mut mappings = vec![export.user_policies.get(name)];
         for group_name in self.memberships.remove(name).unwrap_or_default() {
-            let group = &export.groups[group_name];
             user.groups.extend(self.groups.get(group_name.as_str()).cloned());
             mappings.push(export.group_policies.get(group_name));
-            if group.status == Status::Disabled {
-                user.disabled = true;
-                let message =
-                    "its members are disabled, because MinIO denies everything to the members of a disabled group";
-                self.summary.findings.push(Finding::note("GroupDisabled", &format!("group {group_name}"), message));
-            }
+            is_in_disabled_group |= export.groups[group_name].status == Status::Disabled;
         }
         if former_name.is_some() && !is_root {
             self.bind_former_name(&mut user, name, mappings.into_iter().flatten().flat_map(Mapping::names).collect());
+            // A user who has left its groups is not denied by them.
+            user.disabled |= is_in_disabled_group && user.groups.is_empty();
         }
         self.report_name("user", name, &local_name);
         self.accounts.users.insert(local_name, user);
@@ -231,6 +235,8 @@ impl<'a> Converter<'a> {
                 self.insert_policy(&policy, document, is_portable.then_some(original));
                 key.restriction = Some(KeyRestriction { policy, disabled: false });
             }
+            key.name = account.name.clone().filter(|name| !name.is_empty());
+            key.description = account.description.clone().filter(|text| !text.is_empty());
             key.ends_millis = account.ends_millis();
             key.set_disabled(account.status == Status::Disabled || account.is_locked_out());
             if account.is_locked_out() {

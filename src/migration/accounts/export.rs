@@ -57,6 +57,8 @@ pub struct ServiceAccount {
     pub parent: String,
     pub secret_key: Secret,
     pub status: Status,
+    pub name: Option<String>,
+    pub description: Option<String>,
     claims: Option<Map<String, Value>>,
     session_policy: Value,
     expiration: Option<Expiry>,

@@ -3,6 +3,7 @@ use super::Size;
 use super::sample::{ListedVersion, Sample};
 use crate::migration::error::Error;
 use crate::migration::finding::{Finding, quoted};
+use crate::store::external::hidden::Suspects;
 use crate::store::external::listing::{Entry, Marker};
 use crate::store::external::remote::{KEY_VERSIONS_MAX, PAGE_ENTRIES, Remote};
 use crate::store::s3;
@@ -24,7 +25,6 @@ enum Concern {
     /// The name of the master key, or empty for any.
     Encrypted(String),
     LongHistory,
-    MayHideKeys,
     MetadataUnknown,
 }
 
@@ -36,6 +36,7 @@ pub struct Contents {
     pub readable: Option<ListedVersion>,
     /// The number of versions with each concern, and a few of their keys.
     concerns: BTreeMap<Concern, (u64, BTreeSet<String>)>,
+    suspects: Suspects,
     last_key: String,
     versions_of_key: usize,
 }
@@ -86,6 +87,9 @@ impl Contents {
         if self.versions_of_key == KEY_VERSIONS_MAX + 1 {
             self.note(Concern::LongHistory, &entry.key);
         }
+        if is_minio {
+            self.suspects.add(entry);
+        }
         if entry.is_marker {
             self.size.delete_markers += 1;
             return false;
@@ -94,8 +98,6 @@ impl Contents {
         self.size.bytes = self.size.bytes.saturating_add(entry.size_bytes);
         let class = entry.storage_class.as_str();
         let is_archived = !is_minio && matches!(class, "GLACIER" | "DEEP_ARCHIVE");
-        let name = entry.key.rsplit('/').next().unwrap_or_default();
-        let is_like_directory = entry.size_bytes == 0 && name.starts_with(char::is_alphanumeric) && !name.contains('.');
         let master_key =
             if self.concerns.len() < KEY_NAMES_MAX { entry.kms_key.trim_start_matches("arn:aws:kms:") } else { "" };
         let concerns = [
@@ -103,7 +105,6 @@ impl Contents {
             is_archived.then_some(Concern::Archived),
             (!is_archived && !matches!(class, "" | "STANDARD" | "REDUCED_REDUNDANCY")).then_some(Concern::Tiered),
             entry.is_encrypted.then(|| Concern::Encrypted(master_key.into())),
-            (is_minio && is_like_directory).then_some(Concern::MayHideKeys),
         ];
         concerns.into_iter().flatten().for_each(|concern| self.note(concern, &entry.key));
         !entry.has_customer_key && !is_archived
@@ -123,7 +124,15 @@ impl Contents {
             let which = format!("{} (such as {})", count(number, noun), quoted(examples).unwrap_or_default());
             concern.finding(subject, &which)
         });
-        findings.collect()
+        let hidden = quoted(self.suspects.examples()).map(|examples| {
+            let message = format!(
+                "{} (such as {examples}) may hide other keys; if your applications use them as directories too, see the \
+                 migration guide on hidden keys",
+                count(self.suspects.count, "key")
+            );
+            Finding::warning("HiddenKeys", subject, message)
+        });
+        findings.chain(hidden).collect()
     }
 }
 
@@ -154,14 +163,6 @@ impl Concern {
                 "TooManyVersions",
                 subject,
                 format!("{which} with more than {KEY_VERSIONS_MAX} versions cannot be copied; delete older versions"),
-            ),
-            Concern::MayHideKeys => Finding::warning(
-                "HiddenKeys",
-                subject,
-                format!(
-                    "{which} may be directory markers that hide the keys below them; if your applications write keys below them, \
-                     see the migration guide on hidden keys"
-                ),
             ),
             Concern::MetadataUnknown => Finding::warning(
                 "EncryptionUnknown",

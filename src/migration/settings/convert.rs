@@ -37,13 +37,14 @@ struct Converter {
 
 impl Converter {
     fn add_all(&mut self, bucket: &str, fetched: &Fetched) -> anyhow::Result<()> {
+        self.settings.is_from_minio = fetched.is_minio;
         self.settings.mirror.quota_bytes = fetched.quota_bytes;
         self.settings.mirror.source.transition_minimum = fetched.transition_minimum.clone();
         for (kind, document) in fetched.documents.iter().filter(|(_, document)| !document.children.is_empty()) {
             match *kind {
                 fetch::VERSIONING => self.add_versioning(document)?,
                 fetch::LOCK => self.add_lock(document)?,
-                fetch::ENCRYPTION => self.add_encryption(document)?,
+                fetch::ENCRYPTION => self.add_encryption(document, fetched.encrypts_everything)?,
                 fetch::LIFECYCLE => self.add_lifecycle(document),
                 fetch::TAGS => self.add_tags(document),
                 fetch::CORS => self.add_text(Copyable::Cors, DocumentKind::Cors, document.to_string()),
@@ -116,10 +117,11 @@ impl Converter {
         Ok(())
     }
 
-    fn add_encryption(&mut self, document: &Element) -> anyhow::Result<()> {
+    fn add_encryption(&mut self, document: &Element, encrypts_everything: bool) -> anyhow::Result<()> {
         let Some(default) = document.find("Rule/ApplyServerSideEncryptionByDefault") else { return Ok(()) };
         let algorithm = default.text("SSEAlgorithm");
         ensure!(matches!(algorithm, "AES256" | "aws:kms"), "the default encryption {algorithm:?} is not supported");
+        self.settings.is_encryption_automatic = encrypts_everything && algorithm == "AES256";
         // The name is the end of `arn:aws:kms:NAME` or `arn:aws:kms:REGION:ACCOUNT:key/NAME`.
         let key = default.text("KMSMasterKeyID").rsplit([':', '/']).next().filter(|name| !name.is_empty());
         let needed = key.map_or("a master key".to_owned(), |name| format!("a master key named {name:?}"));
@@ -131,6 +133,7 @@ impl Converter {
     }
 
     fn add_lifecycle(&mut self, document: &Element) {
+        self.settings.expiring_prefixes = lifecycle::expiring_prefixes(document);
         let (converted, changes) = lifecycle::convert(document);
         for message in changes {
             self.warn("LifecycleChanged", message);

@@ -63,6 +63,8 @@ pub const ACL: Kind = kind("acl", "AccessControlPolicy", "s3:GetBucketAcl", None
 #[derive(Default)]
 pub struct Fetched {
     pub is_minio: bool,
+    /// Whether SSE-S3 is nobody's choice at this store.
+    pub encrypts_everything: bool,
     pub documents: BTreeMap<Kind, Element>,
     pub policy: Option<Value>,
     pub transition_minimum: Option<String>,
@@ -86,7 +88,8 @@ pub async fn all(rest: &Rest, bucket: &str, is_minio: bool) -> Fetched {
     }
     let requests: Vec<_> = kinds.iter().map(|kind| get(rest, bucket, *kind)).collect();
     let (answers, quota) = tokio::join!(futures::future::join_all(requests), quota(rest, bucket, is_minio));
-    let mut fetched = Fetched { is_minio, ..Fetched::default() };
+    let mut fetched =
+        Fetched { is_minio, encrypts_everything: !is_minio && !rest.is_encryption_optional(), ..Fetched::default() };
     for (kind, answer) in kinds.into_iter().zip(answers) {
         let subject = format!("the {} configuration of bucket {bucket}", kind.query);
         let result = match answer {
@@ -137,6 +140,10 @@ async fn get_once(rest: &Rest, bucket: &str, kind: Kind) -> Result<Answer, s3::E
     }
     let transition_minimum = response.header("x-amz-transition-default-minimum-object-size").map(str::to_owned);
     let bytes = response.bytes(DOCUMENT_BYTES_MAX).await?;
+    // A server that does not know the parameter lists the bucket.
+    if status == 200 && Element::parse(&bytes, &["ListBucketResult"]).is_ok() {
+        return Ok(Answer::Absent);
+    }
     if status == 200 {
         return Ok(Answer::Found { bytes, transition_minimum });
     }

@@ -26,6 +26,16 @@ pub fn convert(document: &Element) -> (Element, Vec<String>) {
     (converted, messages)
 }
 
+/// Returns the prefixes of the enabled rules that delete versions or create delete markers.
+pub fn expiring_prefixes(document: &Element) -> Vec<String> {
+    let deletes = |rule: &&Element| rule.children.iter().any(|action| action.name.ends_with("Expiration"));
+    let prefix = |rule: &Element| {
+        let prefixes = ["Prefix", "Filter/Prefix", "Filter/And/Prefix"].map(|path| rule.text(path));
+        prefixes.into_iter().find(|prefix| !prefix.is_empty()).unwrap_or_default().to_owned()
+    };
+    document.all("Rule").filter(|rule| rule.text("Status") == "Enabled").filter(deletes).map(prefix).collect()
+}
+
 fn standardize(rule: &mut Element) -> Vec<String> {
     let mut changes = Vec::new();
     for name in EXTRA_ACTIONS {
@@ -46,6 +56,12 @@ fn standardize(rule: &mut Element) -> Vec<String> {
         expiration.children.push(Element::new("NoncurrentDays", "1"));
         changes.push("gets NoncurrentDays 1, so surplus versions expire after a day instead of at once".into());
     }
+    // MinIO omits a number of days that is 0.
+    for (action, days) in [("Transition", "Days"), ("NoncurrentVersionTransition", "NoncurrentDays")] {
+        if let Some(transition) = rule.child_mut(action).filter(|it| it.find(days).or(it.find("Date")).is_none()) {
+            transition.children.push(Element::new(days, "0"));
+        }
+    }
     // S3 wants exactly one of Prefix and Filter. MinIO accepts neither, and both if one is empty.
     let has_filter =
         rule.all("Filter").flat_map(|filter| &filter.children).any(|test| *test != Element::new("Prefix", ""));
@@ -58,4 +74,17 @@ fn standardize(rule: &mut Element) -> Vec<String> {
         rule.take("Filter");
     }
     changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transition_without_days_happens_on_day_zero() {
+        let xml = b"<Rule><Transition><StorageClass>COLD</StorageClass></Transition></Rule>";
+        let mut rule = Element::parse(xml, &["Rule"]).unwrap();
+        assert!(standardize(&mut rule).is_empty());
+        assert_eq!(rule.text("Transition/Days"), "0");
+    }
 }

@@ -33,7 +33,7 @@ impl Observer {
     pub(super) fn compare(&self, id: &str) -> Result<(), String> {
         for DrilledLink { name, rule } in self.drills.drilled_links(id) {
             self.verifications
-                .start(&rule, Some(&name.peer), false, false)
+                .start(&rule, Some(&name.peer), Default::default())
                 .ok_or_else(|| format!("the link of rule {rule} is not running"))?;
         }
         Ok(())

@@ -7,21 +7,19 @@ use crate::report::cause::{Failure, PeerCause};
 use crate::report::{ConditionReport, LinkReport};
 use crate::rule::plan::LinkView;
 use crate::rule::{Direction, FarDoc};
-use crate::store::s3::rest::Rest;
+use crate::store::external::ExternalStore;
 use crate::store::source::Source;
 use crate::store::{self, s3};
-use hyper::Method;
-use serde::Deserialize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The shortest time between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The largest versioning configuration that is read. MinIO's can list excluded prefixes.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The default of a Peer's `probe.interval`. Only this one grows while the source is idle.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 /// The most requests that one check takes. Each may take as long as the Peer's probe.
 const REQUESTS: u32 = 4;
 
@@ -45,10 +43,20 @@ impl Gate {
     pub async fn run(mut self) {
         let mut settings = self.importer.remote.store.subscribe();
         let mut failures = 0u32;
+        let mut answered_at: Option<Instant> = None;
         loop {
             let view = self.view.borrow_and_update().clone();
             let FarDoc::S3(doc) = &view.peer else { return };
-            let checked = timeout(Duration::from_millis(doc.probe_timeout_millis) * REQUESTS, self.check(&view)).await;
+            let is_recent = |at: &Instant| {
+                let interval =
+                    |source: Arc<ExternalStore>| source.probe_interval(&self.importer.source_bucket, Duration::ZERO);
+                Duration::from_millis(doc.probe_interval_millis) == DEFAULT_INTERVAL
+                    && self.importer.remote.current().is_some_and(|source| at.elapsed() < interval(source))
+            };
+            answered_at = answered_at.filter(|_| failures == 0).filter(is_recent);
+            let check = self.check(&view, answered_at.is_none());
+            let checked = timeout(Duration::from_millis(doc.probe_timeout_millis) * REQUESTS, check).await;
+            answered_at.get_or_insert_with(Instant::now);
             let problem = checked.unwrap_or_else(|_| Err(problem("the source did not respond in time".into()))).err();
             failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
             // Rejected keys are not tried more often than usual, because some servers lock them.
@@ -64,8 +72,8 @@ impl Gate {
             };
             tokio::select! {
                 () = sleep(rest) => {}
-                () = self.importer.suspect.notified() => {}
-                _ = settings.changed() => {}
+                () = self.importer.suspect.notified() => answered_at = None,
+                _ = settings.changed() => answered_at = None,
                 changed = self.view.changed() => if changed.is_err() { return },
             }
         }
@@ -85,11 +93,14 @@ impl Gate {
         }
     }
 
-    async fn check(&self, view: &LinkView) -> Result<(), Problem> {
+    async fn check(&self, view: &LinkView, asks_source: bool) -> Result<(), Problem> {
         let (rule, bucket) = (&view.rule, &self.importer.source_bucket);
         let external = self.importer.remote.open().await.map_err(of_catalog)?;
-        let has_versions = has_versions(&external.rest(), bucket).await.map_err(|error| of_request(error, bucket))?;
-        self.importer.is_unversioned.store(!has_versions, Ordering::Relaxed);
+        if asks_source {
+            let status = external.remote(bucket).versioning().await.map_err(|error| of_request(error, bucket))?;
+            self.importer.is_unversioned.store(status.is_empty(), Ordering::Relaxed);
+        }
+        let has_versions = !self.importer.is_unversioned.load(Ordering::Relaxed);
         let local = self.importer.bucket(&rule.bucket).await.map_err(|error| match error {
             store::Error::NoSuchBucket(name) => {
                 problem(format!("bucket {name} does not exist at this site; create it"))
@@ -114,25 +125,6 @@ impl Gate {
             )));
         }
         Ok(())
-    }
-}
-
-/// A response whose root element is checked, so that a web page does not pass as an unversioned bucket.
-#[derive(Deserialize)]
-enum Response {
-    #[serde(alias = "GetBucketVersioningResponse", alias = "GetBucketVersioningOutput")]
-    VersioningConfiguration {
-        #[serde(rename = "Status")]
-        status: Option<String>,
-    },
-}
-
-/// Whether versioning is enabled or suspended.
-async fn has_versions(rest: &Rest, bucket: &str) -> Result<bool, s3::Error> {
-    let response = rest.object(Method::GET, bucket, "").query("versioning", "").send().await?;
-    match quick_xml::de::from_reader(&response.bytes(RESPONSE_BYTES_MAX).await?[..]) {
-        Ok(Response::VersioningConfiguration { status }) => Ok(status.is_some_and(|status| !status.is_empty())),
-        Err(_) => Err(s3::Error::Unreadable("it is not an S3 document".into())),
     }
 }
 

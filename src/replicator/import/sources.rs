@@ -6,6 +6,7 @@ use crate::replicator::resources::SiteResources;
 use crate::replicator::send::endpoint::endpoint;
 use crate::replicator::send::import::{Importer, Memory, Remote};
 use crate::replicator::tasks::Tasks;
+use crate::rule::kms_key::KmsKeys;
 use crate::rule::plan::LinkView;
 use crate::rule::refs::Refs;
 use crate::rule::{Dialect as DialectSetting, FarDoc, ForeignDoc, RuleSet};
@@ -61,7 +62,7 @@ impl Sources {
     /// Opens, updates and closes stores to match these links.
     pub fn apply<'a>(&self, views: impl Iterator<Item = &'a LinkView>) {
         let mut peers = self.peers();
-        let mut readers: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
+        let mut readers: BTreeMap<String, BTreeMap<String, (String, String)>> = BTreeMap::new();
         for view in views {
             let Some(doc) = source_of(view) else { continue };
             let peer = peers.entry(catalog_name(doc)).or_insert_with(|| self.start(doc, &view.site.site_id));
@@ -69,22 +70,22 @@ impl Sources {
             readers
                 .entry(catalog_name(doc))
                 .or_default()
-                .insert(view.rule.uid.clone(), view.destination.bucket.clone());
+                .insert(view.rule.uid.clone(), (view.destination.bucket.clone(), view.rule.filter.prefix.clone()));
         }
         peers.retain(|name, peer| {
             peer.remote.readers.send_replace(readers.get(name).cloned().unwrap_or_default());
             if let Some(store) = peer.remote.current() {
-                store.watch(peer.remote.readers.borrow().values().cloned().collect());
+                store.watch_prefixes(peer.remote.readers.borrow().values().cloned());
             }
             readers.contains_key(name)
         });
     }
 
     /// Creates the two ends of a link that was passed to [`Sources::apply`]. Returns `None` if it is not an import.
-    pub fn importer(&self, view: &LinkView) -> Option<Arc<Importer>> {
+    pub fn importer(&self, view: &LinkView, kms_keys: watch::Receiver<KmsKeys>) -> Option<Arc<Importer>> {
         let remote = self.peers().get(&catalog_name(source_of(view)?))?.remote.clone();
         let SiteResources { store, clock, .. } = self.shared.clone();
-        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone())))
+        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone(), kms_keys)))
     }
 
     /// Returns the open stores, each with the name of its Peer.
@@ -134,7 +135,7 @@ impl Loader {
             let doc = docs.borrow().clone();
             let loaded = self.load(doc).await;
             if let Ok((store, _)) = &loaded {
-                store.watch(readers.borrow_and_update().values().cloned().collect());
+                store.watch_prefixes(readers.borrow_and_update().values().cloned());
             }
             let was_open = std::mem::replace(&mut is_open, loaded.is_ok());
             if !was_open || !matches!(loaded, Ok((_, false))) {

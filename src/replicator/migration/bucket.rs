@@ -28,6 +28,8 @@ const PAUSE_FINISHED: Duration = Duration::from_secs(600);
 const RECOVERY: Duration = Duration::from_secs(10);
 /// The largest backlog that is measured at every step, so that its end is noticed at once.
 const SMALL_BACKLOG: u64 = 2_000;
+/// The longest time that one step spends on the receipts of forwarded writes.
+const READ_BACK_MAX: Duration = Duration::from_secs(20);
 /// How many attempts at a cutover may fail for temporary reasons. Each may have delayed writes.
 const CUTOVER_ATTEMPTS: u32 = 3;
 
@@ -204,7 +206,8 @@ impl BucketTask {
         self.stop_copying(doc).await;
         self.report.phase = phase;
         self.report.progress = None;
-        self.old.release_accounts(&self.id.url, &*self.migrations.shared.store).await
+        self.old.release_accounts(&self.id.url, &*self.migrations.shared.store).await?;
+        self.migrations.receipts(&self.id.bucket).discard().await
     }
 
     async fn copy(&mut self, doc: &MigrationDoc, desired: Desired, record: MigrationStatus) -> Result<(), Problem> {
@@ -236,6 +239,7 @@ impl BucketTask {
         let counts = import.progress().await.map_err(|error| Problem::new("CopyFails", error))?;
         let progress = self.meter.measure(self.migrations.shared.clock.now_millis(), &counts);
         self.report.progress = Some(progress);
+        self.migrations.state().losses.check(&self.id.bucket)?;
         let failure = progress::failure(&link);
         if failure.is_none() && self.meter.has_caught_up(&progress, &link) {
             self.report.phase = Phase::Synced;
@@ -256,6 +260,11 @@ impl BucketTask {
             return self.finish(doc, Phase::Completed).await;
         }
         unless_early(failure)?;
+        if self.report.phase == Phase::Synced {
+            // The link retries and reports the versions that cannot be copied.
+            let read_back = Box::pin(self.migrations.receipts(&self.id.bucket).read_back(&import, false, |_| ()));
+            timeout(READ_BACK_MAX, read_back).await.ok().transpose()?;
+        }
         record.last_error.map(progress::forwarding_failure).map_or(Ok(()), Err)
     }
 
@@ -282,7 +291,8 @@ impl BucketTask {
         self.setup.refresh(doc, false).await?;
         self.announce("holding writes").await;
         self.check_request(desired)?;
-        cutover.switch(&old.client(doc).await?).await
+        let expiring = self.setup.settings.as_ref().map_or(&[][..], |settings| &settings.expiring_prefixes);
+        cutover.switch(&old.client(doc).await?, expiring).await
     }
 
     /// Keeps the keys and accounts current during a long comparison. Returns when the comparison has to stop.
@@ -321,7 +331,7 @@ impl BucketTask {
     }
 
     fn link_name(&self, doc: &MigrationDoc) -> LinkName {
-        LinkName { rule: doc.rule(&self.id.bucket).uid, peer: doc.from.name.clone() }
+        link_name(doc, &self.id.bucket)
     }
 
     /// Returns the report of the import link, while it is wanted and has been started.
@@ -379,6 +389,11 @@ impl BucketTask {
     fn show(&self, report: BucketMigration) {
         self.migrations.state().current.insert(self.id.clone(), report);
     }
+}
+
+/// Returns the name of the link that copies a bucket.
+pub(super) fn link_name(doc: &MigrationDoc, bucket: &str) -> LinkName {
+    LinkName { rule: doc.rule(bucket).uid, peer: doc.from.name.clone() }
 }
 
 fn doc_of<'a>(snapshot: &'a Snapshot, id: &BucketId) -> Option<&'a MigrationDoc> {

@@ -4,18 +4,21 @@
 //! Then the store holds writes until the last of those keys are compared too. The store completes only if its hold was
 //! never interrupted, and a hold ends by itself, so a kill at any step leaves the bucket either forwarded or complete.
 mod changes;
+mod direct;
 
+use super::losses::Losses;
+use super::receipts::Receipts;
 use super::{Migrations, store_problem};
-use crate::replicator::import::{self, Frozen, Import, Proof};
+use crate::replicator::import::{self, Difference, Frozen, Import, Proof};
 use crate::replicator::send::claim::LinkClaim;
 use crate::report::migration::{CutoverReport, Problem};
 use crate::rule::plan::LinkName;
+use crate::store::Cursor;
 use crate::store::s3::rest::Rest;
-use crate::store::{self, Cursor};
 use crate::words::count;
-use changes::{Changes, overflow};
-use hyper::Method;
-use std::collections::BTreeSet;
+use changes::{Change, Changes, overflow};
+use direct::ListedUploads;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::object::migration::{MigrationPhase, MigrationRequest, MigrationStatus, OpenUpload, WriteMark};
@@ -40,10 +43,8 @@ const HOLD: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// A multipart upload without a request for this long counts as abandoned.
 const UPLOAD_IDLE_MILLIS: u64 = 15 * 60_000;
-/// How far the old store's clock can be behind. Beyond this, it rejects signatures.
-const CLOCK_SKEW_MILLIS: u64 = 15 * 60_000;
 /// The most objects that a refusal names.
-const EXAMPLES_MAX: usize = 20;
+pub(super) const EXAMPLES_MAX: usize = 20;
 
 pub(super) struct Cutover<'a> {
     migrations: &'a Migrations,
@@ -51,8 +52,13 @@ pub(super) struct Cutover<'a> {
     import: Import,
     /// The lease on the import link, which makes this the only cutover of the bucket.
     claim: Arc<LinkClaim>,
-    began_millis: u64,
+    receipts: Receipts<'a>,
+    /// Whether the store's release keeps receipts.
+    has_receipts: bool,
     changes: Changes,
+    uploads: ListedUploads,
+    /// Why the last attempt to copy these keys has failed.
+    failures: BTreeMap<String, String>,
     /// The position in the store's log of forwarded writes up to which `changes` is complete.
     written: WriteMark,
     /// The position in the old store's changes, once the earlier ones are all known.
@@ -70,7 +76,10 @@ impl<'a> Cutover<'a> {
             bucket,
             import,
             claim: route.ok_or_else(lease_lost)?.claim.clone(),
-            began_millis: migrations.shared.clock.now_millis(),
+            receipts: migrations.receipts(bucket),
+            has_receipts: false,
+            uploads: ListedUploads::default(),
+            failures: BTreeMap::new(),
             changes: Changes::default(),
             written: WriteMark::default(),
             changed: None,
@@ -83,7 +92,9 @@ impl<'a> Cutover<'a> {
     pub async fn compare(&mut self) -> Result<(), Problem> {
         let import = self.import.clone();
         self.written = self.request(MigrationRequest::Status).await?.mark;
-        self.follow_changes_during(sync(&import, None)).await?;
+        self.has_receipts = self.receipts.read().await?.is_some();
+        self.follow_changes_during(import.sync_readable(None)).await?;
+        self.read_back(false).await?;
         self.changed = Some(import.mark().await.map_err(failed)?);
         let prove = async {
             sleep(WATCH_MIN).await;
@@ -135,6 +146,7 @@ impl<'a> Cutover<'a> {
     async fn round(&mut self) -> Result<(), Problem> {
         self.collect_written().await?;
         let late = |_| Problem::new("Interrupted", "new writes are not copied in time; see: isthmus backlog --failed");
+        timeout(ROUND_TIMEOUT, self.read_back(false)).await.map_err(late)??;
         let proof = timeout(ROUND_TIMEOUT, self.prove_dirty()).await.map_err(late)??;
         if is_truncated(&proof) {
             return Ok(());
@@ -143,20 +155,27 @@ impl<'a> Cutover<'a> {
         self.suspect(proof)
     }
 
-    async fn prove_dirty(&self) -> Result<Proof, Problem> {
+    /// Copies the acknowledged writes, and returns the keys for which that has failed. Cancel-safe.
+    async fn read_back(&mut self, is_held: bool) -> Result<Vec<String>, Problem> {
+        let read = self.receipts.read_back(&self.import, is_held, |receipts| self.changes.add_receipts(receipts));
+        Box::pin(read).await
+    }
+
+    async fn prove_dirty(&mut self) -> Result<Proof, Problem> {
         let keys: Vec<String> = self.changes.dirty.iter().cloned().collect();
         // The link has usually copied them already, and each pass asks the old store about every key.
         let proof = self.import.prove(Some(&keys)).await.map_err(failed)?;
         let differing: BTreeSet<&String> = proof.differences.iter().map(|difference| &difference.key).collect();
         let keys = if is_truncated(&proof) { keys } else { differing.into_iter().cloned().collect() };
-        sync(&self.import, Some(&keys)).await.map_err(failed)?;
+        let failures = self.import.sync_readable(Some(&keys)).await.map_err(failed)?;
+        self.failures = failures.into_iter().map(|(key, error)| (key, error.to_string())).collect();
         self.import.prove(Some(&keys)).await.map_err(failed)
     }
 
     /// Marks the differences for another comparison, because a write in flight may have caused them.
     fn suspect(&mut self, proof: Proof) -> Result<(), Problem> {
         if is_truncated(&proof) {
-            return require_equal(&proof);
+            return self.require_equal(&proof);
         }
         self.changes.dirty.extend(proof.differences.into_iter().map(|difference| difference.key));
         Ok(())
@@ -166,8 +185,8 @@ impl<'a> Cutover<'a> {
     async fn collect_changed(&mut self) -> Result<(), Problem> {
         if let Some(since) = &self.changed {
             let mark = self.import.mark().await.map_err(failed)?;
-            let keys = self.import.changed_since(since).await.map_err(failed)?;
-            self.changes.add(keys.ok_or_else(overflow)?, Vec::new())?;
+            let versions = self.import.changes_since(since).await.map_err(failed)?.ok_or_else(overflow)?;
+            self.changes.add_observed(versions.into_iter().map(Change::from).collect())?;
             self.changed = Some(mark);
         }
         Ok(())
@@ -177,13 +196,16 @@ impl<'a> Cutover<'a> {
     async fn collect_written(&mut self) -> Result<MigrationStatus, Problem> {
         let mut status = self.request(MigrationRequest::Written { since: self.written.clone() }).await?;
         let written = status.written.take().filter(|written| !written.has_overflowed).ok_or_else(overflow)?;
-        self.changes.add(Vec::new(), written.keys)?;
+        let without_receipt = if self.has_receipts { written.unknown } else { written.keys.clone() };
+        self.changes.add_forwarded(written.keys, &without_receipt)?;
         self.written = status.mark.clone();
         if self.claim.is_held() { Ok(status) } else { Err(lease_lost()) }
     }
 
     /// Holds writes, compares what is left, and makes the store serve the bucket. After an error, writes are forwarded again.
-    pub async fn switch(mut self, old: &Rest) -> Result<CutoverReport, Problem> {
+    /// `expiring` has the prefixes of the old bucket's lifecycle rules.
+    pub async fn switch(mut self, old: &Rest, expiring: &[String]) -> Result<CutoverReport, Problem> {
+        self.uploads.active(old, self.bucket, self.migrations.shared.clock.now_millis()).await?;
         let mut fence = Fence(None);
         let mut held_since = Instant::now();
         let switch = async {
@@ -194,7 +216,7 @@ impl<'a> Cutover<'a> {
                 let message = "the last writes did not finish and arrive in time; repeat the cutover at a quieter time";
                 Problem::new("Interrupted", message)
             };
-            fence.0 = Some(timeout(HOLD, self.prove_rest(old)).await.map_err(late)??);
+            fence.0 = Some(timeout(HOLD, self.prove_rest(old, expiring)).await.map_err(late)??);
             let compared = self.written.clone();
             self.request(MigrationRequest::Complete { revision, compared, abandon_uploads: true }).await
         };
@@ -224,10 +246,7 @@ impl<'a> Cutover<'a> {
         if let Ok(finished) = timeout(HOLD, finish).await {
             return finished;
         }
-        let uploads = self.open_uploads().await?;
-        let examples = uploads.iter().map(|upload| format!("{} (upload ID {})", upload.key, upload.upload_id));
-        let remedy = "still in progress; let them finish or abort them, then repeat the cutover";
-        refuse("OpenUploads", format!("{} {remedy}", count(uploads.len(), "multipart upload")), examples)
+        refuse_uploads(self.open_uploads().await?.into_iter().map(|upload| (upload.key, upload.upload_id)).collect())
     }
 
     async fn open_uploads(&self) -> Result<Vec<OpenUpload>, Problem> {
@@ -236,13 +255,18 @@ impl<'a> Cutover<'a> {
     }
 
     /// Proves that both stores are equal while writes are held. Returns the frozen import.
-    async fn prove_rest(&mut self, old: &Rest) -> Result<Frozen, Problem> {
+    async fn prove_rest(&mut self, old: &Rest, expiring: &[String]) -> Result<Frozen, Problem> {
         while self.collect_written().await?.writes_in_flight > 0 {
             sleep(POLL).await;
         }
         if !self.open_uploads().await?.is_empty() {
             return Err(Problem::new("Interrupted", "a multipart upload began at the last moment; repeat the cutover"));
         }
+        let active = self.uploads.active(old, self.bucket, self.migrations.shared.clock.now_millis()).await?;
+        refuse_uploads(active.into_iter().map(|upload| (upload.key, upload.id)).collect())?;
+        let message = "writes that this site has acknowledged cannot be copied; see `isthmus backlog --failed` for the cause, \
+                       or delete these objects, then repeat the cutover";
+        refuse("Differences", message.into(), self.read_back(true).await?.into_iter())?;
         if self.is_small {
             let proof = self.import.prove(None).await.map_err(failed)?;
             self.suspect(proof)?;
@@ -250,34 +274,19 @@ impl<'a> Cutover<'a> {
         let proof = self.prove_dirty().await?;
         let frozen = self.import.freeze().await;
         self.collect_changed().await?;
-        self.check_direct_writes(old).await?;
-        require_equal(&proof)?;
+        direct::check_writes(&self.changes, expiring)?;
+        self.require_equal(&proof)?;
+        Losses::read(&*self.migrations.shared.store).await.map_err(store_problem)?.check(self.bucket)?;
         if self.claim.is_held() { Ok(frozen) } else { Err(lease_lost()) }
     }
 
-    /// Refuses if the old store was changed by anything but forwarded writes and its own lifecycle rules.
-    async fn check_direct_writes(&self, old: &Rest) -> Result<(), Problem> {
-        if self.changes.unexplained.is_empty() {
-            return Ok(());
-        }
-        let has_lifecycle = old.object(Method::GET, self.bucket, "").query("lifecycle", "").send().await.is_ok();
-        let mut direct = Vec::new();
-        for key in &self.changes.unexplained {
-            if direct.len() < EXAMPLES_MAX && (!has_lifecycle || self.has_new_object(key).await?) {
-                direct.push(key.clone());
-            }
-        }
-        let message = "applications still write directly to the old store, and would lose their writes after the cutover; \
-                       switch them to this site, then repeat the cutover";
-        refuse("DirectWrites", message.into(), direct.into_iter())
-    }
-
-    /// Whether a key may have got an object since the cutover began, which no lifecycle rule can cause.
-    async fn has_new_object(&self, key: &str) -> Result<bool, Problem> {
-        let versions = self.migrations.shared.store.versions_of(self.bucket, key).await.map_err(store_problem)?;
-        let since = self.began_millis.saturating_sub(CLOCK_SKEW_MILLIS);
-        let mut births = versions.iter().filter(|version| !version.is_delete_marker()).flat_map(|it| &it.birth);
-        Ok(births.any(|birth| birth.order.hlc.millis() >= since))
+    fn require_equal(&self, proof: &Proof) -> Result<(), Problem> {
+        let message = format!(
+            "the stores have {}; see `isthmus backlog --failed` for the cause, or delete these objects, then repeat the cutover",
+            count(proof.count, "difference")
+        );
+        let example = |it: &Difference| format!("{}: {}", it.key, self.failures.get(&it.key).unwrap_or(&it.what));
+        refuse("Differences", message, proof.differences.iter().map(example))
     }
 
     /// Begins a hold, and returns its revision.
@@ -326,25 +335,16 @@ impl Drop for Fence {
     }
 }
 
-/// Copies what differs. A version that the old store will never hand out is left for the comparison to name.
-async fn sync(import: &Import, keys: Option<&[String]>) -> Result<(), import::Error> {
-    match import.sync(keys).await {
-        Err(import::Error::Source(store::Error::Invalid(_))) => Ok(()),
-        synced => synced,
-    }
-}
-
 /// Whether a proof lists only some of its differences, so that it does not say which keys are equal.
 fn is_truncated(proof: &Proof) -> bool {
     proof.count > proof.differences.len() as u64
 }
 
-fn require_equal(proof: &Proof) -> Result<(), Problem> {
-    let message = format!(
-        "the stores have {}; see `isthmus backlog --failed` for the cause, or delete these objects, then repeat the cutover",
-        count(proof.count, "difference")
-    );
-    refuse("Differences", message, proof.differences.iter().map(|it| format!("{}: {}", it.key, it.what)))
+/// Refuses the cutover if there are any uploads, given by their keys and IDs.
+fn refuse_uploads(uploads: Vec<(String, String)>) -> Result<(), Problem> {
+    let remedy = "still in progress; let them finish or abort them, then repeat the cutover";
+    let message = format!("{} {remedy}", count(uploads.len(), "multipart upload"));
+    refuse("OpenUploads", message, uploads.into_iter().map(|(key, id)| format!("{key} (upload ID {id})")))
 }
 
 /// Refuses the cutover if there are any examples.

@@ -1,12 +1,15 @@
-//! What the buckets of one migration share: the client for the old store, and the import of its accounts.
-use super::{Services, store_problem};
+//! What the buckets of one migration share: the client for the old store, its inventory, and the import of its accounts.
+use super::inventory::{self, Inventory};
+use super::{Migrations, Services, store_problem};
 use crate::migration::{self, accounts};
 use crate::replicator::import;
 use crate::report::migration::{AccountsReport, Problem};
 use crate::rule::FileRef;
 use crate::rule::migration::MigrationDoc;
-use crate::store::Store;
 use crate::store::s3::rest::Rest;
+use crate::store::{self, ProvisionRequest, Store};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use storage_engine::object::migration::MigrationPhase;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
@@ -23,15 +26,25 @@ pub(super) struct OldStore {
     pub setups: Semaphore,
     pub cutovers: Semaphore,
     client: Mutex<Option<Rest>>,
+    /// Held while the inventory is updated.
+    listing: Mutex<()>,
     accounts: Mutex<Accounts>,
 }
 
 /// What was last done with the accounts.
 enum Accounts {
     Untouched,
-    /// An import that began at this time.
-    Imported(Instant, Result<AccountsReport, Problem>),
+    /// A refresh that began at this time.
+    Imported(Instant, Result<Refreshed, Problem>),
     Released,
+}
+
+/// The result of [`OldStore::refresh`].
+#[derive(Clone)]
+pub(super) struct Refreshed {
+    pub inventory: Arc<Inventory>,
+    /// `None` if the migration imports no accounts.
+    pub accounts: Result<Option<AccountsReport>, Problem>,
 }
 
 impl OldStore {
@@ -41,6 +54,7 @@ impl OldStore {
             setups: Semaphore::new(SETUPS_MAX),
             cutovers: Semaphore::new(CUTOVERS_MAX),
             client: Mutex::default(),
+            listing: Mutex::default(),
             accounts: Mutex::new(Accounts::Untouched),
         }
     }
@@ -57,35 +71,97 @@ impl OldStore {
         Ok(client.insert(rest).clone())
     }
 
-    /// Imports the accounts, unless an import that began after `since` has already done so.
-    pub async fn import_accounts(
+    /// Updates the inventory and imports the accounts, unless a call that began after `since` has already done so.
+    pub async fn refresh(
         &self,
+        migrations: &Migrations,
         doc: &MigrationDoc,
         rest: &Rest,
         since: Instant,
-    ) -> Result<Option<AccountsReport>, Problem> {
-        let Some(store) = self.services.accounts.as_ref().filter(|_| doc.imports_accounts) else { return Ok(None) };
+    ) -> Result<Refreshed, Problem> {
         let mut last = self.accounts.lock().await;
         if let Accounts::Imported(began, result) = &*last
             && *began >= since
         {
-            return result.clone().map(Some);
+            return result.clone();
         }
         *last = Accounts::Untouched;
         let began = Instant::now();
-        let export = self.read_export(doc.iam_export.as_ref()).await?;
-        let result = accounts::import(rest, export.as_deref(), &**store).await.map_err(|mut error| {
+        let result = Box::pin(self.refresh_now(migrations, doc, rest)).await;
+        *last = Accounts::Imported(began, result.clone());
+        result
+    }
+
+    async fn refresh_now(
+        &self,
+        migrations: &Migrations,
+        doc: &MigrationDoc,
+        rest: &Rest,
+    ) -> Result<Refreshed, Problem> {
+        let Some(store) = self.services.accounts.as_ref().filter(|_| doc.imports_accounts) else {
+            return Ok(Refreshed { inventory: self.inventory(migrations, doc, rest).await?, accounts: Ok(None) });
+        };
+        // The inventory comes second, so that it also vouches for the store that the accounts were read from.
+        let export = self.read_accounts(doc, rest).await;
+        let inventory = self.inventory(migrations, doc, rest).await?;
+        let mut records = migrations.shared.store.migrations().await.map_err(store_problem)?;
+        records.retain(|record| record.old.url == doc.from.endpoint && record.phase != MigrationPhase::Completed);
+        let import = async {
+            let export = export?;
+            if export.is_some() && inventory.is_store_replaced(records.iter().map(|record| &record.bucket)) {
+                let last = migrations.state().accounts.get(&doc.from.endpoint).cloned().unwrap_or_default();
+                let warning = "accounts: they are kept as they are and no longer follow the old store, which has lost the \
+                               buckets that are being migrated";
+                return Ok(Some(AccountsReport { warnings: vec![warning.into()], ..last }));
+            }
+            let summary = accounts::apply(export.as_ref(), &doc.from.endpoint, &**store).await.map_err(problem)?;
+            let accounts::Summary { users, groups, policies, service_accounts, findings } = summary;
+            Ok(Some(AccountsReport { users, groups, policies, service_accounts, warnings: warnings(findings) }))
+        };
+        Ok(Refreshed { accounts: import.await, inventory })
+    }
+
+    async fn read_accounts(&self, doc: &MigrationDoc, rest: &Rest) -> Result<Option<accounts::Export>, Problem> {
+        let file = self.read_export(doc.iam_export.as_ref()).await?;
+        accounts::read(rest, file.as_deref()).await.map_err(|mut error| {
             if error.reason == "AccessDenied" {
                 error.message += ", or start with --iam-export FILE or --no-accounts";
             }
             problem(error)
-        });
-        let result = result.map(|summary| {
-            let accounts::Summary { users, groups, policies, service_accounts, findings } = summary;
-            AccountsReport { users, groups, policies, service_accounts, warnings: warnings(findings) }
-        });
-        *last = Accounts::Imported(began, result.clone());
-        result.map(Some)
+        })
+    }
+
+    /// Updates the inventory, and saves it if it has changed.
+    pub async fn inventory(
+        &self,
+        migrations: &Migrations,
+        doc: &MigrationDoc,
+        rest: &Rest,
+    ) -> Result<Arc<Inventory>, Problem> {
+        let _listing = self.listing.lock().await;
+        let url = &doc.from.endpoint;
+        let saved = migrations.state().inventories.get(url).cloned();
+        let mut inventory = saved.clone().unwrap_or_default();
+        if saved.is_none() {
+            inventory.local_before = self.local_buckets().await.map_err(store_problem)?;
+        }
+        Box::pin(inventory.update(doc, rest, &*migrations.shared.store)).await?;
+        if saved.as_ref() != Some(&inventory) {
+            let _turn = migrations.inventory_turn.lock().await;
+            let json = serde_json::to_string(&inventory).expect("the inventory serializes to JSON");
+            let subject = format!("{}{url}", inventory::SUBJECT_PREFIX);
+            let saving = migrations.shared.journal.set_verb_state(&subject, Some(&json)).await;
+            saving.map_err(|error| Problem::new("JournalUnavailable", error))?;
+            migrations.state().inventories.insert(url.clone(), inventory.clone());
+        }
+        Ok(Arc::new(inventory))
+    }
+
+    /// Lists the buckets of this site that applications may use.
+    pub async fn local_buckets(&self) -> Result<BTreeSet<String>, store::Error> {
+        let Some(provisioning) = &self.services.provisioning else { return Ok(BTreeSet::new()) };
+        let buckets = provisioning.provision(ProvisionRequest::List).await?.unwrap_or_default().buckets;
+        Ok(buckets.into_iter().filter(|bucket| !crate::drill::is_canary(bucket)).collect())
     }
 
     async fn read_export(&self, file: Option<&FileRef>) -> Result<Option<Vec<u8>>, Problem> {

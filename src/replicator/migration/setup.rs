@@ -1,18 +1,16 @@
 //! Makes the store forward a bucket, and keeps the bucket's settings, the accounts and the old store's keys current.
-use super::Migrations;
-use super::old_store::{OldStore, problem, warnings};
-use crate::migration::settings;
+use super::old_store::{OldStore, Refreshed, problem, warnings};
+use super::{Migrations, store_problem};
+use crate::migration::settings::{self, Settings};
 use crate::report::migration::Problem;
 use crate::rule::migration::MigrationDoc;
 use crate::store::forward::old_bucket;
 use crate::store::s3::rest::Rest;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::object::migration::{MigrationPhase, MigrationRequest};
+use storage_engine::object::migration::{ForwardingRequest, MigrationPhase, MigrationRequest};
 use tokio::time::Instant;
 
-/// How often settings and accounts are copied. It bounds how long a key that was revoked at the old store works here.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause after a temporary problem. Other problems wait for a refresh, because servers lock keys that keep failing.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -24,11 +22,13 @@ pub(super) struct Setup {
     last: Option<(Instant, Rest, Result<(), Problem>)>,
     /// The settings that were changed or not carried over.
     pub warnings: Vec<String>,
+    /// The old bucket's settings, as they were last applied.
+    pub settings: Option<Settings>,
 }
 
 impl Setup {
     pub fn new(migrations: Arc<Migrations>, old: Arc<OldStore>, bucket: String) -> Self {
-        Setup { migrations, old, bucket, last: None, warnings: Vec::new() }
+        Setup { migrations, old, bucket, last: None, warnings: Vec::new(), settings: None }
     }
 
     /// Makes the next refresh due.
@@ -45,26 +45,20 @@ impl Setup {
             let interval = match result {
                 Ok(()) if starts => Duration::ZERO,
                 Err(problem) if problem.is_temporary() => RETRY_INTERVAL,
-                _ => REFRESH_INTERVAL,
+                _ => settings::REFRESH_INTERVAL,
             };
             if at.elapsed() < interval {
                 return result.clone();
             }
             since = *at;
         }
-        let result = self.copy(doc, &rest, starts, since).await.map(|warnings| self.warnings = warnings);
+        let result = self.copy(doc, &rest, starts, since).await;
         self.last = Some((Instant::now(), rest, result.clone()));
         result
     }
 
-    async fn copy(
-        &self,
-        doc: &MigrationDoc,
-        rest: &Rest,
-        starts: bool,
-        since: Instant,
-    ) -> Result<Vec<String>, Problem> {
-        let Setup { migrations, bucket, .. } = self;
+    async fn copy(&mut self, doc: &MigrationDoc, rest: &Rest, starts: bool, since: Instant) -> Result<(), Problem> {
+        let Setup { migrations, bucket, .. } = &*self;
         let unsupported = || Problem::new("StoreRefused", "only a site with the bundled store can receive a migration");
         let provisioning = self.old.services.provisioning.as_deref().ok_or_else(unsupported)?;
         let _permit = self.old.setups.acquire().await;
@@ -75,12 +69,16 @@ impl Setup {
         } else {
             Some(migrations.request(bucket, MigrationRequest::Renew { old: old.clone() }).await)
         };
-        let (settings, accounts) =
-            tokio::join!(settings::read(rest, bucket), self.old.import_accounts(doc, rest, since));
-        let settings = settings.map_err(problem)?;
-        if let Ok(Some(accounts)) = &accounts {
+        let settings = settings::read(rest, bucket).await;
+        // New settings may be those of a bucket that was created again, which only a later inventory shows.
+        let has_changed = self.settings.as_ref().zip(settings.as_ref().ok()).is_some_and(|(old, new)| old != new);
+        let refreshed = self.old.refresh(migrations, doc, rest, if has_changed { Instant::now() } else { since }).await;
+        if let Ok(Refreshed { accounts: Ok(Some(accounts)), .. }) = &refreshed {
             migrations.state().accounts.insert(doc.from.endpoint.clone(), accounts.clone());
         }
+        let settings = settings.map_err(problem)?;
+        let Refreshed { inventory, accounts } = refreshed?;
+        inventory.check(bucket)?;
         let request = if starts {
             accounts.clone()?;
             settings::check(&settings, provisioning).await.map_err(problem)?;
@@ -88,6 +86,15 @@ impl Setup {
         } else {
             MigrationRequest::Status
         };
+        let mut is_unlike_minio = false;
+        if settings.is_from_minio {
+            let answer = migrations
+                .shared
+                .store
+                .forwarding(ForwardingRequest::FromMinio { url: doc.from.endpoint.clone() })
+                .await;
+            is_unlike_minio = !answer.map_err(store_problem)?.is_some_and(|answer| answer.is_like_minio);
+        }
         // Another replicator may have cut over while the old store was being read.
         if migrations.request(bucket, request).await?.phase == MigrationPhase::Completed {
             return Err(Problem::new("Interrupted", "another replicator has just finished the migration"));
@@ -95,6 +102,15 @@ impl Setup {
         let findings = settings::apply(&settings, provisioning).await.map_err(problem)?;
         renewed.transpose()?;
         accounts?;
-        Ok(warnings(findings))
+        self.warnings = warnings(findings);
+        if is_unlike_minio {
+            self.warnings.push(format!(
+                "bucket {}: store.minio_compatibility is off or the store is older, so other signing regions, leading \
+                 slashes, canned ACLs and UTF-8 in metadata do not work as at MinIO",
+                self.bucket
+            ));
+        }
+        self.settings = Some(settings);
+        Ok(())
     }
 }

@@ -1,4 +1,7 @@
 //! What a replicator knows about the site's migrations, and the rules and reports that follow from it. Pure.
+use super::inventory::Inventory;
+use super::losses::Losses;
+use crate::report::coverage::NOT_MIGRATED;
 use crate::report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem};
 use crate::rule::RuleSet;
 use crate::rule::migration::MigrationDoc;
@@ -55,6 +58,9 @@ pub(super) struct State {
     pub copying: BTreeSet<BucketId>,
     /// The last import of accounts, by the URL of the old store.
     pub accounts: BTreeMap<String, AccountsReport>,
+    /// The inventories in the journal, by the URL of the old store.
+    pub inventories: BTreeMap<String, Inventory>,
+    pub losses: Losses,
 }
 
 impl State {
@@ -88,18 +94,63 @@ impl State {
         by_url.into_values().collect()
     }
 
+    /// Returns the buckets that the old store still serves, whether or not the migration includes them.
+    pub fn at_old_store(&self, doc: &MigrationDoc) -> Vec<String> {
+        let url = &doc.from.endpoint;
+        let mut left = self
+            .inventories
+            .get(url)
+            .and_then(|it| it.listed.clone())
+            .unwrap_or_else(|| doc.buckets.keys().cloned().collect());
+        for record in self.records.iter().filter(|record| record.old.url == *url && !record.is_abandoned) {
+            if record.phase == MigrationPhase::Completed {
+                left.remove(&record.bucket);
+            } else {
+                left.insert(record.bucket.clone());
+            }
+        }
+        // A bucket that was deleted after its cutover has no record.
+        for (id, _) in self.current.iter().filter(|(id, report)| id.url == *url && report.phase == Phase::Completed) {
+            left.remove(&id.bucket);
+        }
+        left.into_iter().collect()
+    }
+
     fn report(&self, doc: &MigrationDoc) -> MigrationReport {
         let of_bucket = |id: BucketId| {
             let desired = doc.buckets[&id.bucket];
             let current = self.current.get(&id).filter(|report| desired.is_answered_by(report));
             current.cloned().unwrap_or_else(|| desired.unanswered(&id.bucket))
         };
+        let was_whole = self.inventories.get(&doc.from.endpoint).is_some_and(|inventory| inventory.was_whole);
+        let mut new = if was_whole { self.at_old_store(doc) } else { Vec::new() };
+        new.retain(|bucket| {
+            !doc.buckets.contains_key(bucket) && self.records.iter().all(|record| record.bucket != *bucket)
+        });
         MigrationReport {
             name: doc.name.clone(),
             from: doc.from.endpoint.clone(),
-            buckets: BucketId::all_of(doc).into_iter().map(of_bucket).collect(),
+            buckets: BucketId::all_of(doc)
+                .into_iter()
+                .map(of_bucket)
+                .chain(new.into_iter().map(not_migrated))
+                .collect(),
             accounts: self.accounts.get(&doc.from.endpoint).filter(|_| doc.imports_accounts).cloned(),
         }
+    }
+}
+
+/// Reports on a bucket that has appeared at the old store.
+fn not_migrated(bucket: String) -> BucketMigration {
+    let message = format!(
+        "it is new at the old store; add it with `isthmus migrate start`, or leave it there with: isthmus migrate rollback \
+         --bucket {bucket}"
+    );
+    BucketMigration {
+        bucket,
+        phase: Phase::Pending,
+        problem: Some(Problem::new(NOT_MIGRATED, message)),
+        ..Default::default()
     }
 }
 

@@ -164,6 +164,14 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
     if is_copy(version) {
         return Ok(Outcome::Superseded);
     }
+    if !end.target.can_store(&version.key, &settings.prefix, end.clock.now_millis()).await? {
+        let is_needed = sends_birth(settings, version) && !version.is_delete_marker();
+        return if is_needed {
+            Err(s3::Error::Refused(s3::key::UNSUPPORTED.into()).into())
+        } else {
+            Ok(Outcome::Superseded)
+        };
+    }
     route.limits.pass(HEAD_BYTES).await;
     let mut known = match end.newest.take_before(route.claim.epoch, version) {
         Some(before) => Known::after(end, route, before),

@@ -16,7 +16,9 @@ use super::foreign::key_locks::KeyLocks;
 use super::push::{Pushed, Route};
 use crate::link::{Failure, Outcome, Reason, Settings, Why};
 use crate::rule::Direction;
+use crate::rule::kms_key::KmsKeys;
 use crate::rule::plan::LinkView;
+use crate::store::external::Problem;
 use crate::store::{self, Store};
 use copy::Transfer;
 use plan::Policy;
@@ -58,6 +60,8 @@ pub struct Importer {
     pub(crate) is_unversioned: AtomicBool,
     pub(crate) source_bucket: String,
     rule_uid: String,
+    rule_name: String,
+    kms_keys: watch::Receiver<KmsKeys>,
     is_mirror: bool,
     store: Arc<dyn Store>,
     bucket: String,
@@ -89,6 +93,7 @@ impl Importer {
         store: Arc<dyn Store>,
         clock: Arc<dyn Clock>,
         memory: Arc<Memory>,
+        kms_keys: watch::Receiver<KmsKeys>,
     ) -> Self {
         Importer {
             remote,
@@ -96,6 +101,8 @@ impl Importer {
             is_unversioned: false.into(),
             source_bucket: view.destination.bucket.clone(),
             rule_uid: view.rule.uid.clone(),
+            rule_name: view.rule.name.clone(),
+            kms_keys,
             is_mirror: view.rule.direction == Direction::Mirror,
             store,
             bucket: view.rule.bucket.clone(),
@@ -119,6 +126,7 @@ impl Importer {
             Error::NotOwned | Error::Suspended => Failure::PeerGone,
             Error::Source(store::Error::Invalid(_)) => Failure::Refused(why(Reason::Rejected)),
             Error::Source(store::Error::BadDigest(_)) => Failure::Retryable(why(Reason::Digest)),
+            Error::Source(error) if Problem::of(error).is_denial() => Failure::Denied(why(Reason::Rejected)),
             Error::Source(_) => Failure::Retryable(why(Reason::Unavailable)),
             Error::Local(_) => Failure::Retryable(why(Reason::OwnStore)),
         })

@@ -119,6 +119,8 @@ impl Route {
     pub(crate) async fn current(&self, key: &str, id: VersionId) -> Result<Version, Pushed> {
         match self.source.stat(&self.bucket, key, id).await {
             Ok(Some(version)) => Ok(version),
+            // The catalog was built again. If the source still has the version, the new change feed brings it.
+            Ok(None) if self.is_import => Err(Pushed::Done(Outcome::Superseded)),
             Ok(None) => Err(not_found()),
             Err(e) => Err(Pushed::Failed(Failure::Retryable(own_store_error(&e)))),
         }
@@ -298,6 +300,8 @@ pub(super) fn unprepared(error: &store::Error) -> Pushed {
     let why = own_store_error(error);
     Pushed::Failed(if matches!(error, store::Error::Invalid(_)) {
         Failure::Refused(why)
+    } else if store::external::Problem::of(error).is_denial() {
+        Failure::Denied(why)
     } else {
         Failure::Retryable(why)
     })

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[x_kube(validation = Rule::new("!has(self.sqs) || !has(self.webhook)").message("set only one of sqs and webhook"))]
 #[x_kube(validation = Rule::new("self.events == 'Enabled' || !(has(self.sqs) || has(self.webhook))").message("sqs and webhook require events: Enabled"))]
 pub struct Changes {
-    /// Time between scans of each bucket, at least 1s. A scan finds the changes whose events were lost. Default: 5m.
+    /// Time between scans of each bucket, at least 1s. A scan finds the changes whose events were lost. Default: 5m, and up
+    /// to 24h for a large bucket whose events work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scan_interval: Option<Duration>,
     /// Uses the store's events. MinIO needs no further setting, AWS S3 needs sqs, and Ceph needs webhook. Default:

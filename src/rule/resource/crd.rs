@@ -25,6 +25,7 @@ pub fn yaml(definition: &Json) -> String {
 
 fn definition<K: CustomResourceExt>() -> (String, Json) {
     let mut crd = serde_json::to_value(K::crd()).expect("a definition is JSON");
+    crate::rule::kms_key::add_to(&mut crd);
     without_nullable(&mut crd["spec"]["versions"]);
     let plural = crd["spec"]["names"]["plural"].as_str().expect("the derive names it").to_string();
     (format!("{plural}.yaml"), crd)

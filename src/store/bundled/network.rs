@@ -42,7 +42,9 @@ use storage_engine::identity::Identity;
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
 use storage_engine::object::locations::{self, Locations};
-use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
+use storage_engine::object::migration::{
+    FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
+};
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};
@@ -539,6 +541,10 @@ impl Store for NetworkStore {
             }
             Err(error) => Err(error),
         }
+    }
+
+    async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        self.ask_json(FORWARDING_OPERATION, request, BRIEF).await
     }
 
     async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {

@@ -16,6 +16,8 @@ pub struct Bucket<'a> {
     pub store: &'a ExternalStore,
     pub catalog: Arc<Catalog>,
     pub remote: Remote,
+    /// The IDs of versions that the key may have although the store does not list them, oldest first.
+    pub expected_ids: &'a [String],
 }
 
 impl Bucket<'_> {

@@ -170,8 +170,27 @@ impl Catalog {
 
     /// Saves or deletes a note whose name is not fixed.
     pub async fn set_named<T: Serialize>(&self, name: &str, value: Option<T>) -> Result<(), Error> {
-        let json = value.map(|value| serde_json::to_string(&value).expect("a note is plain data"));
         let _turn = self.notes_io.lock().await;
+        self.write_note(name, value).await
+    }
+
+    /// Changes a note, atomically within this process.
+    pub async fn change_note<T, R>(&self, note: &Note<T>, change: impl FnOnce(&mut T) -> R) -> Result<R, Error>
+    where
+        T: Serialize + DeserializeOwned + Default + Clone + PartialEq,
+    {
+        let _turn = self.notes_io.lock().await;
+        let old = self.note(note).unwrap_or_default();
+        let mut value = old.clone();
+        let result = change(&mut value);
+        if value != old {
+            self.write_note(note.0, Some(value)).await?;
+        }
+        Ok(result)
+    }
+
+    async fn write_note<T: Serialize>(&self, name: &str, value: Option<T>) -> Result<(), Error> {
+        let json = value.map(|value| serde_json::to_string(&value).expect("a note is plain data"));
         self.db.set_note(self.info.id, name, json.as_deref()).await.map_err(journal_failed)?;
         match json {
             Some(json) => self.notes().0.insert(name.into(), json),

@@ -1,6 +1,7 @@
 //! Serves a bucket's change feed and listings from its catalog.
 use super::catalog::{Catalog, POLL, Snapshot, successor};
-use super::notes::{FAILURE, LISTED};
+use super::notes::{FAILURE, LISTED, LISTED_PREFIXES};
+use super::prefixes::Prefixes;
 use super::problem::unavailable;
 use super::row::order_of;
 use crate::store::{Backlog, Cursor, Error, FeedBatch, Interest, Stretch};
@@ -40,10 +41,10 @@ pub fn position(catalog: &Catalog, cursor: Option<&Cursor>) -> Result<u64, Error
     Ok(with_log(catalog, |log| Position::resume(cursor, log)).map_err(|_| Error::Expired)?.place(0))
 }
 
-/// Waits until the whole bucket has been listed once. Before that, a version that the catalog lacks may well exist.
-pub async fn await_first_scan(catalog: &Catalog) -> Result<(), Error> {
+/// Waits until the selected keys have been listed once. Before that, a version that the catalog lacks may well exist.
+pub async fn await_first_scan(catalog: &Catalog, selected: &Prefixes) -> Result<(), Error> {
     let since = Instant::now();
-    while catalog.note(&LISTED).is_none() {
+    while catalog.note(&LISTED).is_none() || !catalog.note(&LISTED_PREFIXES).unwrap_or_default().includes(selected) {
         if since.elapsed() > FIRST_SCAN_WAIT {
             return Err(match catalog.note(&FAILURE) {
                 Some(problem) => Error::Unavailable(problem.to_string()),
@@ -106,7 +107,6 @@ pub async fn backlog(catalog: &Catalog, after: u64, interest: &Interest) -> Resu
 
 /// Returns all records of about `limit` keys that have `prefix` and come after `after`.
 pub async fn stretch(catalog: &Catalog, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
-    await_first_scan(catalog).await?;
     let from = after.map(successor).unwrap_or_default();
     let (keys, has_more) = catalog.keys_from(prefix.max(from.as_str()), limit.max(1)).await?;
     let through = keys.last().map(|last| last.scope.key.clone()).filter(|key| has_more && key.starts_with(prefix));
@@ -124,7 +124,6 @@ pub fn live_versions(key: Snapshot, after: Option<VersionId>) -> Vec<Version> {
 
 /// Lists up to `limit` live versions after the given one.
 pub async fn list(catalog: &Catalog, after: Option<(String, VersionId)>, limit: usize) -> Result<Vec<Version>, Error> {
-    await_first_scan(catalog).await?;
     let (mut versions, mut from) = match after {
         Some((key, id)) => (live_versions(catalog.load(&key, None).await?, Some(id)), successor(&key)),
         None => Default::default(),

@@ -1,6 +1,7 @@
 //! Interprets the headers of an object in an external store. This module does no I/O.
 use super::row::Attributes;
 use crate::rfc2047::decode_words;
+use crate::store::s3::encryption::{KEY, METHOD, SSE_S3};
 use crate::store::s3::{Error, Identity};
 use hyper::HeaderMap;
 use std::collections::BTreeMap;
@@ -21,6 +22,34 @@ pub struct Details {
     pub attributes: Attributes,
     /// The version that the object's metadata says it is a replica of.
     pub identity: Option<Identity>,
+    /// Whether the details could not be read, so that the other fields say nothing.
+    pub is_unread: bool,
+    pub digest: MetadataDigest,
+}
+
+/// Tells apart two null versions with the same data and the same time, at a store that keeps times in whole seconds.
+/// It is 0 if unknown. An import keeps it in place of the CRC that a provisional birth lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MetadataDigest(pub u64);
+
+impl MetadataDigest {
+    /// Whether the object was read within its own second, in which it may have been written again.
+    pub fn is_early(self) -> bool {
+        self.0 & 1 == 1
+    }
+
+    pub fn differs_from(self, other: MetadataDigest) -> bool {
+        self.0 != 0 && other.0 != 0 && self.0 >> 1 != other.0 >> 1
+    }
+}
+
+/// What a store does with the metadata and the encryption of its objects.
+#[derive(Clone, Copy)]
+pub struct Conventions {
+    /// Whether metadata is returned as RFC 2047 words, instead of as the client has sent it.
+    pub encodes_metadata: bool,
+    /// Whether SSE-S3 was somebody's choice, which destinations must honor.
+    pub is_encryption_optional: bool,
 }
 
 /// An object's headers by lower-case name.
@@ -78,14 +107,31 @@ impl Headers {
             tags.remove(identity.short().0);
         }
         let identity = Identity::from_metadata(|name| self.0.get(&format!("{METADATA}{name}")).cloned()).or(in_tag);
-        Ok(Details { attributes: Attributes { tags, retention: retention.transpose()?, is_held }, identity })
+        Ok(Details {
+            attributes: Attributes { tags, retention: retention.transpose()?, is_held },
+            identity,
+            ..Details::default()
+        })
+    }
+
+    /// Computes the digest of the content headers and user metadata in a response to HeadObject.
+    pub fn digest(&self) -> MetadataDigest {
+        let kept =
+            self.0.iter().filter(|(name, _)| name.starts_with(METADATA) || CONTENT_HEADERS.contains(&name.as_str()));
+        let text: String = kept.flat_map(|(name, value)| [name, "\n", value, "\n"]).collect();
+        let is_early = self.date("date").zip(self.date("last-modified")).is_some_and(|(now, time)| now <= time + 1000);
+        let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, text.as_bytes());
+        MetadataDigest(crc << 2 | 2 | u64::from(is_early))
     }
 
     /// Sets a birth's content headers, user metadata, checksums and encryption.
-    pub fn describe(&self, birth: &mut Birth) {
+    pub fn describe(&self, birth: &mut Birth, conventions: Conventions) {
         for (name, value) in &self.0 {
             if let Some(name) = name.strip_prefix(METADATA) {
-                birth.metadata.insert(name.into(), decode_words(value).unwrap_or_else(|| value.clone()));
+                birth.metadata.insert(
+                    name.into(),
+                    decode_words(value).filter(|_| conventions.encodes_metadata).unwrap_or_else(|| value.clone()),
+                );
             } else if CONTENT_HEADERS.contains(&name.as_str()) && !value.is_empty() && value != "aws-chunked" {
                 birth.headers.insert(name.clone(), value.clone());
             } else if let Some(algorithm) = name.strip_prefix("x-amz-checksum-")
@@ -96,9 +142,9 @@ impl Headers {
             }
         }
         // MinIO's keys have names. The ARN of a key in AWS KMS means nothing to another store.
-        let key = self.get("x-amz-server-side-encryption-aws-kms-key-id");
+        let key = self.get(KEY);
         let key = key.map(|id| id.trim_start_matches("arn:aws:kms:")).filter(|name| !name.contains(':'));
-        let method = self.get("x-amz-server-side-encryption");
+        let method = self.get(METHOD).filter(|method| *method != SSE_S3 || conventions.is_encryption_optional);
         birth.encryption = method.map(|_| key.map_or_else(Encryption::by_store, Encryption::by_key));
     }
 }
@@ -108,7 +154,9 @@ pub fn millis(text: &str) -> Option<u64> {
     let time = match text.parse::<jiff::Timestamp>() {
         Ok(time) => time,
         // 9999-12-31 is a common way to say "forever", and is just outside jiff's range.
-        Err(_) if text.starts_with("9999-12-3") => jiff::Timestamp::MAX,
+        Err(_) if text.starts_with("9999-12-3") => {
+            return Some(millis(&text.replacen("9999", "9998", 1))? + 365 * 86_400_000);
+        }
         Err(_) => return None,
     };
     Some(time.as_millisecond().try_into().unwrap_or(0))

@@ -40,6 +40,10 @@ impl Pending {
         Some(has_copy != matches!(self.last.kind, HintKind::Removed))
     }
 
+    pub fn is_last_attempt(&self) -> bool {
+        self.attempts >= RETRY_MILLIS.len()
+    }
+
     /// Whether there is only one hint, and it is about a new version that the rows have, such as a replica.
     pub fn is_known_to(&self, rows: &Rows) -> bool {
         let is_creation = matches!(self.last.kind, HintKind::Created | HintKind::MarkerCreated);
@@ -141,6 +145,12 @@ impl HintQueue {
         if is_unannounced && now.saturating_sub(written_millis) > EVENT_DUE_MILLIS {
             state.silent_millis = Some(now);
         }
+    }
+
+    /// Returns when an event last arrived or may have been missed, in Unix milliseconds.
+    pub fn active_millis(&self) -> u64 {
+        let state = self.state();
+        state.hinted_millis.max(state.missed_millis.unwrap_or(0))
     }
 
     /// Whether the feed reports nothing although clients write.

@@ -1,4 +1,4 @@
-//! Parses the pages of ListObjectVersions. This module does no I/O.
+//! Parses the pages of ListObjectVersions and ListObjectsV2. This module does no I/O.
 use super::headers::{Details, Headers, millis};
 use super::row::{Fingerprint, NULL, StoredCopy};
 use super::xml::Element;
@@ -7,6 +7,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use storage_engine::percent::decode_query;
 
+/// The root element of a listing without versions.
+const OBJECTS: &str = "ListBucketResult";
 /// The time that Ceph reports for an object after its tags were deleted.
 pub(super) const LOST_TIME: u64 = 0;
 
@@ -61,16 +63,25 @@ impl Entry {
 
 /// Parses a response. Anything but a complete listing is an error.
 pub(super) fn parse(bytes: &[u8]) -> Result<Page, Error> {
-    let root = Element::parse(bytes, &["ListVersionsResult", "ListObjectVersionsResult", "ListObjectVersionsOutput"])?;
+    page_of(&Element::parse(bytes, &["ListVersionsResult", "ListObjectVersionsResult", "ListObjectVersionsOutput"])?)
+}
+
+/// Parses a response to ListObjectsV2 as a page of null versions.
+pub(super) fn parse_objects(bytes: &[u8]) -> Result<Page, Error> {
+    page_of(&Element::parse(bytes, &[OBJECTS])?)
+}
+
+fn page_of(root: &Element) -> Result<Page, Error> {
     let is_encoded = root.get("EncodingType") == Some("url");
     let decode = |text: &str| if is_encoded { decode_query(text) } else { Some(text.to_owned()) };
     let mut entries = Vec::new();
-    for element in root.children.iter().filter(|child| child.name == "Version" || child.name == "DeleteMarker") {
+    for element in root.children.iter().filter(|child| matches!(&*child.name, "Version" | "DeleteMarker" | "Contents"))
+    {
         let mut entry = Entry {
             key: element.need("Key", |key| decode(key).filter(|key| !key.is_empty()))?,
             store_id: element.get("VersionId").filter(|id| !id.is_empty()).unwrap_or(NULL).into(),
             is_marker: element.name == "DeleteMarker",
-            is_latest: element.get("IsLatest") == Some("true"),
+            is_latest: root.name == OBJECTS || element.get("IsLatest") == Some("true"),
             modified_millis: element.need("LastModified", millis)?,
             ..Entry::default()
         };
@@ -87,6 +98,9 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Page, Error> {
     entries.sort_by(|a, b| a.key.cmp(&b.key));
     if !root.need("IsTruncated", |text| text.parse::<bool>().ok())? {
         return Ok(Page { entries, next: None });
+    }
+    if let Some(key) = entries.last().filter(|_| root.name == OBJECTS).map(|last| last.key.clone()) {
+        return Ok(Page { entries, next: Some(Marker { key, store_id: String::new() }) });
     }
     // Ceph encodes the keys, but not the marker.
     let is_plain = |key: &str| entries.last().is_some_and(|last| last.key == key);

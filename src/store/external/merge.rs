@@ -80,6 +80,13 @@ pub fn merge(rows: &mut Rows, entries: &[Entry], gone: &BTreeSet<String>, contex
             row.in_doubt_until = context.now_millis + 2 * DOUBT_MILLIS;
         }
     }
+    let null = entries.iter().find(|entry| entry.store_id == NULL && entry.modified_millis.is_multiple_of(1000));
+    if let Some(details) = null.and_then(|entry| entry.details.as_ref()).filter(|_| !context.has_replicas)
+        && let Some(row) = rows.get_mut(&VersionId::NULL).filter(|row| is_provisional(&row.version))
+        && let Some(birth) = &mut row.version.birth
+    {
+        birth.crc64nvme = details.digest.0;
+    }
     has_unknown_replica
 }
 
@@ -109,8 +116,13 @@ pub fn is_unsettled(rows: &Rows, entries: &[Entry], now_millis: u64) -> bool {
 
 /// Returns the version ID of an entry: the store's own if that is a UUID or `null`, and otherwise a hash of it.
 pub fn version_id(entry: &Entry) -> VersionId {
-    entry.store_id.replace('-', "").parse().unwrap_or_else(|_| {
-        let hash = Sha256::new().chain_update(&entry.store_id).chain_update([0]).chain_update(&entry.key).finalize();
+    version_id_of(&entry.key, &entry.store_id)
+}
+
+/// Returns the version ID that the store's ID for a version of `key` becomes.
+pub(crate) fn version_id_of(key: &str, store_id: &str) -> VersionId {
+    store_id.replace('-', "").parse().unwrap_or_else(|_| {
+        let hash = Sha256::new().chain_update(store_id).chain_update([0]).chain_update(key).finalize();
         let mut bytes: [u8; 16] = std::array::from_fn(|index| hash[index]);
         // A version 8 UUID, so that nothing reads a time from it.
         bytes[6] = bytes[6] & 0x0f | 0x80;
@@ -125,7 +137,11 @@ fn identity_of(entry: &Entry) -> Option<&Identity> {
 
 fn copy_of(entry: &Entry) -> StoredCopy {
     let attributes = entry.details.as_ref().map(|details| details.attributes.clone()).unwrap_or_default();
-    StoredCopy { listed: Some(entry.fingerprint()), ..StoredCopy::new(entry.store_id.clone(), attributes) }
+    let is_unread = entry.details.as_ref().is_some_and(|details| details.is_unread);
+    StoredCopy {
+        listed: (!is_unread).then(|| entry.fingerprint()),
+        ..StoredCopy::new(entry.store_id.clone(), attributes)
+    }
 }
 
 fn next_stamp(version: &Version, context: &Context) -> Stamp {
@@ -171,6 +187,9 @@ fn row_for<'a>(rows: &'a mut Rows, version: &Version) -> &'a mut Row {
 }
 
 fn update_copy(row: &mut Row, entry: &Entry, context: &Context) {
+    if row.is_unread() && entry.details.as_ref().is_none_or(|details| details.is_unread) {
+        return;
+    }
     let Some(copy) = row.copies.iter_mut().find(|copy| copy.store_id == entry.store_id) else { return };
     copy.listed.get_or_insert_with(|| entry.fingerprint());
     if let Some(details) = entry.details.as_ref().filter(|details| details.attributes != copy.attributes) {

@@ -1,4 +1,7 @@
 //! What a catalog stores besides its rows: the state of its scans and its consumers. This module does no I/O.
+use super::failed_keys::FailedKeys;
+use super::hidden::Suspects;
+use super::prefixes::Prefixes;
 use super::problem::Problem;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -10,10 +13,14 @@ pub struct Note<T>(pub &'static str, PhantomData<fn() -> T>);
 
 /// The scan that is running or was interrupted.
 pub const RUNNING: Note<Scan> = Note("running", PhantomData);
-/// The last scan that could read every key.
+/// The last scan that could read every key but those in [`FAILED_KEYS`].
 pub const COMPLETE: Note<Scan> = Note("complete", PhantomData);
 /// When a scan first reached the end of the bucket. All times are Unix milliseconds.
 pub const LISTED: Note<u64> = Note("listed", PhantomData);
+/// What the last scan that reached the end has listed.
+pub const LISTED_PREFIXES: Note<Prefixes> = Note("listed-prefixes", PhantomData);
+/// The keys that are retried one by one.
+pub const FAILED_KEYS: Note<FailedKeys> = Note("failed-keys", PhantomData);
 /// When the last complete scan of tags and locks ended.
 pub const ATTRIBUTES_READ: Note<u64> = Note("attributes-read", PhantomData);
 /// Why the last scan failed.
@@ -40,7 +47,9 @@ pub struct Scan {
     pub after: String,
     pub versions: u64,
     pub bytes: u64,
-    /// The first failure to read a key.
+    pub prefixes: Prefixes,
+    pub suspects: Suspects,
+    /// The first failure that did not fit in [`FAILED_KEYS`].
     pub problem: Option<Problem>,
 }
 

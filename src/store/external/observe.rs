@@ -1,10 +1,11 @@
 //! Brings the rows of one key up to date: asks the store what a listing leaves open, merges, and expires tombstones.
 use super::bucket::Bucket;
 use super::catalog::{POLL, Snapshot};
+use super::headers::Details;
 use super::listing::Entry;
 use super::merge::{self, Context};
 use super::notes::{LISTED, REBUILT};
-use super::problem::{busy, is_busy};
+use super::problem::{Problem, busy, is_busy};
 use super::remote::PAGE_ENTRIES;
 use super::row::{Row, Rows, StoredCopy, order_of};
 use super::{Depth, Purpose};
@@ -70,11 +71,11 @@ pub async fn refresh_locked(
     depth: Depth,
 ) -> Result<Vec<Entry>, Error> {
     let key = &snapshot.scope.key;
-    let mut entries = Box::pin(bucket.remote.versions_of(key)).await?;
+    let mut entries = Box::pin(bucket.remote.versions_among(key, bucket.expected_ids)).await?;
     // Ceph skips the rest of a key if the last version of a page is deleted before the next page is read.
     if entries.len() >= PAGE_ENTRIES
         && lacks_marker(rows, &entries)
-        && entries != Box::pin(bucket.remote.versions_of(key)).await?
+        && entries != Box::pin(bucket.remote.versions_among(key, bucket.expected_ids)).await?
     {
         return Err(busy());
     }
@@ -92,15 +93,37 @@ pub async fn observe(
     depth: Depth,
 ) -> Result<(), Error> {
     let key = &snapshot.scope.key;
+    if bucket.remote.misreads(key) {
+        // An earlier release has recorded replicas of such keys. No client has deleted them, so they get no tombstones.
+        rows.clear();
+        return Ok(());
+    }
+    // An unreadable entry could be the copy that a write is looking for.
+    let expects_copy = rows.values().any(|row| row.intent.is_some() || row.in_doubt_until > bucket.now_millis());
     let (mut gone, mut incomplete) = triage(rows, entries, depth);
     for chunk in incomplete.chunks_mut(REQUESTS_MAX) {
-        let requests: Vec<_> = chunk.iter_mut().map(|entry| read_details(bucket, entry)).collect();
+        let requests: Vec<_> =
+            chunk.iter_mut().map(|(entry, is_new)| read_details(bucket, entry, *is_new && !expects_copy)).collect();
         try_join_all(requests).await?;
     }
-    for (_, copy) in unlisted(rows, entries) {
-        if Box::pin(bucket.remote.head(key, &copy.store_id)).await?.is_none() {
-            gone.insert(copy.store_id.clone());
+    for (entry, _) in incomplete {
+        let id = merge::version_id(entry);
+        let Some((row, details)) = rows.get(&id).zip(entry.details.as_ref()) else { continue };
+        if row.digest().differs_from(details.digest) {
+            gone.insert(entry.store_id.clone());
+        } else if row.is_unread() && details.identity.is_some() && bucket.store.purpose == Purpose::Site {
+            // It was taken for a client's write, and never sent.
+            rows.remove(&id);
         }
+    }
+    for (row, copy) in unlisted(rows, entries) {
+        let is_gone = match Box::pin(bucket.remote.exists(key, &copy.store_id)).await {
+            Err(error) if row.is_unread() && Problem::of(&error).is_denial() => {
+                Box::pin(bucket.remote.versions_of(key)).await?.iter().all(|entry| entry.store_id != copy.store_id)
+            }
+            exists => !exists?,
+        };
+        gone.extend(is_gone.then(|| copy.store_id.clone()));
     }
     if !gone.is_empty() {
         Box::pin(bucket.check_identity()).await?;
@@ -130,32 +153,45 @@ pub async fn observe(
     Ok(())
 }
 
-/// Returns the IDs of the copies that were overwritten, and the entries whose details must be read.
-fn triage<'a>(rows: &Rows, entries: &'a mut [Entry], depth: Depth) -> (BTreeSet<String>, Vec<&'a mut Entry>) {
-    let copies: BTreeMap<&str, &StoredCopy> =
-        rows.values().flat_map(|row| &row.copies).map(|copy| (copy.store_id.as_str(), copy)).collect();
+/// Returns the IDs of the copies that were overwritten, and the entries whose details must be read, each with whether they
+/// never were.
+fn triage<'a>(rows: &Rows, entries: &'a mut [Entry], depth: Depth) -> (BTreeSet<String>, Vec<(&'a mut Entry, bool)>) {
+    let copies = rows.values().flat_map(|row| row.copies.iter().map(move |copy| (copy.store_id.as_str(), (row, copy))));
+    let copies: BTreeMap<&str, (&Row, &StoredCopy)> = copies.collect();
     let mut overwritten = BTreeSet::new();
     let mut incomplete = Vec::new();
     for entry in entries {
         let mut known = copies.get(entry.store_id.as_str()).copied();
-        overwritten.extend(known.take_if(|copy| entry.replaces(copy)).map(|copy| copy.store_id.clone()));
+        let has_other_data =
+            |row: &Row| row.version.id.is_null() && row.version.birth.iter().any(|it| it.etag != entry.etag);
+        let replaced = known.take_if(|(row, copy)| entry.replaces(copy) || row.is_unread() && has_other_data(row));
+        overwritten.extend(replaced.map(|(_, copy)| copy.store_id.clone()));
+        let known = known.filter(|(row, _)| !row.is_unread());
         let is_incomplete = match &entry.details {
             // MinIO also lists no tags if the user may not read them.
             Some(listed) => {
-                listed.attributes.tags.is_empty() && known.is_some_and(|copy| !copy.attributes.tags.is_empty())
+                listed.attributes.tags.is_empty() && known.is_some_and(|(_, copy)| !copy.attributes.tags.is_empty())
             }
-            None => !entry.is_marker && (known.is_none() || depth == Depth::Attributes),
+            None => {
+                !entry.is_marker && (depth == Depth::Attributes || known.is_none_or(|(row, _)| row.digest().is_early()))
+            }
         };
         if is_incomplete {
-            incomplete.push(entry);
+            incomplete.push((entry, known.is_none()));
         }
     }
     (overwritten, incomplete)
 }
 
-async fn read_details(bucket: &Bucket<'_>, entry: &mut Entry) -> Result<(), Error> {
+/// With `may_stay_unread`, an unreadable version gets a row all the same, so that links show it with the reason.
+async fn read_details(bucket: &Bucket<'_>, entry: &mut Entry, may_stay_unread: bool) -> Result<(), Error> {
     let has_lock = bucket.store.bucket(bucket.name()).await?.object_lock;
-    entry.details = bucket.remote.details(&entry.key, &entry.store_id, has_lock).await?;
+    entry.details = match bucket.remote.details(&entry.key, &entry.store_id, has_lock).await {
+        Err(error) if may_stay_unread && Problem::of(&error).is_of_one_key() => {
+            Some(Details { is_unread: true, ..Details::default() })
+        }
+        details => details?,
+    };
     Ok(())
 }
 

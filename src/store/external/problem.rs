@@ -29,8 +29,12 @@ impl Problem {
         Problem { reason: reason.into(), message }
     }
 
+    pub(crate) fn is_denial(&self) -> bool {
+        self.reason == "AccessDenied"
+    }
+
     /// Whether other keys can probably still be read.
-    pub(super) fn is_of_one_key(&self) -> bool {
+    pub(crate) fn is_of_one_key(&self) -> bool {
         ["AccessDenied", "RequestRefused", "EndpointBusy", "TooManyVersions", "RepairFailed", BUSY]
             .contains(&self.reason.as_str())
     }
@@ -57,7 +61,8 @@ pub fn failed(error: s3::Error, bucket: &str, permission: &str) -> Error {
     let (reason, remedy) = match &error {
         s3::Error::Unfit { reason: "TargetBucketNotFound", .. } => return Error::NoSuchBucket(bucket.into()),
         s3::Error::Unfit { reason, message } => return unavailable(reason, message),
-        s3::Error::Denied(_) => {
+        s3::Error::Denied(said) => {
+            let permission = if said.contains("kms:") { "kms:Decrypt" } else { permission };
             return unavailable("AccessDenied", format!("{error}; allow {permission} on bucket {bucket}"));
         }
         s3::Error::Unreachable(_) | s3::Error::Silent(_) | s3::Error::Body(_) => {

@@ -2,7 +2,7 @@
 use super::bucket::Bucket;
 use super::catalog::{POLL, Snapshot};
 use super::digest::{Digester, layout, part_count};
-use super::headers::Headers;
+use super::headers::{Conventions, Headers};
 use super::listing::LOST_TIME;
 use super::observe::{LOCK_WAIT, refresh};
 use super::problem::{busy, is_busy, unavailable};
@@ -118,6 +118,13 @@ fn is_expected(headers: &Headers, birth: &Birth, copy: &StoredCopy, range: Optio
 
 /// Opens a row's object. Returns `None` if the store no longer has that write.
 pub async fn open_row(bucket: &Bucket<'_>, row: &Row) -> Result<Option<Opened>, Error> {
+    if row.is_unread() {
+        // This fails with the reason, or else the caller updates the row.
+        let has_lock = bucket.store.bucket(bucket.name()).await?.object_lock;
+        return Box::pin(bucket.remote.details(&row.version.key, &readable(row)?.1.store_id, has_lock))
+            .await
+            .map(|_| None);
+    }
     let sizes = part_sizes(bucket, row).await?;
     let Some((headers, body)) = get(bucket, row, None).await? else { return Ok(None) };
     Ok(Some(Opened { version: complete(bucket, row, &headers, sizes).await?, body }))
@@ -132,7 +139,9 @@ pub async fn describe(bucket: &Bucket<'_>, version: &Version) -> Result<Option<V
     }
     let (birth, copy) = readable(row)?;
     let headers = bucket.remote.head_for_ranges(&version.key, &copy.store_id).await;
-    let Some(headers) = headers.filter(|headers| is_expected(headers, birth, copy, None)) else { return Ok(None) };
+    let Some(headers) = headers.filter(|headers| !row.is_unread() && is_expected(headers, birth, copy, None)) else {
+        return Ok(None);
+    };
     let sizes = part_sizes(bucket, row).await?;
     complete(bucket, row, &headers, sizes).await.map(Some)
 }
@@ -156,7 +165,11 @@ async fn complete(bucket: &Bucket<'_>, row: &Row, headers: &Headers, sizes: Vec<
         Box::pin(bucket.remote.tags(&version.key, &copy.store_id)).await?;
     }
     if let Some(birth) = version.birth.as_mut().filter(|_| is_provisional) {
-        headers.describe(birth);
+        // MinIO returns what it was sent, which is encoded if that came from a replicator.
+        let is_replica = headers.details(Default::default()).is_ok_and(|details| details.identity.is_some());
+        let encodes_metadata = bucket.store.purpose == Purpose::Site || is_replica || !bucket.remote.is_minio();
+        let is_encryption_optional = bucket.remote.rest.is_encryption_optional();
+        headers.describe(birth, Conventions { encodes_metadata, is_encryption_optional });
         if bucket.store.purpose == Purpose::Site && Identity::of_copy(&birth.metadata).is_some() {
             birth
                 .metadata

@@ -1,18 +1,19 @@
 //! The read-only requests to one bucket of an external store.
 use super::headers::{Details, Headers, LEGAL_HOLD, LOCK_DATE, LOCK_MODE, millis};
 use super::listing::{self, Entry, Marker, Page};
+use super::locked;
 use super::problem::{failed, unavailable};
 use super::row::NULL;
 use super::xml::Element;
 use crate::store::s3::rest::{Request, Response, Rest};
+use crate::store::s3::vendor::Vendor;
 use crate::store::{Error, s3};
 use backon::{ExponentialBuilder, Retryable};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use hyper::Method;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -32,14 +33,15 @@ const READ: &str = "s3:GetObject and s3:GetObjectVersion";
 /// What the requests to all buckets of a store share.
 pub struct Server {
     requests: Semaphore,
-    is_minio: AtomicBool,
+    /// The buckets for which the store does not implement ListObjectVersions.
+    without_versions: Mutex<BTreeSet<String>>,
     /// Why the last request failed, if the cause affects the whole store.
     pub failure: Mutex<Option<String>>,
 }
 
 impl Default for Server {
     fn default() -> Self {
-        Server { requests: Semaphore::new(REQUESTS_MAX), is_minio: false.into(), failure: Mutex::default() }
+        Server { requests: Semaphore::new(REQUESTS_MAX), without_versions: Mutex::default(), failure: Mutex::default() }
     }
 }
 
@@ -53,7 +55,16 @@ pub struct Remote {
 impl Remote {
     /// Whether the store has identified itself as MinIO.
     pub fn is_minio(&self) -> bool {
-        self.server.is_minio.load(Ordering::Relaxed)
+        self.rest.vendor() == Some(Vendor::Minio)
+    }
+
+    /// Whether the store would refuse a key, or take it for another one.
+    pub fn misreads(&self, key: &str) -> bool {
+        self.is_minio() && !s3::key::is_path(key)
+    }
+
+    fn lacks_versions(&self) -> bool {
+        locked(&self.server.without_versions).contains(&self.bucket)
     }
 
     /// Sends a request and reads its response. Throttled and interrupted requests are repeated for about a second.
@@ -61,9 +72,6 @@ impl Remote {
         let _permit = self.server.requests.acquire().await;
         let attempt = || async {
             let response = request().send().await?;
-            if response.header("server").is_some_and(|name| name.starts_with("MinIO")) {
-                self.server.is_minio.store(true, Ordering::Relaxed);
-            }
             let headers = Headers::of(&response.headers);
             Ok::<_, s3::Error>((headers, response.bytes(DOCUMENT_BYTES_MAX).await?))
         };
@@ -83,16 +91,23 @@ impl Remote {
     }
 
     fn version(&self, method: Method, key: &str, store_id: &str) -> Request {
-        self.object(method, key).query("versionId", store_id)
+        let request = self.object(method, key);
+        if store_id == NULL && self.lacks_versions() { request } else { request.query("versionId", store_id) }
     }
 
     /// Returns whether versioning is enabled.
     pub async fn is_versioned(&self) -> Result<bool, Error> {
+        Ok(self.versioning().await.map_err(|error| failed(error, &self.bucket, "s3:GetBucketVersioning"))? == "Enabled")
+    }
+
+    /// Returns the status of versioning, which is empty if the bucket has never had it.
+    pub async fn versioning(&self) -> Result<String, s3::Error> {
         let response = self.fetch(|| self.rest.object(Method::GET, &self.bucket, "").query("versioning", "")).await;
         let roots = ["VersioningConfiguration", "GetBucketVersioningResponse", "GetBucketVersioningOutput"];
-        let root = response.and_then(|(_, body)| Element::parse(&body, &roots));
-        Ok(root.map_err(|error| failed(error, &self.bucket, "s3:GetBucketVersioning"))?.get("Status")
-            == Some("Enabled"))
+        match response.and_then(|(_, body)| Element::parse(&body, &roots)) {
+            Err(error) if error.is_refused_with(501) => Ok(String::new()),
+            root => Ok(root?.get("Status").unwrap_or_default().into()),
+        }
     }
 
     /// Returns whether Object Lock is enabled.
@@ -121,6 +136,10 @@ impl Remote {
 
     /// Lists up to `limit` versions after `marker`.
     pub async fn page(&self, prefix: &str, marker: &Marker, limit: usize) -> Result<Page, Error> {
+        // The last segment of a prefix is incomplete.
+        if self.misreads(&format!("{prefix}x")) {
+            return Ok(Page { entries: Vec::new(), next: None });
+        }
         let page = match self.try_page(prefix, marker, limit, "true").await {
             // The server refuses MinIO's extension, or MinIO has put metadata into the document that XML cannot hold.
             Err(s3::Error::Refused(_) | s3::Error::Unreadable(_)) => self.try_page(prefix, marker, limit, "").await,
@@ -144,20 +163,30 @@ impl Remote {
         limit: usize,
         metadata: &str,
     ) -> Result<Page, s3::Error> {
-        let request = || {
-            let request = self.rest.object(Method::GET, &self.bucket, "").query("versions", "");
+        let request = |(kind, value): (&str, &str), options: &[(&str, &str)]| {
+            let request = self.rest.object(Method::GET, &self.bucket, "").query(kind, value);
             let request = request.query("encoding-type", "url").query("max-keys", &limit.to_string());
-            [
+            let options = options.iter().filter(|(_, value)| !value.is_empty());
+            options.fold(request, |request, (name, value)| request.query(name, value))
+        };
+        let page = loop {
+            if self.lacks_versions() {
+                let options = [("prefix", prefix), ("start-after", &marker.key)];
+                break listing::parse_objects(&self.fetch(|| request(("list-type", "2"), &options)).await?.1)?;
+            }
+            let options = [
                 ("metadata", metadata),
                 ("prefix", prefix),
                 ("key-marker", &marker.key),
                 ("version-id-marker", &marker.store_id),
-            ]
-            .into_iter()
-            .filter(|(_, value)| !value.is_empty())
-            .fold(request, |request, (name, value)| request.query(name, value))
+            ];
+            match self.fetch(|| request(("versions", ""), &options)).await {
+                Err(error) if error.is_refused_with(501) && Box::pin(self.versioning()).await?.is_empty() => {
+                    locked(&self.server.without_versions).insert(self.bucket.clone());
+                }
+                response => break listing::parse(&response?.1)?,
+            }
         };
-        let page = listing::parse(&self.fetch(request).await?.1)?;
         if page.next.as_ref() == Some(marker) {
             return Err(s3::Error::Unreadable("the listing does not advance".into()));
         }
@@ -166,14 +195,40 @@ impl Remote {
 
     /// Lists the versions of one key, newest first.
     pub async fn versions_of(&self, key: &str) -> Result<Vec<Entry>, Error> {
+        self.versions_among(key, &[]).await
+    }
+
+    /// Like [`Remote::versions_of`]. If MinIO hides the key, it also looks for the versions in `ids`, which are oldest first.
+    pub async fn versions_among(&self, key: &str, ids: &[String]) -> Result<Vec<Entry>, Error> {
+        if self.misreads(key) {
+            return Ok(Vec::new());
+        }
         let entries = self.list_key(key).await?;
         if !entries.is_empty() || !self.is_minio() || !key.contains('/') {
             return Ok(entries);
         }
-        // MinIO does not list `a/b` while the object `a` exists, but HeadObject finds its latest version.
-        let Some(latest) = self.latest(key).await? else { return Ok(entries) };
-        let entries = self.list_key(key).await?;
-        Ok(if entries.is_empty() { vec![latest] } else { entries })
+        // MinIO does not list `a/b` while the object `a` exists, but HeadObject finds its versions.
+        let Some(latest) = self.unlisted(key, None).await? else { return Ok(entries) };
+        let mut entries = self.list_key(key).await?;
+        if entries.is_empty() {
+            for id in ids.iter().filter(|id| **id != latest.store_id) {
+                let Some(mut entry) = self.unlisted(key, Some(id)).await? else { continue };
+                // The time of a delete marker is unknown.
+                if entry.is_marker {
+                    entry.modified_millis = entries.last().map_or(entry.modified_millis, |older| older.modified_millis);
+                }
+                entries.push(entry);
+            }
+            entries.push(latest);
+            entries.reverse();
+            for index in 1..entries.len() {
+                if entries[index].is_marker {
+                    entries[index].modified_millis =
+                        entries[index].modified_millis.min(entries[index - 1].modified_millis);
+                }
+            }
+        }
+        Ok(entries)
     }
 
     async fn list_key(&self, key: &str) -> Result<Vec<Entry>, Error> {
@@ -198,8 +253,9 @@ impl Remote {
         Err(unavailable("TooManyVersions", format!("a key has over {KEY_VERSIONS_MAX} versions; delete older ones")))
     }
 
-    async fn latest(&self, key: &str) -> Result<Option<Entry>, Error> {
-        let request = self.object(Method::HEAD, key);
+    /// Describes a version, or else the latest one, without a listing.
+    async fn unlisted(&self, key: &str, id: Option<&str>) -> Result<Option<Entry>, Error> {
+        let request = id.map_or_else(|| self.object(Method::HEAD, key), |id| self.version(Method::HEAD, key, id));
         let response = request.send_unchecked().await.map_err(|error| failed(error, &self.bucket, READ))?;
         let headers = Headers::of(&response.headers);
         let is_marker = headers.get("x-amz-delete-marker") == Some("true");
@@ -209,17 +265,34 @@ impl Remote {
                 error => Err(failed(error, &self.bucket, READ)),
             };
         }
+        let store_id = id.or(headers.get("x-amz-version-id")).unwrap_or(NULL);
+        if is_marker && !Box::pin(self.exists(key, store_id)).await? {
+            return Ok(None);
+        }
         let time = headers.date("last-modified").or(headers.date("date").filter(|_| is_marker));
         Ok(time.map(|modified_millis| Entry {
             key: key.into(),
-            store_id: headers.get("x-amz-version-id").unwrap_or(NULL).into(),
+            store_id: store_id.into(),
             is_marker,
-            is_latest: true,
+            is_latest: id.is_none(),
             modified_millis,
             etag: headers.etag().into(),
             size_bytes: headers.number("content-length").filter(|_| !is_marker).unwrap_or(0),
             ..Entry::default()
         }))
+    }
+
+    /// Whether a version exists. MinIO answers HeadObject for a deleted version as for a delete marker, until its own
+    /// replication has deleted the other copies. Only GetObject tells the two apart.
+    pub(super) async fn exists(&self, key: &str, store_id: &str) -> Result<bool, Error> {
+        match self.head(key, store_id).await? {
+            Some(headers) if headers.0.is_empty() => match self.version(Method::GET, key, store_id).send().await {
+                Err(s3::Error::NotFound) => Ok(false),
+                Ok(_) | Err(s3::Error::Refused(_)) => Ok(true),
+                Err(error) => Err(failed(error, &self.bucket, READ)),
+            },
+            headers => Ok(headers.is_some()),
+        }
     }
 
     /// Returns a version's headers, or `None` if it does not exist. They are empty for a delete marker and for SSE-C.
@@ -270,7 +343,10 @@ impl Remote {
                     .extend(fields.iter().filter_map(|(name, field)| Some(((*name).into(), lock.get(field)?.into()))));
             }
         }
-        headers.details(tags).map(Some).map_err(|error| failed(error, &self.bucket, READ))
+        headers
+            .details(tags)
+            .map(|details| Some(Details { digest: headers.digest(), ..details }))
+            .map_err(|error| failed(error, &self.bucket, READ))
     }
 
     /// Reads an object's tags, or returns `None` if it does not exist.

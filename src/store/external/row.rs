@@ -1,4 +1,5 @@
 //! A catalog row: one version, and what the external store holds of it. This module does no I/O.
+use super::headers::MetadataDigest;
 use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use storage_engine::version::guard::{Retention, RetentionMode};
@@ -32,7 +33,7 @@ pub struct StoredCopy {
     pub attributes: Attributes,
     /// Whether the replicator is deleting this copy, so that its absence is not a client's delete.
     pub is_retiring: bool,
-    /// How the store first listed this copy, or `None` if it has not yet.
+    /// How the store first listed this copy, or `None` if it has not yet or the copy could not be read.
     pub listed: Option<Fingerprint>,
 }
 
@@ -118,6 +119,17 @@ impl Row {
     /// Creates a row without copies.
     pub fn new(version: Version) -> Row {
         Row { version, copies: Vec::new(), intent: None, pending_since: 0, in_doubt_until: 0 }
+    }
+
+    /// Whether the store lists the version, but has never shown its tags and locks. It must not be sent without them.
+    pub(super) fn is_unread(&self) -> bool {
+        is_provisional(&self.version) && self.copies.iter().any(|copy| copy.listed.is_none())
+    }
+
+    pub(super) fn digest(&self) -> MetadataDigest {
+        MetadataDigest(
+            self.version.birth.as_ref().filter(|_| is_provisional(&self.version)).map_or(0, |it| it.crc64nvme),
+        )
     }
 
     /// Whether readers see the row. A row that only holds an intent is invisible.

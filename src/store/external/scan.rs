@@ -2,12 +2,13 @@
 use super::bucket::Bucket;
 use super::catalog::{Snapshot, successor};
 use super::listing::{Entry, Marker, Page, normalize};
-use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILURE, LISTED, RUNNING, Scan};
+use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILURE, LISTED, LISTED_PREFIXES, RUNNING, Scan};
 use super::observe::{LOCK_WAIT, is_reserved, lacks_marker, observe, refresh, unlisted};
 use super::problem::{Problem, is_busy};
 use super::remote::{KEY_VERSIONS_MAX, PAGE_ENTRIES};
 use super::{Depth, Purpose};
 use crate::store::Error;
+use crate::store::s3::vendor::Vendor;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeMap;
@@ -43,9 +44,13 @@ impl Scanner<'_> {
         let catalog = &bucket.catalog;
         let depth = if progress.reads_attributes { Depth::Attributes } else { Depth::Listing };
         let scanner = Scanner { bucket, depth, revision: catalog.counters().await?.revision };
-        let start = Some(Marker { key: progress.after.clone(), ..Marker::default() });
-        let (identity, first) = tokio::join!(bucket.check_identity(), scanner.page(start));
-        let mut page = identity.and(first)?;
+        let prefixes = progress.prefixes.clone();
+        let mut remaining = prefixes.after(&progress.after).iter();
+        let mut prefix = remaining.next();
+        let resumed = prefix.filter(|prefix| progress.after.starts_with(*prefix));
+        let start = resumed.map(|_| Marker { key: progress.after.clone(), ..Marker::default() });
+        let (identity, first) = tokio::join!(bucket.check_identity(), scanner.page(prefix, start));
+        let mut page = Some(identity.and(first)?.unwrap_or(Page { entries: Vec::new(), next: None }));
         let mut listed = Listed::new();
         while let Some(Page { entries, next }) = page {
             for entry in entries.into_iter().filter(|entry| !is_reserved(&entry.key)) {
@@ -57,12 +62,16 @@ impl Scanner<'_> {
                 }
             }
             // The last key may continue on the next page. Ceph skips its rest if the page's last version is deleted.
-            let is_last = next.is_none();
-            let open = if is_last { None } else { listed.pop_last() };
-            let open = open.map(|(key, versions)| (key, versions.filter(|_| bucket.remote.is_minio())));
+            let open = if next.is_none() { None } else { listed.pop_last() };
+            if next.is_none() {
+                prefix = remaining.next();
+            }
+            let is_last = prefix.is_none();
+            let open = open
+                .map(|(key, versions)| (key, versions.filter(|_| bucket.remote.rest.vendor() != Some(Vendor::Ceph))));
             let complete = std::mem::replace(&mut listed, Listed::from_iter(open));
             let (merged, following) =
-                tokio::join!(scanner.merge_page(complete, is_last, &mut progress), scanner.page(next));
+                tokio::join!(scanner.merge_page(complete, is_last, &mut progress), scanner.page(prefix, next));
             merged?;
             progress.updated_millis = bucket.now_millis();
             if !is_last {
@@ -73,14 +82,15 @@ impl Scanner<'_> {
         scanner.finish(progress).await
     }
 
-    async fn page(&self, marker: Option<Marker>) -> Result<Option<Page>, Error> {
-        let Some(marker) = marker else { return Ok(None) };
-        self.bucket.remote.page("", &marker, PAGE_ENTRIES).await.map(Some)
+    async fn page(&self, prefix: Option<&String>, marker: Option<Marker>) -> Result<Option<Page>, Error> {
+        let Some(prefix) = prefix else { return Ok(None) };
+        self.bucket.remote.page(prefix, &marker.unwrap_or_default(), PAGE_ENTRIES).await.map(Some)
     }
 
     async fn finish(&self, progress: Scan) -> Result<(), Error> {
         let catalog = &self.bucket.catalog;
         let is_first = catalog.note(&LISTED).is_none();
+        catalog.change_note(&LISTED_PREFIXES, |listed| listed.clone_from(&progress.prefixes)).await?;
         if is_first {
             catalog.set_note(&LISTED, Some(progress.updated_millis)).await?;
         }
@@ -104,6 +114,7 @@ impl Scanner<'_> {
                 known.last().map(|last| last.scope.key.clone()).filter(|key| has_more && (is_last || *key < end));
             let later = through.as_ref().map(|key| listed.split_off(&successor(key))).unwrap_or_default();
             known.retain(|snapshot| is_last || snapshot.scope.key <= end);
+            known.retain(|snapshot| progress.prefixes.contains(&snapshot.scope.key));
             let mut keys = Vec::new();
             for snapshot in known {
                 let entries = listed.remove(&snapshot.scope.key).unwrap_or(Some(Vec::new()));
@@ -123,15 +134,19 @@ impl Scanner<'_> {
     async fn merge_keys(&self, keys: Vec<(Snapshot, Option<Vec<Entry>>)>, progress: &mut Scan) -> Result<(), Error> {
         let mut waiting = keys.into_iter();
         let mut running = FuturesUnordered::new();
+        let mut failed = Vec::new();
         loop {
             for (snapshot, entries) in waiting.by_ref().take(KEYS_MAX - running.len()) {
                 running.push(async move { (snapshot.scope.key.clone(), self.merge_key(snapshot, entries).await) });
             }
             match running.next().await {
-                None => return Ok(()),
+                None => break,
                 // A resumed listing may repeat a key that was already counted.
                 Some((key, Ok(_))) if key <= progress.after => {}
                 Some((_, Ok(entries))) => {
+                    if self.bucket.remote.is_minio() {
+                        entries.iter().for_each(|entry| progress.suspects.add(entry));
+                    }
                     progress.versions += entries.len() as u64;
                     progress.bytes =
                         entries.iter().fold(progress.bytes, |sum, entry| sum.saturating_add(entry.size_bytes));
@@ -140,19 +155,16 @@ impl Scanner<'_> {
                 Some((key, Err(error))) if is_busy(&error) && self.bucket.store.purpose == Purpose::Site => {
                     self.bucket.store.look_later(self.bucket.name(), key);
                 }
-                Some((key, Err(error))) => {
-                    let problem = Problem::of(&error);
-                    if !problem.is_of_one_key() {
-                        return Err(error);
-                    }
-                    if progress.problem.is_none() {
-                        // The key is only logged, because the status is shown to users who may not list the bucket.
-                        tracing::warn!(bucket = self.bucket.name(), key, error = %problem, "Cannot read a key of the external store.");
-                        progress.problem = Some(problem);
-                    }
-                }
+                Some((key, Err(error))) if Problem::of(&error).is_of_one_key() => failed.push((key, error)),
+                Some((_, Err(error))) => return Err(error),
             }
         }
+        for (key, error) in failed {
+            if let Err(error) = self.bucket.note_failure(&key, error).await {
+                progress.problem.get_or_insert(Problem::of(&error));
+            }
+        }
+        Ok(())
     }
 
     /// Updates one key, and returns its versions in the store.

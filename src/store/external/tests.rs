@@ -1,6 +1,6 @@
 //! Tests of the parsers, the merge and the digester. `tests/external/catalog.rs` tests with real servers.
 use super::digest::{Digester, layout};
-use super::headers::{Details, Headers};
+use super::headers::{Conventions, Details, Headers};
 use super::listing::{self, Entry};
 use super::merge::{Context, merge};
 use super::row::{Intent, Row, Rows, order_of};
@@ -96,6 +96,11 @@ fn replica_metadata_is_believed_with_an_intent_or_in_a_rebuild_but_not_on_a_clie
 }
 
 #[test]
+fn a_retention_until_the_last_day_of_9999_keeps_its_date() {
+    assert_eq!(super::headers::millis("9999-12-31T23:59:59.999Z"), Some(253_402_300_799_999));
+}
+
+#[test]
 fn data_is_checked_against_an_etag_that_is_an_md5() {
     let digest = |etag: &str, sizes: &[u64], data: &[u8]| {
         let birth = Birth { etag: etag.into(), size_bytes: 5, ..birth() };
@@ -146,7 +151,7 @@ proptest! {
         }
         let mut birth = birth();
         let value = String::from_utf8_lossy(&damage(b"=?UTF-8?Q?=C3=A4?= =?UTF-8?B?w6Q=?=")).into_owned();
-        Headers([("x-amz-meta-a".into(), value)].into()).describe(&mut birth);
+        Headers([("x-amz-meta-a".into(), value)].into()).describe(&mut birth, Conventions { encodes_metadata: true, is_encryption_optional: true });
         prop_assert!(birth.metadata.contains_key("a"));
     }
 }

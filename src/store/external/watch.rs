@@ -1,11 +1,15 @@
 //! The background work for each watched bucket: following its events, acting on hints, and scanning when that is due.
 use super::catalog::POLL;
 use super::events::{EventSettings, FeedStatus};
+use super::events::{Hint, Hints};
 use super::hints::{HintQueue, Outcome, Pending};
-use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILURE, Notes, REBUILT, RECREATED, RUNNING, Scan};
+use super::locked;
+use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILED_KEYS, FAILURE, Notes, REBUILT, RECREATED, RUNNING, Scan};
 use super::observe::{is_reserved, refresh};
+use super::prefixes::Prefixes;
 use super::problem::{Problem, is_busy};
 use super::scan::{self, SCANNER};
+use super::schedule::{self, Feed};
 use super::{Depth, ExternalStore};
 use crate::store::Error;
 use futures::StreamExt;
@@ -23,8 +27,8 @@ const TICK: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// How often the store's reachability is checked.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// Tags and locks cost a request per version, so they are read only once in this many scan intervals.
-const ATTRIBUTE_INTERVALS: u64 = 12;
+/// The longest pause between two attempts at the keys that have failed.
+const KEY_RETRY_MAX: Duration = Duration::from_secs(3600);
 /// How late a scan may be, beyond twice its interval and duration, before it is overdue.
 const GRACE_MILLIS: u64 = 60_000;
 /// The most keys of a bucket that are looked at concurrently.
@@ -59,7 +63,8 @@ pub struct BucketState {
 /// A watched bucket.
 pub struct Watched {
     bucket: String,
-    pub hints: Arc<HintQueue>,
+    pub prefixes: Mutex<Prefixes>,
+    pub hints: HintQueue,
     /// Why this replicator cannot use the catalog.
     failure: Mutex<Option<Problem>>,
 }
@@ -96,8 +101,8 @@ pub async fn run(store: &ExternalStore) {
 pub async fn probe(store: &ExternalStore) {
     loop {
         let bucket = store.watched.borrow().keys().next().cloned();
-        match bucket {
-            Some(bucket) => _ = store.remote(&bucket).is_versioned().await,
+        match &bucket {
+            Some(bucket) => _ = store.remote(bucket).is_versioned().await,
             None => {
                 // Without a bucket, no scan reports an endpoint that is not an S3 API.
                 let failure =
@@ -105,27 +110,81 @@ pub async fn probe(store: &ExternalStore) {
                 *store.server.failure.lock().expect("the lock is not poisoned") = failure;
             }
         }
-        sleep(if store.unreachable().is_some() { TICK } else { PROBE_INTERVAL }).await;
+        let since = Instant::now();
+        sleep(TICK).await;
+        let bucket = bucket.unwrap_or_default();
+        while store.unreachable().is_none() && since.elapsed() < store.probe_interval(&bucket, PROBE_INTERVAL) {
+            sleep(TICK).await;
+        }
+    }
+}
+
+impl Hints for Watched {
+    fn hint(&self, hint: Hint) {
+        if locked(&self.prefixes).contains(&hint.key) {
+            self.hints.hint(hint);
+        }
+    }
+
+    fn rescan(&self) {
+        self.hints.rescan();
     }
 }
 
 impl Watched {
     pub fn new(store: &ExternalStore, bucket: String) -> Watched {
-        Watched { bucket, hints: Arc::new(HintQueue::new(store.clock.clone())), failure: Mutex::default() }
+        Watched {
+            bucket,
+            prefixes: Mutex::default(),
+            hints: HintQueue::new(store.clock.clone()),
+            failure: Mutex::default(),
+        }
+    }
+
+    /// Returns the source of the bucket's events, if they work.
+    fn event_source(&self, store: &ExternalStore) -> Option<&'static str> {
+        let events = store.events.status(&self.bucket);
+        events.source.filter(|_| events.error.is_none() && !self.hints.is_silent())
+    }
+
+    fn feed(&self, store: &ExternalStore, last: &Scan) -> Feed {
+        match self.event_source(store) {
+            Some("sqs") => Feed::Queue,
+            Some(_) if self.hints.active_millis() < last.started_millis => Feed::Idle,
+            _ => Feed::Unreliable,
+        }
+    }
+
+    fn interval_after(&self, store: &ExternalStore, last: &Scan) -> Duration {
+        schedule::scan_interval(store.settings().scan_interval, last.versions, self.feed(store, last))
+    }
+
+    /// Returns how long working events have reported no change.
+    pub fn idle_time(&self, store: &ExternalStore) -> Duration {
+        let millis = store.clock.now_millis().saturating_sub(self.hints.active_millis());
+        Duration::from_millis(self.event_source(store).map_or(0, |_| millis))
+    }
+
+    /// Whether a scan includes all keys that are selected now.
+    fn is_covered_by(&self, scan: &Scan) -> bool {
+        scan.prefixes.includes(&locked(&self.prefixes))
     }
 
     pub fn state(&self, store: &ExternalStore) -> BucketState {
         let notes =
             Notes(store.open_catalog(&self.bucket).map(|catalog| catalog.notes().0.clone()).unwrap_or_default());
-        let interval = store.settings().scan_interval;
-        let complete = notes.get(&COMPLETE);
+        let configured = store.settings().scan_interval;
+        let complete = notes.get(&COMPLETE).filter(|scan| self.is_covered_by(scan));
+        let interval = complete.as_ref().map_or(configured, |scan| self.interval_after(store, scan));
         let running = notes.get(&RUNNING).unwrap_or_default();
         let counted = complete.as_ref().unwrap_or(&running);
         let duration = |scan: &Scan| scan.updated_millis.saturating_sub(scan.started_millis);
-        let deadline =
-            |scan: &Scan| scan.updated_millis + 2 * (interval.as_millis() as u64 + duration(scan)) + GRACE_MILLIS;
-        let failure = self.failure.lock().expect("the lock is not poisoned").clone();
         let mut events = store.events.status(&self.bucket);
+        // An event shortens the interval, which must not make the next scan overdue at once.
+        let feed = if events.source.is_some() { Feed::Idle } else { Feed::Unreliable };
+        let longest_millis = schedule::scan_interval(configured, counted.versions, feed).as_millis() as u64;
+        let deadline = |scan: &Scan| scan.updated_millis + 2 * (longest_millis + duration(scan)) + GRACE_MILLIS;
+        let failure = self.failure.lock().expect("the lock is not poisoned").clone();
         if events.source.is_some() && self.hints.is_silent() {
             let message = "a scan found new objects, but no event has arrived; check that the bucket's notifications \
                            reach the replicator or its queue";
@@ -150,8 +209,36 @@ impl Watched {
     }
 
     async fn run(self: Arc<Self>, store: &ExternalStore) {
-        let events = store.events.follow(&self.bucket, self.hints.clone());
-        tokio::join!(events, Box::pin(self.follow_hints(store)), Box::pin(self.keep_scanning(store)));
+        let events = store.events.follow(&self.bucket, self.clone());
+        tokio::join!(
+            events,
+            Box::pin(self.retry_keys(store)),
+            Box::pin(self.follow_hints(store)),
+            Box::pin(self.keep_scanning(store))
+        );
+    }
+
+    async fn retry_keys(&self, store: &ExternalStore) {
+        let mut failing_since = Instant::now();
+        let mut tried = (Instant::now(), Vec::<String>::new());
+        loop {
+            sleep(TICK).await;
+            let keys =
+                store.open_catalog(&self.bucket).and_then(|catalog| catalog.note(&FAILED_KEYS)).unwrap_or_default();
+            let keys: Vec<String> = keys.into_keys().collect();
+            if keys != tried.1 {
+                failing_since = Instant::now();
+            }
+            if tried.0.elapsed() >= (failing_since.elapsed() / 4).min(KEY_RETRY_MAX) {
+                if !keys.is_empty()
+                    && let Ok(bucket) = store.access(&self.bucket).await
+                {
+                    // The keys stay in the report, and a scan reports any other error.
+                    _ = bucket.retry_failed_keys().await;
+                }
+                tried = (Instant::now(), keys);
+            }
+        }
     }
 
     async fn keep_scanning(&self, store: &ExternalStore) {
@@ -170,7 +257,7 @@ impl Watched {
             };
             let problem = worker.pass(pass).await;
             backoff = if problem.is_some() { (backoff * 2).clamp(POLL, BACKOFF_MAX) } else { Duration::ZERO };
-            // A key that stays unreadable must not make a large bucket be listed all the time.
+            // Keys that stay unreadable must not make a large bucket be listed all the time.
             let is_lasting = backoff == BACKOFF_MAX && problem.as_ref().is_some_and(Problem::is_of_one_key);
             let pause = since.elapsed() * if is_lasting { 10 } else { 1 };
             // Other failures are in the catalog, where any replicator's scan clears them.
@@ -186,12 +273,15 @@ impl Watched {
     async fn scan_if_due(&self, store: &ExternalStore) -> Result<(), Error> {
         let bucket = store.access(&self.bucket).await?;
         let catalog = &bucket.catalog;
-        let interval_millis = store.settings().scan_interval.as_millis() as u64;
+        let has_passed = |since_millis: u64, time: Duration| {
+            u128::from(bucket.now_millis().abs_diff(since_millis)) >= time.as_millis()
+        };
         let is_due = || {
             catalog.note(&FAILURE).is_some()
                 || catalog.note(&COMPLETE).is_none_or(|last| {
                     self.hints.needs_scan_after(last.started_millis)
-                        || bucket.now_millis().abs_diff(last.updated_millis) >= interval_millis
+                        || !self.is_covered_by(&last)
+                        || has_passed(last.updated_millis, self.interval_after(store, &last))
                 })
         };
         catalog.reload_notes().await?;
@@ -206,10 +296,16 @@ impl Watched {
         if !is_due() {
             return Ok(());
         }
-        let started_millis = bucket.now_millis();
-        let is_old = |read: u64| started_millis.abs_diff(read) >= interval_millis.saturating_mul(ATTRIBUTE_INTERVALS);
-        let reads_attributes = catalog.note(&ATTRIBUTES_READ).is_some_and(is_old);
-        let progress = catalog.note(&RUNNING).unwrap_or(Scan { started_millis, reads_attributes, ..Scan::default() });
+        let last = catalog.note(&COMPLETE).unwrap_or_default();
+        let feed = match self.feed(store, &last) {
+            // No event reports a change of retention or a legal hold.
+            Feed::Queue if store.bucket(&self.bucket).await?.object_lock => Feed::Unreliable,
+            feed => feed,
+        };
+        let every = schedule::attribute_interval(store.settings().scan_interval, last.versions, feed);
+        let new =
+            store.new_scan(&self.bucket, catalog.note(&ATTRIBUTES_READ).is_some_and(|read| has_passed(read, every)));
+        let progress = catalog.note(&RUNNING).filter(|running| running.prefixes == new.prefixes).unwrap_or(new);
         scan::run(&bucket, progress).await
     }
 
@@ -219,7 +315,7 @@ impl Watched {
             if running.len() <= LOOKUPS_MAX / 2 {
                 for pending in self.hints.take(LOOKUPS_MAX - running.len()) {
                     running.push(async move {
-                        // A failure that lasts leads to a scan, which reports it.
+                        // A failure that lasts, and is not that of one key, leads to a scan, which reports it.
                         let outcome = match self.look(store, &pending).await {
                             Err(error) if is_busy(&error) => Outcome::Busy,
                             outcome => outcome.unwrap_or(Outcome::Failed),
@@ -246,8 +342,16 @@ impl Watched {
             return Ok(Outcome::Done);
         }
         let depth = if pending.has_attributes { Depth::Attributes } else { Depth::Listing };
-        let (rows, entries) = refresh(&bucket, key, depth, POLL).await?;
-        store.settle(&self.bucket, key, &rows, &entries).await?;
+        let update = async {
+            let (rows, entries) = refresh(&bucket, key, depth, POLL).await?;
+            store.settle(&self.bucket, key, &rows, &entries).await.map(|()| rows)
+        };
+        let rows = match update.await {
+            Err(error) if pending.is_last_attempt() && !is_busy(&error) => {
+                return bucket.note_failure(key, error).await.map(|()| Outcome::Done);
+            }
+            rows => rows?,
+        };
         let may_be_early = matches!(store.settings().events, EventSettings::Webhook { .. });
         Ok(if may_be_early && !pending.is_known_to(&rows) { Outcome::Unconfirmed } else { Outcome::Done })
     }

@@ -46,9 +46,21 @@ async fn apply(store: &ExternalStore, bucket: &str, version: Version, body: Opti
     let turn =
         if is_streamed { store.writer.streams.try_acquire().ok() } else { store.writer.merges.acquire().await.ok() };
     let _turn = turn.ok_or_else(|| Error::Unavailable("too many large objects are being written".into()))?;
+    if !s3::key::is_portable(&version.key) && !Box::pin(can_store(store, bucket, &version.key)).await? {
+        return if version.is_live() {
+            Err(Error::Invalid(s3::key::UNSUPPORTED.into()))
+        } else {
+            Ok(Applied::AlreadyPresent)
+        };
+    }
     // Boxed, so that a version that waits for its turn takes little memory.
     let mut writer = Box::pin(KeyWriter::lock(store, bucket, &version.key)).await?;
     Box::pin(merge::apply(&mut writer, version, body)).await
+}
+
+async fn can_store(store: &ExternalStore, bucket: &str, key: &str) -> Result<bool, Error> {
+    let target = store.writer.targets.get(store, bucket).await?;
+    target.can_store(key, "", store.clock().now_millis()).await.map_err(|error| failed(bucket, error))
 }
 
 /// Makes the store match a key's rows, after an interrupted write or a change by a local client.

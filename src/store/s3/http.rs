@@ -1,6 +1,7 @@
 //! The HTTP client that the AWS SDK uses: `https::transport` with an inactivity timeout (`patience`). It trusts the
 //! configured CAs, or else the system's.
 use super::distance::Distance;
+use super::meter::Meter;
 use super::patience::{ANSWER_MAX, Answer, BODY_MAX, Outgoing, Progress};
 use crate::https::transport::Transport;
 use aws_sdk_s3::config::{HttpClient, RuntimeComponents};
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 pub(super) struct Hyper {
     transport: Transport<Outgoing>,
     pub distance: Arc<Distance>,
+    meter: Option<Arc<Meter>>,
 }
 
 /// Sends the requests of one kind.
@@ -35,12 +37,17 @@ impl Hyper {
     /// # Errors
     /// Returns a message that says why the CAs are unusable.
     pub(super) fn new(ca: Option<&[u8]>) -> Result<Hyper, String> {
-        Ok(Hyper { transport: Transport::new(ca)?, distance: Arc::default() })
+        Ok(Hyper { transport: Transport::new(ca)?, distance: Arc::default(), meter: None })
+    }
+
+    /// Counts this client's requests as those to `url`.
+    pub(super) fn metered(self, url: &str) -> Hyper {
+        Hyper { meter: Some(Meter::of(url)), ..self }
     }
 
     /// Returns a client for requests to other hosts, which must not count towards the endpoint's distance.
     pub(super) fn for_other_hosts(&self) -> Hyper {
-        Hyper { transport: self.transport.clone(), distance: Arc::default() }
+        Hyper { transport: self.transport.clone(), distance: Arc::default(), meter: None }
     }
 
     /// Sends a request, and returns once the response headers have arrived. `patience` overrides the inactivity timeout.
@@ -57,6 +64,7 @@ impl Hyper {
         let answer = progress.watch(patience, self.transport.send(request)).await;
         let late = || ConnectorError::timeout(format!("no progress for {}s", patience.as_secs()).into());
         let response = answer.ok_or_else(late)?.map_err(ConnectorError::io)?;
+        self.meter.iter().for_each(|meter| meter.count());
         // An error may come from a proxy nearby.
         if response.status().is_success() {
             self.distance.record_response(started.elapsed());

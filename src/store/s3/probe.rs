@@ -4,8 +4,10 @@
 use super::connect::Endpoint;
 use super::dialect::uuid;
 use super::error::of;
+use super::key;
 use super::rest::Rest;
 use super::send::{NULL, PutOptions};
+use super::vendor::Vendor;
 use super::{Dialect, Error, Target};
 use aws_sdk_s3::config::interceptors::BeforeDeserializationInterceptorContextRef;
 use aws_sdk_s3::config::{ConfigBag, Intercept, RuntimeComponents};
@@ -40,9 +42,21 @@ pub struct Canary {
 /// # Errors
 /// Any [`Error`]; [`Error::Unfit`] says what an operator must fix.
 pub async fn open(endpoint: &Endpoint, bucket: &str, want: Option<Dialect>, canary: &Canary) -> Result<Target, Error> {
+    open_with_key(endpoint, bucket, want, canary, None).await
+}
+
+/// Like [`open`], for a target whose objects are encrypted with this KMS key instead of the bucket's default.
+pub(crate) async fn open_with_key(
+    endpoint: &Endpoint,
+    bucket: &str,
+    want: Option<Dialect>,
+    canary: &Canary,
+    kms_key: Option<String>,
+) -> Result<Target, Error> {
     let client = Rest::new(endpoint).await;
     let client = client.map_err(|message| Error::Unfit { reason: "EndpointInvalid", message })?;
     let mut target = Target::new(client, bucket.into(), want.unwrap_or(Dialect::Aws), false);
+    target.encryption.kms_key = kms_key;
     target.has_lock = target.check().await?;
     if want.is_some() {
         return match target.try_canary(canary).await {
@@ -142,7 +156,7 @@ impl Target {
                 if matches!(e, Error::Unfit { reason: "TargetNotVersioned", .. }) {
                     self.purge_quietly(&version, NULL).await;
                 }
-                return Err(may_not(e, "write objects", "s3:PutObject"));
+                return Err(may_not(e, "write objects", "s3:PutObject and, with SSE-KMS, kms:GenerateDataKey"));
             }
         };
         let is_kept = |id: &str, of: &Version| !self.dialect.keeps_ids() || id == uuid(of.id);
@@ -173,6 +187,38 @@ impl Target {
         }
         self.owner_acl.set_needed(is_ceph? && ids_kept);
         Ok(ids_kept)
+    }
+
+    /// Whether the target can store a key. Any request for another key could change a different object. The first unusual
+    /// key causes a probe below `prefix`.
+    pub(crate) async fn can_store(&self, key: &str, prefix: &str, now_millis: u64) -> Result<bool, Error> {
+        if key::is_portable(key) {
+            return Ok(true);
+        }
+        if self.dialect.has_folders() || self.rest.vendor() == Some(Vendor::Minio) {
+            return Ok(false);
+        }
+        let canary =
+            Canary { prefix: prefix.into(), id: VersionId::from_uuid(storage_engine::entropy::id()), now_millis };
+        self.keeps_all_keys.get_or_try_init(|| Box::pin(self.try_unusual_key(&canary))).await.copied()
+    }
+
+    async fn try_unusual_key(&self, canary: &Canary) -> Result<bool, Error> {
+        let mut version = self.canary(canary, VersionKind::Object, 0);
+        version.key = version.key.replace(CANARY, &format!("{CANARY}/./"));
+        let birth = version.birth.as_ref().expect("it was just born");
+        let options = PutOptions { object_lock: true, now_millis: canary.now_millis };
+        let id = match self.put(&version, birth, &options, None).await {
+            Err(Error::Refused(_)) => return Ok(false),
+            // A proxy that cleans the path breaks the signature, or redirects.
+            Err(Error::Unfit { reason: "CredentialsInvalid" | "WrongRegion", .. }) => {
+                return self.check().await.map(|_| false);
+            }
+            id => id?,
+        };
+        let listed = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFT_MAX).await;
+        self.purge_quietly(&version, &id).await;
+        Ok(listed?.is_some_and(|all| all.iter().any(|found| found.key == version.key)))
     }
 
     /// Deletes old probe (canary) objects that were left behind because of Object Lock or a crash.

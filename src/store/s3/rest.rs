@@ -5,6 +5,7 @@ use super::distance::Distance;
 use super::error::{Error, credentials_missing, judge, root};
 use super::http::Hyper;
 use super::patience::Answer;
+use super::vendor::Vendor;
 use aws_config::SdkConfig;
 use aws_sdk_s3::config::{Credentials, ProvideCredentials};
 use aws_sdk_s3::primitives::SdkBody;
@@ -19,6 +20,7 @@ use hyper::body::Frame;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
 use serde::Deserialize;
 use std::net::IpAddr;
+use std::sync::OnceLock;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use storage_engine::clock::{Clock, SystemClock};
@@ -41,6 +43,7 @@ struct Shared {
     url: Uri,
     http: Hyper,
     config: SdkConfig,
+    vendor: OnceLock<Vendor>,
     /// The current credentials, and when to load them again.
     credentials: tokio::sync::Mutex<Option<(Credentials, SystemTime)>>,
 }
@@ -72,16 +75,33 @@ impl Rest {
     pub async fn new(endpoint: &Endpoint) -> Result<Rest, String> {
         let url = endpoint.url.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
         let url = url.ok_or("the endpoint must be an http or https URL")?;
-        let http = Hyper::new(endpoint.ca.as_deref())?;
+        let http = Hyper::new(endpoint.ca.as_deref())?.metered(&endpoint.url);
         let config = shared_config(endpoint, http.for_other_hosts()).await;
         // The credential providers keep the client that they were built with.
         let config = config.into_builder().http_client(http.clone()).build();
-        Ok(Rest(Arc::new(Shared { endpoint: endpoint.clone(), url, http, config, credentials: None.into() })))
+        Ok(Rest(Arc::new(Shared {
+            endpoint: endpoint.clone(),
+            url,
+            http,
+            config,
+            vendor: OnceLock::new(),
+            credentials: None.into(),
+        })))
     }
 
     /// Returns the endpoint that this client was built for.
     pub fn endpoint(&self) -> &Endpoint {
         &self.0.endpoint
+    }
+
+    /// Returns the kind of server, if a response so far has shown it.
+    pub(crate) fn vendor(&self) -> Option<Vendor> {
+        self.0.vendor.get().copied()
+    }
+
+    /// Whether SSE-S3 is somebody's choice at this server. AWS, and the servers that imitate it, apply it to everything.
+    pub(crate) fn is_encryption_optional(&self) -> bool {
+        self.vendor().is_some()
     }
 
     pub(crate) fn distance(&self) -> &Distance {
@@ -127,7 +147,11 @@ impl Rest {
             return Ok(credentials.clone());
         }
         let provider = self.0.config.credentials_provider().ok_or_else(|| credentials_missing("no provider"))?;
-        let credentials = provider.provide_credentials().await.map_err(|error| credentials_missing(&root(&error)))?;
+        let credentials = provider.provide_credentials().await.map_err(|error| {
+            // The last cause alone can be "No such file or directory".
+            let causes: Vec<String> = anyhow::Chain::new(&error).map(ToString::to_string).collect();
+            credentials_missing(&causes[causes.len().saturating_sub(2)..].join(": "))
+        })?;
         let until = credentials.expiry().map_or(now() + RELOAD_AFTER, |expiry| expiry - RENEW_BEFORE);
         *cached = Some((credentials.clone(), until));
         Ok(credentials)
@@ -225,6 +249,11 @@ impl Request {
             if error.is_timeout() { Error::Silent(root(&error)) } else { Error::Unreachable(root(&error)) }
         })?;
         let (head, body) = response.into_parts();
+        if rest.vendor().is_none()
+            && let Some(vendor) = Vendor::of(&head.headers, SystemClock.now_millis())
+        {
+            _ = rest.0.vendor.set(vendor);
+        }
         Ok(Response { status: head.status, headers: head.headers, body })
     }
 

@@ -1,6 +1,7 @@
 //! Sends a version to a target: its bytes and metadata, delete markers, permanent deletes, and later changes to tags,
 //! retention and legal hold. Each function sends one request, and repeats it only as `owner_acl` describes.
 use super::dialect::Ask;
+use super::encryption::METHOD;
 use super::error::of;
 use super::identity::Identity;
 use super::patience::PIECE_BYTES;
@@ -155,6 +156,7 @@ impl Target {
     ) -> Result<String, Error> {
         let mut extra = self.extra(Ask::Put, version);
         extra.headers.extend(self.object_headers(version, birth, options)?);
+        extra.headers.extend(self.encryption_headers(birth).await?);
         // Checksums of the whole object: the target checks the bytes with them, and keeps them.
         let whole = birth.checksums.iter().filter(|(_, value)| !value.contains('-'));
         extra.headers.extend(whole.map(|(name, value)| (format!("x-amz-checksum-{name}"), value.clone())));
@@ -190,7 +192,11 @@ impl Target {
             if skips_hash || saves_memory {
                 response = response.map_err(|error| self.unsigned_failed(birth.size_bytes, error));
             }
-            Ok(response?.header("x-amz-version-id").map(str::to_owned))
+            let response = response?;
+            if extra.headers.iter().all(|(name, _)| name != METHOD) {
+                self.encryption.is_automatic.store(response.header(METHOD).is_some(), Ordering::Relaxed);
+            }
+            Ok(response.header("x-amz-version-id").map(str::to_owned))
         });
         match self.limited(put).await {
             Ok(id) => self.given_id(version, id.as_deref()).await,
@@ -221,6 +227,10 @@ impl Target {
         // Some servers that keep our ids do not name them in every answer.
         let is_there = self.dialect.keeps_ids()
             && (version.id.is_null() || self.versions_of(&version.key).await?.iter().any(|held| held.remote_id == own));
+        if !is_there && version.key.ends_with('/') {
+            self.check().await?;
+            return Err(Error::Refused("it keeps no versions of a key that ends in a slash; exclude the key".into()));
+        }
         if is_there { Ok(own) } else { Err(self.unversioned()) }
     }
 
@@ -364,14 +374,10 @@ impl Target {
                 tags.iter().map(|(k, v)| format!("{}={}", encode_component(k), encode_component(v))).collect();
             headers.push(("x-amz-tagging".into(), pairs.join("&")));
         }
-        if birth.encryption.is_some() {
-            // Under the target's own keys; one that cannot encrypt refuses it.
-            headers.push(("x-amz-server-side-encryption".into(), "AES256".into()));
-        }
         if self.has_lock && options.object_lock {
             headers.extend(lock_headers(&version.guards(), options.now_millis));
         }
-        let is_plain = |text: &str| text.bytes().all(|b| matches!(b, b' '..=b'~' | b'\t'));
+        let is_plain = |text: &str| text.chars().all(|c| c == '\t' || !c.is_control());
         match headers.iter().find(|(name, value)| !is_plain(value) || !is_plain(name)) {
             Some((name, _)) => {
                 Err(Error::Refused(format!("{name} contains characters that are not allowed in an HTTP header")))

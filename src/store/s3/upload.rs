@@ -22,6 +22,7 @@ impl Target {
     pub async fn begin_upload(&self, version: &Version, birth: &Birth, options: &PutOptions) -> Result<String, Error> {
         let mut extra = self.extra(Ask::Initiate, version);
         extra.headers.extend(self.object_headers(version, birth, options)?);
+        extra.headers.extend(self.encryption_headers(birth).await?);
         let begun = loop {
             let attempt = self.owner_acl.attempt(&version.key);
             let mut extra = extra.clone();

@@ -7,6 +7,7 @@ use crate::replicator::send::endpoint::endpoint;
 use crate::replicator::send::far_end::FarEnd;
 use crate::report::ConditionReport;
 use crate::report::cause::{Failure, PeerCause};
+use crate::rule::kms_key::KmsKeys;
 use crate::rule::plan::LinkView;
 use crate::rule::refs::Refs;
 use crate::rule::{Dialect as DialectSetting, FarDoc, ForeignDoc};
@@ -55,6 +56,7 @@ struct GateSettings {
     endpoint: Endpoint,
     bucket: String,
     prefix: String,
+    kms_key: Option<String>,
     link: LinkId,
 }
 
@@ -86,18 +88,18 @@ pub(crate) fn cause_of(error: &Error) -> PeerCause {
 impl Gate {
     /// Runs the health checks until the future is dropped.
     pub async fn keep(self) {
-        self.check_forever().await;
+        self.check_forever(watch::Sender::default().subscribe()).await;
     }
 }
 
 impl<E> Gate<E> {
     /// Runs the health checks like [`Gate::keep`], and publishes errors with or without their cause.
-    pub(crate) async fn check_forever(mut self)
+    pub(crate) async fn check_forever(mut self, keys: watch::Receiver<KmsKeys>)
     where
         E: From<Failure<PeerCause>> + PartialEq,
     {
         loop {
-            let trouble = match self.open().await {
+            let trouble = match self.open(&keys).await {
                 Ok((settings, end)) => {
                     let rule = self.view.borrow().rule.name.clone();
                     tracing::info!(
@@ -110,7 +112,7 @@ impl<E> Gate<E> {
                     self.trouble.send_replace(None);
                     self.unfit.send_replace(Vec::new());
                     self.far.send_replace(Some(FarEnd::S3(end.clone())));
-                    let closed = self.probe(&settings, &end).await;
+                    let closed = self.probe(&settings, &end, &keys).await;
                     self.far.send_replace(None);
                     match closed {
                         Some(trouble) => trouble,
@@ -128,35 +130,35 @@ impl<E> Gate<E> {
             }
             self.trouble.send_replace(failure);
             self.unfit.send_replace(condition(&trouble).into_iter().collect());
-            if !self.wait(&trouble).await {
+            if !self.wait(&trouble, &keys).await {
                 return;
             }
         }
     }
 
     /// Waits until it may try again; `false` if the link is gone.
-    async fn wait(&mut self, trouble: &Error) -> bool {
+    async fn wait(&mut self, trouble: &Error, keys: &watch::Receiver<KmsKeys>) -> bool {
         let pause = match trouble {
             _ if trouble.is_about_credentials() => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
             Error::Unfit { reason: "AccessDenied", .. } => DENIED_PAUSE,
             _ => PAUSE,
         };
-        let tried = self.settings().await.ok();
+        let tried = self.settings(keys).await.ok();
         let again = Instant::now() + pause;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(PAUSE) => {}
                 changed = self.view.changed() => return changed.is_ok(),
             }
-            if Instant::now() >= again || self.settings().await.ok() != tried {
+            if Instant::now() >= again || self.settings(keys).await.ok() != tried {
                 return true;
             }
         }
     }
 
     /// The settings it would open with at present.
-    async fn settings(&self) -> Result<GateSettings, Error> {
+    async fn settings(&self, keys: &watch::Receiver<KmsKeys>) -> Result<GateSettings, Error> {
         let view = self.view.borrow().clone();
         let FarDoc::S3(doc) = view.peer.clone() else {
             return Err(Error::Unreachable("the Peer is not of type S3".into()));
@@ -170,7 +172,9 @@ impl<E> Gate<E> {
             Err(e) => return Err(Error::Body(e.to_string())),
         };
         let missing = |message: String| Error::Unfit { reason: "CredentialsMissing", message };
+        let kms_key = keys.borrow().get(&view.rule.name).cloned();
         Ok(GateSettings {
+            kms_key,
             endpoint: endpoint(&self.refs, &doc).await.map_err(missing)?,
             bucket: view.destination.bucket.clone(),
             prefix: view.rule.filter.prefix.clone(),
@@ -179,9 +183,9 @@ impl<E> Gate<E> {
         })
     }
 
-    async fn open(&mut self) -> Result<(GateSettings, Arc<End>), Error> {
+    async fn open(&mut self, keys: &watch::Receiver<KmsKeys>) -> Result<(GateSettings, Arc<End>), Error> {
         self.view.mark_unchanged();
-        let settings = self.settings().await?;
+        let settings = self.settings(keys).await?;
         let want = match settings.doc.dialect {
             DialectSetting::Auto => None,
             DialectSetting::Aws => Some(Dialect::Aws),
@@ -191,8 +195,8 @@ impl<E> Gate<E> {
         };
         let canary = self.canary(&settings);
         let patience = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
-        let opened =
-            tokio::time::timeout(patience, probe::open(&settings.endpoint, &settings.bucket, want, &canary)).await;
+        let open = probe::open_with_key(&settings.endpoint, &settings.bucket, want, &canary, settings.kms_key.clone());
+        let opened = tokio::time::timeout(patience, open).await;
         let target =
             opened.map_err(|_| Error::Unreachable(format!("no response within {}s", patience.as_secs())))??;
         self.fits(target.has_lock()).await?;
@@ -228,7 +232,7 @@ impl<E> Gate<E> {
     }
 
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
-    async fn probe(&mut self, opened: &GateSettings, end: &End) -> Option<Error> {
+    async fn probe(&mut self, opened: &GateSettings, end: &End, keys: &watch::Receiver<KmsKeys>) -> Option<Error> {
         let interval = Duration::from_millis(opened.doc.probe_interval_millis);
         let patience = Duration::from_millis(opened.doc.probe_timeout_millis);
         let (mut failures, mut tried_at) = (0, Instant::now());
@@ -253,7 +257,7 @@ impl<E> Gate<E> {
                 Some(unfit @ Error::Unfit { .. }) => return Some(unfit),
                 _ => {}
             }
-            match self.settings().await {
+            match self.settings(keys).await {
                 Ok(settings) if settings == *opened => {}
                 Ok(_) => return None,
                 // Errors of the own store do not concern the target. Missing files are reported as `Unfit`.

@@ -15,7 +15,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::version::{Birth, Version, VersionId, VersionKind};
+use storage_engine::version::{Birth, Encryption, Version, VersionId, VersionKind};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
@@ -166,7 +166,7 @@ impl Transfer {
         }
         // A mirror deletes what the catalog does not know, so the source must confirm that it is absent.
         if current.is_none() && self.policy.is_mirror {
-            external.refresh(bucket, std::slice::from_ref(&self.key)).await?;
+            self.importer.look_up(&self.key, Vec::new()).boxed().await?;
             if external.state(bucket).is_none_or(|state| state.recreated_millis.is_some()) {
                 return Err(store::Error::NoSuchVersion);
             }
@@ -204,7 +204,9 @@ impl Transfer {
         let birth = births.map(|(opened, planned)| Birth { order: planned.order.clone(), ..opened });
         let birth = birth.ok_or(Error::Source(store::Error::NoSuchVersion))?;
         let size = birth.size_bytes;
-        let layout = layout.map(|layout| layout.encrypted(birth.is_sealed_by_store()));
+        let named = self.importer.kms_keys.borrow().get(&self.importer.rule_name).map(|name| Encryption::by_key(name));
+        let encryption = named.or_else(|| birth.encryption.clone());
+        let layout = layout.map(|layout| layout.encrypted(encryption.is_some()));
         let body = match body {
             Some(body) if layout.is_some() => self.limits.pace(body),
             Some(body) => body,
@@ -218,7 +220,7 @@ impl Transfer {
                 Data::Pieces(layout)
             }
         };
-        version.birth = Some(reader.finish().await?);
+        version.birth = Some(Birth { encryption, ..reader.finish().await? });
         Ok((version, data))
     }
 

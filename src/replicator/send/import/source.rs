@@ -1,7 +1,9 @@
 //! The read side of an import: presents the catalog of the external bucket to the link under the local bucket's name and ID.
 //! A recreated local bucket therefore starts a new link, which copies everything again.
+use super::{Difference, Kind};
 use super::{Error as ImportError, Importer};
 use crate::store::external::{BucketState, Depth, ExternalStore};
+use crate::store::s3::Dialect;
 use crate::store::source::Source;
 use crate::store::{Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest};
 use async_trait::async_trait;
@@ -20,8 +22,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Remote {
     /// The store, or why its credentials cannot be loaded. `None` until the first attempt has ended.
     pub(crate) store: watch::Sender<Option<Result<Arc<ExternalStore>, String>>>,
-    /// The bucket that each rule reads, by the rule's UID.
-    pub(crate) readers: watch::Sender<BTreeMap<String, String>>,
+    /// The bucket and the prefix that each rule reads, by the rule's UID.
+    pub(crate) readers: watch::Sender<BTreeMap<String, (String, String)>>,
 }
 
 impl Remote {
@@ -46,22 +48,41 @@ impl Importer {
         self.remote.current()?.state(&self.source_bucket)
     }
 
-    /// Lists these keys at the source again, or all keys for `None`, including their tags and locks.
-    pub(crate) async fn list_again(&self, keys: Option<&[String]>) -> Result<(), ImportError> {
+    /// Lists these keys at the source again, or all keys for `None`, including their tags and locks. Returns a difference for
+    /// each key that cannot be read.
+    pub(crate) async fn list_again(&self, keys: Option<&[String]>) -> Result<Vec<Difference>, ImportError> {
         let external = self.remote.open().await.map_err(ImportError::Source)?;
-        let listed = match keys {
-            Some(keys) => external.refresh(&self.source_bucket, keys).await,
-            None => external.scan(&self.source_bucket, Depth::Attributes).await,
+        let failed = match keys {
+            Some(keys) => external.refresh_readable(&self.source_bucket, keys).await,
+            None => external.scan_readable(&self.source_bucket, Depth::Attributes).await,
         };
-        listed.map_err(ImportError::Source)
+        let difference = |(key, problem)| {
+            let what = format!("it cannot be read at the source: {problem}");
+            Difference { key, version_id: VersionId::NULL, kind: Kind::Both, what, wanted: None }
+        };
+        Ok(failed.map_err(ImportError::Source)?.into_iter().map(difference).collect())
+    }
+
+    /// Lists a key at the source again. MinIO may hide it, so that includes asking for each version that the local bucket
+    /// has, and for the newer ones with the IDs `written`.
+    pub(crate) async fn look_up(&self, key: &str, written: Vec<String>) -> Result<(), Error> {
+        let local = self.store.versions_of(&self.bucket, key).await?;
+        let local = local.iter().rev().map(|version| Dialect::MinIO.remote_id(version.id));
+        let mut ids: Vec<String> = local.filter(|id| !written.contains(id)).collect();
+        for id in written {
+            if !ids.contains(&id) {
+                ids.push(id);
+            }
+        }
+        self.remote.open().await?.refresh_among(&self.source_bucket, key, &ids).await
     }
 
     /// Removes what the link leaves in the catalog, unless its rule still reads the bucket. Call it when the link has ended.
     pub(crate) async fn clean_up(&self) {
         let readers = self.remote.readers.borrow().clone();
-        let is_removed = readers.get(&self.rule_uid) != Some(&self.source_bucket);
+        let is_removed = readers.get(&self.rule_uid).map(|(bucket, _)| bucket) != Some(&self.source_bucket);
         let Some(external) = self.remote.current().filter(|_| is_removed) else { return };
-        let removed = if readers.values().any(|bucket| *bucket == self.source_bucket) {
+        let removed = if readers.values().any(|(bucket, _)| *bucket == self.source_bucket) {
             external.deregister(&self.source_bucket, &self.rule_uid).await
         } else {
             external.forget(&self.source_bucket).await

@@ -6,6 +6,8 @@ use tokio::time::Instant;
 
 /// How long a notification with a wrong token is reported, unless a valid one arrives.
 const REJECTION_SHOWN: Duration = Duration::from_secs(15 * 60);
+/// SQS keeps a message at least this long, so a shorter failure loses nothing.
+const QUEUE_RETENTION_MIN: Duration = Duration::from_secs(60);
 const WRONG_TOKEN: &str = "a notification with a wrong token was rejected; set the topic's OpaqueData attribute to the \
                            token in changes.webhook.tokenSecretRef";
 
@@ -34,6 +36,8 @@ pub(super) struct Follower {
     pub hints: Arc<dyn Hints>,
     status: Mutex<FeedStatus>,
     rejected_at: Mutex<Option<Instant>>,
+    /// When the queue was last read, if the feed is one.
+    read_at: Mutex<Option<Instant>>,
 }
 
 impl Follower {
@@ -49,8 +53,12 @@ impl Follower {
         let mut status = lock(&self.status);
         let worked = works(&status);
         *status = FeedStatus { source, error, received: status.received };
-        let has_started = works(&status) && !worked;
-        drop(status);
+        let mut read_at = lock(&self.read_at);
+        let has_started = works(&status) && !worked && read_at.is_none_or(|at| at.elapsed() >= QUEUE_RETENTION_MIN);
+        if status.error.is_none() {
+            *read_at = (source == Some("sqs")).then(Instant::now);
+        }
+        drop((status, read_at));
         if has_started {
             self.hints.rescan();
         }
@@ -79,7 +87,13 @@ pub(super) struct Registration<'a> {
 
 impl Followers {
     pub fn register(&self, bucket: &str, hints: Arc<dyn Hints>) -> Registration<'_> {
-        let follower = Follower { bucket: bucket.into(), hints, status: Mutex::default(), rejected_at: None.into() };
+        let follower = Follower {
+            bucket: bucket.into(),
+            hints,
+            status: Mutex::default(),
+            rejected_at: None.into(),
+            read_at: None.into(),
+        };
         let follower = Arc::new(follower);
         lock(&self.0).push(follower.clone());
         Registration { all: self, follower }

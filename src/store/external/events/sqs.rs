@@ -6,6 +6,7 @@ use super::{RETRY_AFTER, record, record_pass};
 use crate::store::s3::Endpoint;
 use crate::store::s3::rest::Rest;
 use anyhow::{Context, Result, anyhow, ensure};
+use backon::{ConstantBuilder, Retryable};
 use hyper::{Method, Uri};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -109,7 +110,13 @@ impl Queue<'_> {
         Ok(Batch { messages: messages.len(), problem })
     }
 
+    /// Sends a request, and repeats it twice if it fails.
     async fn call(&self, action: &str, body: Value) -> Result<Value> {
+        let pauses = ConstantBuilder::default().with_delay(Duration::from_millis(200)).with_max_times(2);
+        (|| self.call_once(action, &body)).retry(pauses).await
+    }
+
+    async fn call_once(&self, action: &str, body: &Value) -> Result<Value> {
         let request = self.rest.path(Method::POST, "/").service("sqs").inactivity_timeout(TIMEOUT);
         let request = request.header("x-amz-target", format!("AmazonSQS.{action}"));
         let request = request.header("content-type", "application/x-amz-json-1.0").bytes(body.to_string().into());

@@ -38,7 +38,7 @@ pub(super) async fn maintain(rest: &Rest, token_file: &Path, url: Option<&str>, 
             let is_current = installed_token.as_ref() == Some(&token);
             let has_changed = install(rest, &follower.bucket, url, &token, is_current).await.context(
                 "cannot set up the notification (check the endpoint, allow s3:GetBucketNotification, \
-                 s3:PutBucketNotification and, where Ceph knows it, sns:CreateTopic, or remove \
+                 s3:PutBucketNotification and, where Ceph knows it, sns:CreateTopic and sns:Publish, or remove \
                  changes.webhook.url and create it yourself)",
             )?;
             if has_changed && installed_token.is_some() {

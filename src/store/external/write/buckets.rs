@@ -50,14 +50,16 @@ async fn describe(store: &ExternalStore, bucket: &str) -> Result<Option<BucketSe
         |name| elements(&lock, name).pop().and_then(|text| text.parse::<u32>().ok()).filter(|count| *count > 0);
     let retention = elements(&lock, "Mode").pop().zip(number("Years").or(number("Days")));
     let is_in_years = number("Years").is_some();
-    let encryption = setting(store, bucket, "encryption").await?;
+    let methods = elements(&setting(store, bucket, "encryption").await?, "SSEAlgorithm");
+    let is_chosen =
+        methods.iter().any(|method| method != s3::encryption::SSE_S3 || store.rest().is_encryption_optional());
     Ok(Some(BucketSettings {
         id: info.id,
         versioned: info.versioned,
         object_lock: info.object_lock,
         default_retention: retention.map(|(mode, period)| RetentionSetting { mode, period, is_in_years }),
         // The name of a KMS key means nothing to another store, which encrypts with its own key.
-        default_encryption: encryption.contains("SSEAlgorithm").then(EncryptionSetting::default),
+        default_encryption: is_chosen.then(EncryptionSetting::default),
         ..BucketSettings::default()
     }))
 }

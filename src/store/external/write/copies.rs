@@ -7,6 +7,7 @@ use crate::store::external::key::KeyGuard;
 use crate::store::external::listing::Entry;
 use crate::store::external::row::{Attributes, Intent, Row, StoredCopy, order_of};
 use crate::store::external::{Depth, ExternalStore};
+use crate::store::s3::encryption::{KEY, METHOD};
 use crate::store::s3::send::{BodyReader, NULL, PutOptions};
 use crate::store::s3::upload::Parts;
 use crate::store::s3::{self, Dialect, Target};
@@ -154,7 +155,15 @@ impl<'a> KeyWriter<'a> {
     }
 
     async fn put_object(&mut self, version: &Version, body: Option<Body>) -> Result<StoredCopy, Error> {
-        let sent = outgoing(version);
+        let mut sent = outgoing(version);
+        // An object that is written again stays under the KMS key that its client has chosen.
+        if let Some(birth) = sent.birth.as_mut().filter(|birth| birth.encryption.is_some())
+            && let Some(earlier) = self.row(version.id).copies.first().map(|copy| copy.store_id.clone())
+            && let Some(headers) = Box::pin(self.store.remote(self.bucket).head(&self.key, &earlier)).await?
+            && let Some((method, key)) = headers.get(METHOD).zip(headers.get(KEY))
+        {
+            birth.headers.extend([(METHOD.into(), method.into()), (KEY.into(), key.into())]);
+        }
         let birth = sent.birth.as_ref().ok_or(Error::NoSuchVersion)?;
         let options = PutOptions { object_lock: true, now_millis: self.now_millis() };
         let (body, mismatch) = verified(body.unwrap_or_else(|| futures::stream::empty().boxed()), birth);
