@@ -130,7 +130,7 @@ alias clusters := e2e
 
 # Test migrations and sites on external stores with more seeds and kills: `just external 200 20`.
 external seeds="100" kills="10":
-    ISTHMUS_SEEDS={{seeds}} ISTHMUS_KILLS={{kills}} ISTHMUS_MIGRATE_KILLS={{kills}} cargo test --workspace --locked --test system external:: -- --include-ignored --nocapture --skip ceph
+    ISTHMUS_SEEDS={{seeds}} ISTHMUS_KILLS={{kills}} ISTHMUS_MIGRATE_KILLS={{kills}} ISTHMUS_MIGRATE_SEEDS={{kills}} cargo test --workspace --locked --test system external:: -- --include-ignored --nocapture --skip ceph
 
 # Test against a real Ceph gateway, in a Debian that the first run makes below FOLDER (root, debootstrap, 1.5 GB).
 ceph FOLDER PORT="7480":

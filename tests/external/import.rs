@@ -2,6 +2,7 @@
 mod distance;
 mod faults;
 mod fixture;
+mod requests;
 
 use super::rig::{
     self, Endpoint, Minio, Proxy, create_versioned, delete, get, purge, put, put_parts, set_versioning, tag, until,

@@ -1,6 +1,9 @@
 //! Tests `isthmus migrate` and the Migration resource with real processes and a real MinIO.
 mod bad_input;
+mod differential;
+mod old_stores;
 mod resource;
+mod safety;
 mod under_load;
 mod whole_path;
 
@@ -44,11 +47,16 @@ impl Stores {
         Stores { from: minio.endpoint.clone(), minio, site, old, new, _dir: dir }
     }
 
+    /// Runs a command, and returns its exit code and output.
+    async fn run(&self, line: &str) -> (i32, String) {
+        let (code, text) = rig::isthmus(&self.site.dir, &self.from, &Vec::from_iter(line.split(' '))).await;
+        println!("$ {line}\n{text}");
+        (code, text)
+    }
+
     /// Runs `isthmus migrate`, and checks its exit code and a part of its output.
     async fn migrate(&self, command: &str, code: i32, expected: &str) -> String {
-        let line = format!("migrate {command} --from {}", self.from.url);
-        let (actual, text) = rig::isthmus(&self.site.dir, &self.from, &Vec::from_iter(line.split(' '))).await;
-        println!("$ {line}\n{text}");
+        let (actual, text) = self.run(&format!("migrate {command} --from {}", self.from.url)).await;
         assert!(actual == code && text.contains(expected), "exit code {actual}; {expected}?");
         text
     }

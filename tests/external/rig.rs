@@ -9,6 +9,8 @@ use crate::process::{self, Process};
 use crate::wait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use isthmus::store::s3::rest::Rest;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use tokio::process::Child;
@@ -57,6 +59,13 @@ impl Minio {
         self.process.kill().await;
     }
 
+    /// Restarts the server without its buckets and accounts.
+    pub async fn restart_empty(&mut self) {
+        self.kill().await;
+        std::fs::remove_dir_all(self.process.dir.join("data")).expect("remove the data");
+        self.restart().await;
+    }
+
     /// Kills the server if it runs, and starts it with the same address and data.
     pub async fn restart(&mut self) {
         self.kill().await;
@@ -94,6 +103,13 @@ pub fn unique(prefix: &str) -> String {
 pub async fn create_versioned(client: &Client, bucket: &str) {
     client.create_bucket().bucket(bucket).send().await.expect("create a bucket");
     set_versioning(client, bucket, true).await;
+}
+
+/// Sets one of a bucket's XML documents, such as `lifecycle`.
+pub async fn configure(server: &Endpoint, bucket: &str, name: &str, xml: &str) {
+    let request = Rest::new(&server.settings()).await.unwrap().object(hyper::Method::PUT, bucket, "").query(name, "");
+    let request = request.header("content-md5", BASE64_STANDARD.encode(fast_md5::digest(xml.as_bytes())));
+    request.bytes(xml.to_owned().into()).send().await.expect(name);
 }
 
 /// Enables or suspends versioning.

@@ -1,6 +1,7 @@
 //! Tests a site on an external store with real processes, paired both ways with a site on the bundled store.
 mod faults;
 pub mod pair;
+mod replicas;
 mod settings;
 
 use super::rig::{Endpoint, Minio, ceph, delete, get, purge, put, put_parts, read, tag};

@@ -11,15 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// Starts it on a free port and ends with its server.
-const SERVER: &str = "
-import sys, threading
-from moto.server import ThreadedMotoServer
-server = ThreadedMotoServer(ip_address='127.0.0.1', port=0)
-server.start()
-print('PORT', server.get_host_and_port()[1], flush=True)
-sys.stdin.read()
-";
+const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/aws_stand_in.py");
 
 pub fn python() -> PathBuf {
     let made_by_ci = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/clients/bin/python");
@@ -28,7 +20,7 @@ pub fn python() -> PathBuf {
 
 pub async fn server(python: &Path) -> (Child, Endpoint) {
     let mut command = Command::new(python);
-    command.args(["-c", SERVER]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+    command.arg(SERVER).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let mut child = command.spawn().expect("start the server");
     let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
     let port = async {

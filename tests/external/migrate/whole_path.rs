@@ -15,15 +15,19 @@ const BUCKETS: [&str; 5] = ["versioned", "plain", "suspended", "locked", "encryp
 
 /// Creates a user at MinIO who may only use the bucket `plain`, and returns the user's keys.
 pub(super) async fn add_user(minio: &Endpoint) -> Endpoint {
-    let user = Endpoint { access_key: "app".into(), secret_key: "the-secret-of-app".into(), ..minio.clone() };
+    add_user_with(minio, "app", "only-plain").await
+}
+
+pub(super) async fn add_user_with(minio: &Endpoint, name: &str, policy: &str) -> Endpoint {
+    let user = Endpoint { access_key: name.into(), secret_key: format!("the-secret-of-{name}"), ..minio.clone() };
     let allow =
         json!({"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::plain", "arn:aws:s3:::plain/*"]});
     let quota = json!({"Effect": "Allow", "Action": ["admin:GetBucketQuota"]});
     let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
     for (file, content) in [
         ("policies", json!({"only-plain": {"Version": "2012-10-17", "Statement": [allow, quota]}})),
-        ("users", json!({"app": {"secretKey": user.secret_key, "status": "enabled"}})),
-        ("user_mappings", json!({"app": {"version": 1, "policy": "only-plain"}})),
+        ("users", json!({name: {"secretKey": user.secret_key, "status": "enabled"}})),
+        ("user_mappings", json!({name: {"version": 1, "policy": policy}})),
     ] {
         zip.start_file(format!("iam-assets/{file}.json"), zip::write::SimpleFileOptions::default()).unwrap();
         zip.write_all(content.to_string().as_bytes()).unwrap();
@@ -40,8 +44,7 @@ async fn fill(old: &Client, minio: &Endpoint) {
     let rule = "<Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
                 </ApplyServerSideEncryptionByDefault></Rule>";
     let body = format!("<ServerSideEncryptionConfiguration>{rule}</ServerSideEncryptionConfiguration>");
-    let request = Rest::new(&minio.settings()).await.unwrap().object(Method::PUT, "encrypted", "");
-    request.query("encryption", "").bytes(body.into()).send().await.unwrap();
+    rig::configure(minio, "encrypted", "encryption", &body).await;
     for bucket in ["versioned", "suspended"] {
         write(old, bucket, "rewritten", "before versioning").await;
         rig::set_versioning(old, bucket, true).await;
@@ -84,7 +87,7 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
         remove(new, bucket, "ü +%").await;
     }
     old.delete_bucket_encryption().bucket("encrypted").send().await.unwrap();
-    stores.migrate("cutover --bucket plain", 0, "COMPLETED  1 bucket").await;
+    stores.migrate("cutover --bucket plain", 0, "PARTLY CUT OVER  1 bucket").await;
     stores.migrate("status --bucket locked -o json", 0, r#""desired":"Copy""#).await;
     stores.migrate("cutover", 0, "COMPLETED  5 buckets").await;
     for bucket in BUCKETS {
@@ -147,7 +150,7 @@ async fn a_rollback_or_a_deleted_resource_loses_nothing_and_a_lost_store_can_be_
     let expected = contents(old, "plain").await;
     assert_eq!(contents(new, "plain").await, expected);
     stores.migrate("start", 0, "SYNCED").await;
-    stores.migrate("cutover --bucket plain", 0, "COMPLETED").await;
+    stores.migrate("cutover --bucket plain", 0, "STILL AT THE OLD STORE  lost").await;
 
     stores.minio.kill().await;
     assert_eq!(contents(new, "plain").await, expected);

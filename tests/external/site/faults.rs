@@ -36,7 +36,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
     assert!(fra.run("status", 1).await.contains("EventsFailing"));
     fra.run("failover-plan --peer ams", 2).await;
 
-    fra.edit("rules/site.yaml", "scanInterval: 5m", "events: Disabled\n        scanInterval: 1s");
+    fra.edit("rules/site.yaml", "events: Enabled", "events: Disabled\n        scanInterval: 1s");
     fra.shows("health without events", |site| site.is_healthy() && site.scans[0].events.is_none()).await;
     for text in ["found by a scan", "found by the next scan"] {
         put(&direct, bucket, "a", text).await;
@@ -55,7 +55,7 @@ async fn an_unreadable_store_is_a_condition_and_deletes_nothing() {
     fra.shows("a wrong URL", |site| site.store_error.as_ref().is_some_and(|why| why.contains("S3 API"))).await;
     proxy.heal();
     fra.until_ok("status").await;
-    fra.edit("rules/site.yaml", "scanInterval: 5m", "scanInterval: 1s");
+    fra.edit("rules/site.yaml", "events: Enabled", "scanInterval: 1s");
     let bucket = &pair.replicate(false).await;
     let before = read(&ams.s3, bucket).await;
     let fails_with = async |text: &str| {

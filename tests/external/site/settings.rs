@@ -28,7 +28,7 @@ async fn the_fields_of_an_external_store_decide_how_it_is_reached() {
     let recorder = Proxy::start(&Endpoint { url: endpoint.url.replace("https", "http"), ..endpoint.clone() }).await;
     recorder.set(|_| Some(Fault::Error(503, "SlowDown")));
     let queue = format!("sqs: {{queueURL: \"{}/1/changes\"}}", recorder.endpoint.url);
-    fra.edit("rules/site.yaml", "scanInterval: 5m", &queue);
+    fra.edit("rules/site.yaml", "events: Enabled", &queue);
     fra.edit("rules/site.yaml", "region: ", "region: eu-north-1 # ");
     let is_for_queue = |request: &Seen| format!("{:?}", request.headers).contains("/eu-north-1/sqs/");
     until("the queue is read in its region", async || recorder.seen().iter().any(is_for_queue)).await;

@@ -1,0 +1,105 @@
+//! A cutover is refused, or repairs the copy, while switching the old store off would lose something.
+use super::whole_path::add_user;
+use super::{Stores, create, has_problem, remove, write};
+use crate::external::rig::{self, Endpoint, Fault, Proxy, get};
+use hyper::Method;
+use isthmus::store::s3::rest::Rest;
+use std::fs;
+use std::time::Duration;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
+async fn clients_that_share_a_key_delete_or_upload_at_the_old_store_prevent_the_cutover() {
+    let stores = Stores::start().await;
+    let Stores { old, new, .. } = &stores;
+    rig::create_versioned(old, "deletes").await;
+    create(old, "shared").await;
+    create(old, "uploads").await;
+    let rule = "<Rule><Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter><Expiration><Days>1</Days></Expiration></Rule>";
+    rig::configure(
+        &stores.from,
+        "deletes",
+        "lifecycle",
+        &format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>"),
+    )
+    .await;
+    write(old, "deletes", "data/key", "first").await;
+    stores.migrate("start", 0, "SYNCED").await;
+    old.create_multipart_upload().bucket("uploads").key("large").send().await.unwrap();
+    let clients = async {
+        for number in 0u64.. {
+            write(old, "shared", "state", &format!("direct {number}")).await;
+            remove(old, "deletes", "data/key").await;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            write(new, "shared", "state", &format!("forwarded {number}")).await;
+        }
+    };
+    tokio::select! {
+        () = clients => {}
+        _ = stores.migrate("cutover", 1, "large (upload ID") => {}
+    }
+    stores
+        .until("refusals", |it| has_problem(it, if it.bucket == "uploads" { "OpenUploads" } else { "DirectWrites" }))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
+async fn a_comparison_of_contents_finds_lost_data_which_is_then_copied_again() {
+    let mut stores = Stores::start().await;
+    let proxy = Proxy::start(&stores.from).await;
+    stores.from = proxy.endpoint.clone();
+    let data = "0123456789".repeat(400_000);
+    create(&stores.old, "plain").await;
+    write(&stores.old, "plain", "large.bin", &data).await;
+    stores.migrate("start", 0, "SYNCED").await;
+    assert!(stores.run("verify migration:plain --content").await.1.contains("The data of 1 object"));
+    proxy.set(|it| (it.method == "GET" && it.path.ends_with("large.bin")).then_some(Fault::Error(403, "AccessDenied")));
+    for directory in fs::read_dir(stores.site.dir.join("drives/0/data")).unwrap() {
+        fs::read_dir(directory.unwrap().path())
+            .unwrap()
+            .for_each(|shard| fs::remove_file(shard.unwrap().path()).unwrap());
+    }
+    stores.migrate("cutover --compare-contents", 1, "unreadable at this site").await;
+    stores.until("the loss is known", |bucket| has_problem(bucket, "DataLost")).await;
+    proxy.heal();
+    stores.until("the data is back", |bucket| bucket.problem.is_none()).await;
+    stores.migrate("cutover --compare-contents", 0, "COMPLETED").await;
+    stores.minio.kill().await;
+    assert!(get(&stores.new, "plain", "large.bin").await == Some(data));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
+async fn a_minio_that_comes_back_empty_takes_neither_objects_nor_accounts_away() {
+    let mut stores = Stores::start().await;
+    let app = Endpoint { url: stores.site.s3().url, ..add_user(&stores.from).await }.client().await;
+    create(&stores.old, "plain").await;
+    write(&stores.old, "plain", "key", "the only copy").await;
+    stores.migrate("start", 0, "SYNCED").await;
+    stores.site.kill().await;
+    stores.minio.restart_empty().await;
+    create(&stores.old, "plain").await;
+    stores.site.start().await;
+    stores.until("the loss is noticed", |bucket| has_problem(bucket, "SourceLost")).await;
+    stores.migrate("cutover", 1, "SourceLost").await;
+    stores.migrate("abandon --accept-data-loss", 0, "ABANDONED").await;
+    assert_eq!(get(&app, "plain", "key").await.as_deref(), Some("the only copy"));
+}
+
+#[tokio::test]
+async fn minio_compatibility_decides_about_regions_and_leading_slashes() {
+    for is_on in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut site = rig::Site::write(dir.path(), "fra", "{name: plain}");
+        site.edit("site.yaml", "store:\n", &format!("store:\n  minio_compatibility: {is_on}\n"));
+        site.start().await;
+        let client = site.s3().client().await;
+        write(&client, "plain", "/key", "data").await;
+        assert_eq!(get(&client, "plain", "key").await.is_some(), is_on);
+        let mut elsewhere = site.s3().settings();
+        elsewhere.region = "auto".into();
+        let read = Rest::new(&elsewhere).await.unwrap().object(Method::GET, "plain", "/key").send().await;
+        assert_eq!(read.is_ok(), is_on);
+    }
+}
