@@ -313,7 +313,9 @@ spec:
                         - Disabled
                         type: string
                       scanInterval:
-                        description: "Time between scans of each bucket, at least 1s. A scan finds the changes whose events were lost. Default: 5m."
+                        description: |-
+                          Time between scans of each bucket, at least 1s. A scan finds the changes whose events were lost. Default: 5m, and up
+                          to 24h for a large bucket whose events work.
                         maxLength: 24
                         pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                         type: string

@@ -198,6 +198,11 @@ spec:
                 - Own
                 - All
                 type: string
+              kmsKey:
+                description: "Encrypts new replicas with this SSE-KMS key: its ID or ARN at a Peer of type S3, or the name of a local master key for a rule with a source. Default: the destination bucket's default encryption."
+                maxLength: 2048
+                pattern: ^[!-~]+$
+                type: string
               mode:
                 default: OneWay
                 description: |-

@@ -29,8 +29,8 @@ const MINIO_NOTES: [(&str, &str); 4] = [
     ),
     (
         "HiddenKeys",
-        "MinIO does not list a/b while an object named a exists, and such keys are copied only if they are written during \
-      the migration; if applications have such keys, remove all versions of the shorter one first",
+        "MinIO does not list a/b while an object named a exists, and such keys are sure to be copied only if written \
+      through this site; if applications have such keys, remove all versions of the shorter one first",
     ),
     (
         "TemporaryCredentials",

@@ -6,6 +6,8 @@ use std::fmt;
 
 /// The length of a month in estimates of cost.
 pub const MONTH_SECONDS: u64 = 30 * 86_400;
+/// A shorter time shows mostly the requests at startup.
+const TYPICAL_SECONDS_MIN: u64 = 600;
 
 /// The recent requests of one process to an S3 or SQS endpoint.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -26,6 +28,9 @@ impl RequestRate {
 impl fmt::Display for RequestRate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} to {} in the last {}", self.requests, printable(&self.endpoint), seconds(self.seconds as f64))?;
+        if self.seconds < TYPICAL_SECONDS_MIN {
+            return Ok(());
+        }
         write!(f, "; at that rate, {} a month", self.per_month())
     }
 }

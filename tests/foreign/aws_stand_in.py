@@ -11,6 +11,7 @@ from typing import Any
 
 from moto.s3.models import FakeBucket, FakeDeleteMarker, FakeKey
 from moto.server import ThreadedMotoServer
+from werkzeug.serving import WSGIRequestHandler
 
 SSE_S3 = {"Rule": {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}}
 STARTED = datetime.now(UTC).replace(tzinfo=None)
@@ -32,6 +33,19 @@ def imitate_aws(model: Any) -> None:
     model.__init__ = initialize
 
 
+def identify_as_aws(handler: Any) -> None:
+    """Adds the headers that every response of AWS has."""
+
+    def send_response(self: Any, code: int, message: str | None = None) -> None:
+        self.send_response_only(code, message)
+        self.send_header("Date", self.date_time_string())
+        self.send_header("Server", "AmazonS3")
+        self.send_header("x-amz-request-id", secrets.token_hex(8).upper())
+
+    handler.send_response = send_response
+
+
+identify_as_aws(WSGIRequestHandler)
 for changed in (FakeBucket, FakeDeleteMarker, FakeKey):
     imitate_aws(changed)
 server = ThreadedMotoServer(ip_address="127.0.0.1", port=0)

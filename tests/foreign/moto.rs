@@ -32,7 +32,7 @@ pub async fn server(python: &Path) -> (Child, Endpoint) {
         panic!("the server ended before it was there");
     };
     let port = tokio::time::timeout(TIMEOUT, port).await.expect("it says its port in time");
-    let (access_key, secret_key) = ("testing".into(), "testing".into());
+    let (access_key, secret_key) = ("testing".into(), "testing-secret".into());
     (child, Endpoint { url: format!("http://127.0.0.1:{port}"), access_key, secret_key, ca: None })
 }
 

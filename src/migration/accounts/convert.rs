@@ -147,7 +147,9 @@ impl<'a> Converter<'a> {
             if group.status == Status::Disabled {
                 let id = hex::encode(&Sha256::digest(format!("{:?} {name}", self.from))[..16]);
                 let (denial, policy) = ManagedPolicy::disabling(&id);
-                self.accounts.policies.insert(denial.clone(), ManagedPolicy { from: self.from.clone(), ..policy });
+                if self.local.policies.iter().all(|local| local.name != denial) {
+                    self.accounts.policies.insert(denial.clone(), ManagedPolicy { from: self.from.clone(), ..policy });
+                }
                 policies.push(denial);
             }
             let exists = self.local.groups.iter().any(|local| local.name == *name && local.policies == policies);

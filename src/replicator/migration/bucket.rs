@@ -172,6 +172,8 @@ impl BucketTask {
                 self.change(MigrationRequest::RollBack { revision }).await?;
                 self.stop_copying(doc).await;
                 self.report.phase = Phase::RolledBack;
+                // Nobody must be sent back to a store that has lost the bucket.
+                self.setup.refresh(doc, false).await?;
             }
             (Step::Forward, _) => {
                 self.request.was_obeyed = true;

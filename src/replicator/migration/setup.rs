@@ -76,7 +76,15 @@ impl Setup {
         if let Ok(Refreshed { accounts: Ok(Some(accounts)), .. }) = &refreshed {
             migrations.state().accounts.insert(doc.from.endpoint.clone(), accounts.clone());
         }
-        let settings = settings.map_err(problem)?;
+        let settings = settings.map_err(|mut error| {
+            if error.reason == "SourceBucketNotFound" && !starts {
+                error.message =
+                    "the old bucket is gone, so this site has the only copy; restore the old store, or serve \
+                                 the copy with: isthmus migrate abandon"
+                        .into();
+            }
+            problem(error)
+        })?;
         let Refreshed { inventory, accounts } = refreshed?;
         inventory.check(bucket)?;
         let request = if starts {

@@ -28,7 +28,8 @@ impl Suspects {
         let is_empty = entry.size_bytes == 0 && !entry.is_marker;
         let is_like_directory =
             name.starts_with(char::is_alphanumeric) && (is_empty || !name.contains('.') && !is_hash);
-        if is_like_directory && self.last != entry.key {
+        let is_named = entry.key.strip_prefix(&self.last).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        if is_like_directory && !is_named {
             self.last.clone_from(&entry.key);
             self.count += 1;
             self.examples.insert((entry.size_bytes > 0, entry.key.clone()));

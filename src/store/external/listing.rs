@@ -20,6 +20,8 @@ pub struct Entry {
     pub is_marker: bool,
     pub is_latest: bool,
     pub modified_millis: u64,
+    /// Whether that time is a guess, as for a delete marker that MinIO hides.
+    pub is_time_guessed: bool,
     pub etag: String,
     pub size_bytes: u64,
     pub storage_class: String,
@@ -55,8 +57,11 @@ impl Entry {
     /// Whether this entry has overwritten `copy`, which has the same ID in the store.
     pub(super) fn replaces(&self, copy: &StoredCopy) -> bool {
         let Some(listed) = copy.listed.as_ref().filter(|_| self.store_id == NULL) else { return false };
-        let modified_millis =
-            if self.modified_millis == LOST_TIME { listed.modified_millis } else { self.modified_millis };
+        let modified_millis = if self.modified_millis == LOST_TIME || self.is_time_guessed {
+            listed.modified_millis
+        } else {
+            self.modified_millis
+        };
         *listed != Fingerprint { modified_millis, ..self.fingerprint() }
     }
 }

@@ -95,7 +95,7 @@ pub async fn observe(
     let key = &snapshot.scope.key;
     if bucket.remote.misreads(key) {
         // An earlier release has recorded replicas of such keys. No client has deleted them, so they get no tombstones.
-        rows.clear();
+        rows.retain(|_, row| !row.version.is_live() && row.copies.is_empty());
         return Ok(());
     }
     // An unreadable entry could be the copy that a write is looking for.

@@ -275,6 +275,7 @@ impl Remote {
             store_id: store_id.into(),
             is_marker,
             is_latest: id.is_none(),
+            is_time_guessed: is_marker,
             modified_millis,
             etag: headers.etag().into(),
             size_bytes: headers.number("content-length").filter(|_| !is_marker).unwrap_or(0),

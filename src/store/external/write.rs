@@ -47,11 +47,13 @@ async fn apply(store: &ExternalStore, bucket: &str, version: Version, body: Opti
         if is_streamed { store.writer.streams.try_acquire().ok() } else { store.writer.merges.acquire().await.ok() };
     let _turn = turn.ok_or_else(|| Error::Unavailable("too many large objects are being written".into()))?;
     if !s3::key::is_portable(&version.key) && !Box::pin(can_store(store, bucket, &version.key)).await? {
-        return if version.is_live() {
-            Err(Error::Invalid(s3::key::UNSUPPORTED.into()))
-        } else {
-            Ok(Applied::AlreadyPresent)
-        };
+        if version.is_live() {
+            return Err(Error::Invalid(s3::key::UNSUPPORTED.into()));
+        }
+        // Comparisons expect the tombstone, which can be recorded only if that takes no request for the key.
+        if !store.remote(bucket).misreads(&version.key) {
+            return Ok(Applied::AlreadyPresent);
+        }
     }
     // Boxed, so that a version that waits for its turn takes little memory.
     let mut writer = Box::pin(KeyWriter::lock(store, bucket, &version.key)).await?;

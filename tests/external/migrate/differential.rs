@@ -12,7 +12,8 @@ use request::{Applications, HIDING, KEYS, Operation, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const READER: usize = 2;
+const ROOT: usize = 0;
+const APP: usize = 1;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -22,11 +23,12 @@ enum Step {
     NewBucketAtTheSite,
 }
 
-/// Whether two answers differ only as "Differences from MinIO" in docs/reference/migration.md says. The hidden keys, which
-/// that list names too, are left out of listings.
+/// Whether two answers differ only as "Differences from MinIO" in docs/reference/migration.md says. Because of that list,
+/// hidden keys are also left out of listings, hyphens out of version IDs, and folders and deletes of absent keys
+/// out of versioned buckets.
 fn is_documented(request: &Request, minio: &str, site: &str) -> bool {
-    let has = |expected: &str, actual: &str| minio.starts_with(expected) && site.starts_with(actual);
-    request.identity == READER && has("404", "403")
+    let may_list = request.identity == ROOT || request.identity == APP && request.bucket == "plain";
+    !may_list && minio.starts_with("404") && site.starts_with("403")
 }
 
 struct Run {
@@ -67,12 +69,22 @@ impl Run {
             // No migration can find a hidden key that was written before it began.
             let is_hidden = *uses_site && rng.chance(25);
             let key = if is_hidden { format!("{HIDING}/{}", rng.index(4)) } else { KEYS[rng.index(KEYS.len())].into() };
+            if key.ends_with('/') && bucket != "plain" {
+                continue;
+            }
             let mut request = Request::random(rng, bucket.clone(), key);
             let created = self.applications[0].versions.keys().map(|number| &self.sent[*number]);
             let versions: Vec<_> = created.filter(|it| it.bucket == request.bucket && it.key == request.key).collect();
             let takes_version = matches!(request.operation, Operation::Get | Operation::Delete | Operation::PutTags);
             if takes_version && !versions.is_empty() && rng.chance(50) {
                 request.version = Some(versions[rng.index(versions.len())].number);
+            }
+            let deletes = matches!(request.operation, Operation::Delete | Operation::DeleteInBatch);
+            if deletes && request.version.is_none() && request.bucket != "plain" {
+                let head = Request { operation: Operation::Head, identity: ROOT, ..request.clone() };
+                if self.applications[0].send(&self.reference.endpoint, &head).await.starts_with("404") {
+                    continue;
+                }
             }
             self.compare(request).await;
         }

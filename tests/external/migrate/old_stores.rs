@@ -2,6 +2,7 @@
 use super::{Stores, contents, create, remove, write};
 use crate::external::rig::{self, Endpoint, Fault, Proxy, get};
 use crate::process::{self, Process};
+use serde_json::json;
 use std::fs;
 use std::path::Path;
 
@@ -40,7 +41,7 @@ async fn minio_is_recognised_behind_nginx_with_a_self_signed_certificate() {
     let paths =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();
     let configuration = format!(
-        "daemon off; master_process off; pid pid; events {{}}
+        "user root; daemon off; master_process off; pid pid; events {{}}
          http {{ access_log off; {paths} server {{ listen 127.0.0.1:{port} ssl; ssl_certificate crt; ssl_certificate_key key;
          location / {{ proxy_pass {}; proxy_http_version 1.1; proxy_buffering off; proxy_set_header Host $http_host; }} }} }}",
         stores.from.url
@@ -69,13 +70,16 @@ async fn seaweedfs_is_migrated() {
     let dir = tempfile::tempdir().unwrap();
     let mut args =
         "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=20 \
-                    -volume.minFreeSpace=0 -filer.localSocket=filer -s3 -s3.localSocket=s3 -s3.port.iceberg=0"
+                    -volume.minFreeSpace=0 -filer.localSocket=filer -s3 -s3.localSocket=s3 -s3.port.iceberg=0 -s3.config=users"
             .to_owned();
     let [s3, ..] = ["s3", "master", "volume", "filer"].map(|service| {
         let [http, grpc] = process::free_ports();
         args += &format!(" -{service}.port={http} -{service}.port.grpc={grpc}");
         http
     });
+    let keys = json!({"accessKey": stores.from.access_key, "secretKey": stores.from.secret_key});
+    let users = json!({"identities": [{"name": "tester", "credentials": [keys], "actions": ["Admin"]}]});
+    fs::write(dir.path().join("users"), users.to_string()).unwrap();
     let _server = tool("weed", dir.path(), &args);
     let from = Endpoint { url: format!("http://127.0.0.1:{s3}"), ..stores.from.clone() };
     migrate_from(&mut stores, from, "").await;
@@ -96,7 +100,7 @@ async fn profiles_get_their_keys_from_a_process_or_from_sso() {
     let stores = Stores::without_starting_the_site().await;
     create(&stores.old, "plain").await;
     let (home, Endpoint { url, access_key: id, secret_key: secret, .. }) = (&stores.site.dir, &stores.from);
-    let keys = serde_json::json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": secret});
+    let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": secret});
     fs::write(home.join("keys.json"), keys.to_string()).unwrap();
     let sso = "sso_start_url=http://localhost/start\nsso_region=us-east-1\nsso_account_id=1\nsso_role_name=reader";
     let profiles = format!("[profile process]\ncredential_process=cat keys.json\n[profile sso]\n{sso}\n");

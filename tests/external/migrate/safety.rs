@@ -23,13 +23,15 @@ async fn clients_that_share_a_key_delete_or_upload_at_the_old_store_prevent_the_
         &format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>"),
     )
     .await;
-    write(old, "deletes", "data/key", "first").await;
+    for number in 0..300 {
+        write(old, "deletes", &format!("data/{number}"), "first").await;
+    }
     stores.migrate("start", 0, "SYNCED").await;
     old.create_multipart_upload().bucket("uploads").key("large").send().await.unwrap();
     let clients = async {
         for number in 0u64.. {
             write(old, "shared", "state", &format!("direct {number}")).await;
-            remove(old, "deletes", "data/key").await;
+            remove(old, "deletes", &format!("data/{number}")).await;
             tokio::time::sleep(Duration::from_millis(300)).await;
             write(new, "shared", "state", &format!("forwarded {number}")).await;
         }
@@ -82,9 +84,24 @@ async fn a_minio_that_comes_back_empty_takes_neither_objects_nor_accounts_away()
     create(&stores.old, "plain").await;
     stores.site.start().await;
     stores.until("the loss is noticed", |bucket| has_problem(bucket, "SourceLost")).await;
-    stores.migrate("cutover", 1, "SourceLost").await;
+    stores.migrate("cutover", 64, "SourceLost").await;
+    stores.migrate("rollback", 1, "SourceLost").await;
     stores.migrate("abandon --accept-data-loss", 0, "ABANDONED").await;
     assert_eq!(get(&app, "plain", "key").await.as_deref(), Some("the only copy"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
+async fn the_null_delete_marker_of_a_hidden_key_is_no_direct_write() {
+    let stores = Stores::start().await;
+    create(&stores.old, "suspended").await;
+    rig::set_versioning(&stores.old, "suspended", false).await;
+    write(&stores.old, "suspended", "a", "hides").await;
+    stores.migrate("start", 0, "SYNCED").await;
+    write(&stores.new, "suspended", "a/b", "hidden").await;
+    remove(&stores.new, "suspended", "a/b").await;
+    stores.migrate("cutover", 0, "COMPLETED").await;
+    assert_eq!(get(&stores.new, "suspended", "a/b").await, None);
 }
 
 #[tokio::test]

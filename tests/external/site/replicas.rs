@@ -15,7 +15,7 @@ async fn a_key_that_minio_cannot_store_is_parked_and_affects_no_other() {
         versions.push((key, put(&ams.s3, bucket, key, "odd").await));
     }
     ams.shows("parked versions", |site| site.links[0].parked_versions == 2).await;
-    assert!(ams.run("backlog --failed", 0).await.contains("KeyUnsupported"));
+    assert!(ams.run("backlog --failed", 1).await.contains("KeyUnsupported"));
     fra.holds(bucket, "existing", Some("old")).await;
     fra.until_ok("status").await;
     for (key, id) in versions {
@@ -48,13 +48,13 @@ async fn a_replica_gets_the_kms_key_of_its_bucket_unless_the_rule_names_one() {
     let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
     std::fs::write(fra.dir.join("keys"), "one:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=\n").unwrap();
     fra.edit("site.yaml", "store:\n", "store:\n  encryption_keys_file: keys\n");
-    fra.peer("aws", &aws, "Auto");
     let rules = [("of-bucket", ""), ("of-rule", "  kmsKey: of-rule\n")];
     for (name, more) in rules {
         create_versioned(&there, name).await;
         let kms = default("<SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>of-bucket</KMSMasterKeyID>");
         configure(&aws, name, "encryption", &kms).await;
-        fra.rule(Rule { name, bucket: "orders", peer: "aws", target: name, more });
+        fra.peer(name, &aws, "Auto");
+        fra.rule(Rule { name, bucket: "orders", peer: name, target: name, more });
     }
     fra.start().await;
     let here = fra.s3().client().await;

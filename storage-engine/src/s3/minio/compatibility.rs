@@ -33,7 +33,9 @@ impl Renamed {
         if let Some(renamed) = self.uri {
             *uri = renamed;
         }
-        headers.extend(self.copy_source.map(|source| (HeaderName::from_static(COPY_SOURCE), source)));
+        if let Some(source) = self.copy_source {
+            headers.insert(COPY_SOURCE, source);
+        }
     }
 }
 

@@ -148,7 +148,7 @@ impl Applications {
     }
 
     fn name(&self, id: &str) -> String {
-        let found = self.versions.iter().find(|(_, known)| *known == id);
+        let found = self.versions.iter().find(|(_, known)| known.replace('-', "") == id.replace('-', ""));
         found.map_or_else(|| if id == "null" { id } else { "unnamed" }.into(), |(number, _)| format!("#{number}"))
     }
 
