@@ -155,13 +155,14 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
             report.buckets.iter().filter(|it| !it.phase.is_final() && it.phase != Phase::RolledBack).collect();
         if let Some(coverage) = coverage.iter().find(|it| it.from == report.from && !waiting.is_empty()) {
             let unchecked = output::escaped(&coverage.unchecked).into_iter();
-            eprint!("{}", text::unchecked(unchecked.filter(|it| !args.compare_contents || it.reason != "Contents")));
+            let unchecked = unchecked.filter(|it| !args.compare_contents || it.reason != "Contents");
+            eprintln!("{}", text::unchecked(unchecked).trim_end());
         }
         for bucket in
             waiting.iter().filter(|it| args.compare_contents && (it.phase != Phase::Pending || it.problem.is_none()))
         {
             let compared = verify::compare_contents(socket, format!("migration:{}", bucket.bucket)).await?;
-            eprint!("{}", verify::text(&output::escaped(&compared)));
+            eprintln!("{}", verify::text(&output::escaped(&compared)).trim_end());
             // Versions that are still being copied are checked while they are.
             if compared.links.iter().any(|link| matches!(link.outcome(), Outcome::Different | Outcome::Unknown)) {
                 eprintln!("NOT CUT OVER  the contents of bucket {} are not known to be equal", bucket.bucket);

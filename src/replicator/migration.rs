@@ -190,3 +190,7 @@ impl Migrations {
 fn store_problem(error: store::Error) -> Problem {
     Problem::new(if matches!(error, store::Error::Unavailable(_)) { "StoreUnavailable" } else { "StoreRefused" }, error)
 }
+
+fn problem(error: crate::migration::Error) -> Problem {
+    Problem::new(error.reason, error.message)
+}

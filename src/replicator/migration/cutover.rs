@@ -44,7 +44,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// A multipart upload without a request for this long counts as abandoned.
 const UPLOAD_IDLE_MILLIS: u64 = 15 * 60_000;
 /// The most objects that a refusal names.
-pub(super) const EXAMPLES_MAX: usize = 20;
+const EXAMPLES_MAX: usize = 20;
 
 pub(super) struct Cutover<'a> {
     migrations: &'a Migrations,

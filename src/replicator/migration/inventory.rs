@@ -1,6 +1,5 @@
 //! Compares the old store's buckets with those of a migration: which are left out, and which have lost their data.
-use super::old_store::problem;
-use super::store_problem;
+use super::{problem, store_problem};
 use crate::migration;
 use crate::report::migration::Problem;
 use crate::rule::migration::MigrationDoc;

@@ -1,8 +1,10 @@
 //! The versions whose data the local drives have lost. Their records still equal the old store's, so no comparison finds them.
-use super::cutover::EXAMPLES_MAX;
 use crate::report::migration::Problem;
 use crate::store::{self, Store};
 use std::collections::BTreeMap;
+
+/// The most keys that a problem names.
+const EXAMPLES_MAX: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Losses {

@@ -1,6 +1,6 @@
 //! What the buckets of one migration share: the client for the old store, its inventory, and the import of its accounts.
 use super::inventory::{self, Inventory};
-use super::{Migrations, Services, store_problem};
+use super::{Migrations, Services, problem, store_problem};
 use crate::migration::{self, accounts};
 use crate::replicator::import;
 use crate::report::migration::{AccountsReport, Problem};
@@ -186,10 +186,6 @@ impl OldStore {
         }
         Ok(())
     }
-}
-
-pub(super) fn problem(error: migration::Error) -> Problem {
-    Problem::new(error.reason, error.message)
 }
 
 /// Formats the findings that need attention, the most severe first.

@@ -1,6 +1,6 @@
 //! Makes the store forward a bucket, and keeps the bucket's settings, the accounts and the old store's keys current.
-use super::old_store::{OldStore, Refreshed, problem, warnings};
-use super::{Migrations, store_problem};
+use super::old_store::{OldStore, Refreshed, warnings};
+use super::{Migrations, problem, store_problem};
 use crate::migration::settings::{self, Settings};
 use crate::report::migration::Problem;
 use crate::rule::migration::MigrationDoc;

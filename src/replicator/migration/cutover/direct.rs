@@ -2,7 +2,7 @@
 use super::changes::Changes;
 use super::{UPLOAD_IDLE_MILLIS, refuse};
 use crate::migration::uploads::{self, Upload};
-use crate::replicator::migration::old_store::problem;
+use crate::replicator::migration::problem;
 use crate::report::migration::Problem;
 use crate::store::s3::rest::Rest;
 use futures::future::try_join_all;
