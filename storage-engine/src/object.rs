@@ -1,89 +1,76 @@
 //! The object layer: buckets and object versions on erasure sets of drives.
 //!
 //! The S3 API and the private API both call [`Objects`]. It holds no authoritative state: a quorum of drives makes
-//! every decision, using the protocol in `quorum`. `objects` lists the parts that it is composed of.
+//! every decision, using the protocol in `quorum`.
 //!
-//! - `operation` has the requests of clients, and `bucket` manages buckets.
-//! - `replica` stores versions from other sites, and `feed` serves the change feed.
-//! - `heal` rebuilds new drives and repairs missed writes, and `collect` is the garbage collector. `lifecycle` expires
-//!   versions, or moves their data to a storage `tier`.
-//! - `damage` lists the versions that are damaged or lost, and `redundancy` tells how many more drives may fail.
-//! - `audit` passes changes to the audit log.
-//! - `forecast` estimates when the store will be full.
-//! - `term` creates the object layer of a store that spans nodes, and `cluster` describes those nodes.
-//!   `direct` lets them transfer large bodies for the primary.
-//! - `migration` keeps the state of buckets whose requests go to another store until a cutover.
-//! - `coordination` makes writes wait for other sites: for the deciding site, or for synchronous replication.
-//! - `watchdog` takes hung drives offline and marks slow ones.
-//! - `system` stores the store's own metadata as system objects.
-//! - `encryption` manages the master keys, and encrypts and decrypts object data.
-//! - `pools` spreads versions over the erasure sets, and adds and drains pools of them.
-//! - `set` does the quorum reads and writes, and stores object data. It knows nothing of the modules above.
+//! Each directory is a layer, and uses only the layers before it. `tests/tidy/object.rs` checks this.
+//!
+//! 1. `set` is one erasure set: quorum reads and writes of records, and erasure-coded data.
+//! 2. `pool` spreads versions over the erasure sets of all pools.
+//! 3. `metadata` has the system objects, buckets, change feed consumers, master keys, storage tiers and quotas.
+//! 4. `request` executes the reads and writes of clients, and stores the replicas from other sites.
+//! 5. `background` heals drives, collects garbage, applies lifecycle rules and drains pools.
+//! 6. `objects` creates the services of these layers, and forwards calls to them.
+//!
+//! Public paths and log targets (`LOG_TARGET`) leave out the layer, so that they stay the same when a module moves.
 //!
 //! Calls on rare paths, such as a cache miss or a conflict, are wrapped in `Box::pin`. A future is as large as the largest
 //! future that it awaits, so without the box every request would allocate and move the state of those paths too.
-pub mod audit;
+mod background;
 mod body;
-pub mod bucket;
-pub mod cluster;
-mod collect;
-pub mod coordination;
-mod damage;
-pub mod direct;
-mod encryption;
 mod error;
-mod feed;
 #[cfg(test)]
 pub(crate) mod fixture;
-mod forecast;
-mod heal;
-pub mod journal;
-pub mod lifecycle;
-pub mod locations;
-pub mod migration;
+mod metadata;
 mod objects;
-pub(crate) mod operation;
-pub mod pools;
-mod problems;
-mod redundancy;
-mod replica;
+mod pool;
+mod request;
 mod set;
-pub(crate) mod system;
-mod term;
 #[cfg(test)]
 mod tests;
-mod tier;
-mod watchdog;
 
 pub use crate::feed::delivery::{Destination, ObjectFilter};
-pub use body::{Body, BodyClaims};
-pub use bucket::document::{BucketDocument, DocumentKind};
-pub use bucket::fence::{Fenced, Fences};
-pub use bucket::lock::{BucketLock, Protection};
-pub use bucket::quota::{BucketUsage, Quota};
-pub use bucket::state::{Bucket, Versioning};
-pub use collect::Collector;
-pub use damage::{LostPage, LostVersion};
+pub use background::collect::Collector;
+pub use background::forecast::{CapacityForecast, Outlook};
+pub use background::heal::Healer;
+pub use background::lifecycle::{self, Expirer, LifecycleAnswer, LifecycleQuestion};
+pub use background::tiers::TierKeeper;
+pub use background::watchdog::Watchdog;
+pub use body::{Body, BodyClaims, ReadRange};
 pub use error::Error;
-pub use feed::consumer::{Consumer, ConsumerUsage};
-pub use forecast::{CapacityForecast, Outlook};
-pub use heal::Healer;
-pub use lifecycle::{Expirer, LifecycleAnswer, LifecycleQuestion};
+pub use metadata::bucket::document::{BucketDocument, DocumentKind};
+pub use metadata::bucket::fence::{Fenced, Fences};
+pub use metadata::bucket::lock::{BucketLock, Protection};
+pub use metadata::bucket::quota::{BucketUsage, Quota};
+pub use metadata::bucket::state::{Bucket, Versioning};
+pub use metadata::completeness::Completeness;
+pub use metadata::condition::Conditions;
+pub use metadata::damage::{LostPage, LostVersion};
+pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
+pub use metadata::packed::stretch::Stretch;
+pub use metadata::redundancy::Redundancy;
+pub(crate) use metadata::system;
+pub use metadata::tier::{ColdCopy, Restore, Tier};
+pub use metadata::upload::{PartRef, Upload, UploadChecksum};
+pub use metadata::{audit, bucket, cluster, journal, locations};
 pub use objects::Objects;
-use objects::Store;
-pub use operation::condition::Conditions;
-pub use operation::delete::Deleted;
-pub use operation::get::OpenedVersion;
-pub use operation::list::{ListEntry, ListMarker, ListPage, ListQuery};
-pub use operation::multipart::{PartRef, Upload, UploadChecksum, UploadedPart};
-pub use operation::put::{NewObject, WrittenVersion};
-pub use redundancy::Redundancy;
-pub use replica::apply::Applied;
-pub use replica::completeness::Completeness;
-pub use replica::neighbour::{Neighbour, ReadRange, RemoteVersion};
-pub use replica::pieces::PieceLayout;
-pub use replica::stretch::Stretch;
+pub use objects::term::Term;
+pub use request::operation::delete::Deleted;
+pub use request::operation::multipart::UploadedPart;
+pub use request::operation::put::{NewObject, WrittenVersion};
+pub use request::read::OpenedVersion;
+pub use request::read::list::{ListEntry, ListMarker, ListPage, ListQuery};
+pub use request::read::neighbour::{Neighbour, RemoteVersion};
+pub use request::replica::apply::Applied;
+pub use request::replica::pieces::PieceLayout;
+pub use request::{coordination, direct, migration};
+pub(crate) use request::{operation, read::list};
 pub(crate) use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
-pub use term::Term;
-pub use tier::{ColdCopy, Restore, Tier, TierKeeper};
-pub use watchdog::Watchdog;
+
+/// Pools: groups of erasure sets that can be added to a store, and drained, while it runs.
+pub mod pools {
+    pub use super::background::pools::keeper::PoolKeeper;
+    pub use super::background::pools::report::{DrainProgress, PoolStatus, SetStatus};
+    pub(crate) use super::pool::KeyHash;
+    pub use super::pool::{Pool, PoolId, PoolState, SETS_MAX, SetId, SetShape, split_into_sets};
+}

@@ -2,7 +2,9 @@
 //! length, and a module comment in every file.
 mod check;
 mod durable;
+mod imports;
 mod modules;
+mod object;
 mod replicator;
 mod sources;
 mod tiers;

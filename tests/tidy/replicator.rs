@@ -1,113 +1,10 @@
 //! Checks the imports inside `src/replicator`: its submodules form layers, and its files form no cycle, except a parent
 //! module with its own descendants.
-use crate::sources::{code_lines, read_sources, root};
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use crate::imports::{Module, imports, in_forbidden_cycle, paths, sources};
+use crate::sources::root;
+use std::collections::BTreeSet;
 
 const DIRECTORY: &str = "src/replicator";
-
-/// The path of a module below `replicator`, such as `["run", "owner"]`.
-type Module = Vec<String>;
-/// Each file, with the other files that it names.
-type Imports = BTreeMap<Module, BTreeSet<Module>>;
-
-/// The code of each file below [`DIRECTORY`], without comments and tests.
-fn sources() -> BTreeMap<Module, String> {
-    let file = |(path, text): (String, String)| {
-        let path = Path::new(&path).strip_prefix(DIRECTORY).expect("below the directory").with_extension("");
-        let module: Module = path.iter().map(|name| name.to_string_lossy().into_owned()).collect();
-        let body = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        (module, code_lines(body).collect::<Vec<_>>().join("\n"))
-    };
-    read_sources(&[DIRECTORY])
-        .into_iter()
-        .map(file)
-        .filter(|(module, _)| !module.iter().any(|m| m == "tests"))
-        .collect()
-}
-
-fn is_name_char(c: char) -> bool {
-    c.is_alphanumeric() || c == '_'
-}
-
-/// Adds the path at the start of `code` to `found`, or each of its paths if it has braces. Returns the rest of `code`.
-fn read_path<'a>(mut code: &'a str, mut path: Module, found: &mut Vec<Module>) -> &'a str {
-    loop {
-        if let Some(mut list) = code.strip_prefix('{') {
-            loop {
-                let rest = read_path(list.trim_start(), path.clone(), found);
-                let end = rest.find([',', '}']).expect("the list is closed");
-                list = &rest[end + 1..];
-                if rest[end..].starts_with('}') {
-                    return list;
-                }
-            }
-        }
-        let (name, rest) = code.split_at(code.find(|c| !is_name_char(c)).unwrap_or(code.len()));
-        path.push(name.into());
-        let Some(next) = rest.strip_prefix("::") else {
-            found.push(path);
-            return rest;
-        };
-        code = next;
-    }
-}
-
-/// Returns all paths in `code`, in `use` declarations and elsewhere. A single name is a path of length 1.
-fn paths(mut code: &str) -> Vec<Module> {
-    let mut found = Vec::new();
-    while let Some(start) = code.find(is_name_char) {
-        code = read_path(&code[start..], Module::new(), &mut found);
-    }
-    found
-}
-
-fn imports(sources: &BTreeMap<Module, String>) -> Imports {
-    let resolve = |from: &Module, path: Module| {
-        let mut absolute = [&["crate".to_owned(), "replicator".to_owned()], from.as_slice()].concat();
-        for name in path {
-            match name.as_str() {
-                "crate" => absolute.truncate(1),
-                "super" => drop(absolute.pop()),
-                "self" => {}
-                _ => absolute.push(name),
-            }
-        }
-        let inside = absolute.get(2..).filter(|_| absolute[1] == "replicator")?;
-        (1..=inside.len()).rev().map(|length| inside[..length].to_vec()).find(|file| sources.contains_key(file))
-    };
-    let named_by = |(from, code): (&Module, &String)| {
-        let files = paths(code).into_iter().filter(|path| path.len() > 1).filter_map(|path| resolve(from, path));
-        (from.clone(), files.filter(|file| file != from).collect())
-    };
-    sources.iter().map(named_by).collect()
-}
-
-/// Returns the files that `from` imports directly or indirectly, following only the imports that `follows` accepts.
-fn reachable<'a>(
-    imports: &'a Imports,
-    from: &'a Module,
-    follows: fn(&Module, &Module) -> bool,
-) -> BTreeSet<&'a Module> {
-    let (mut seen, mut queue) = (BTreeSet::new(), vec![from]);
-    while let Some(file) = queue.pop() {
-        queue.extend(imports[file].iter().filter(|next| follows(file, next) && seen.insert(*next)));
-    }
-    seen
-}
-
-/// Returns the files in a forbidden cycle: one in which no file imports its ancestor, or one that has no file of which
-/// all others are descendants.
-fn in_forbidden_cycle(imports: &Imports) -> Vec<String> {
-    let reach: BTreeMap<_, _> = imports.keys().map(|file| (file, reachable(imports, file, |_, _| true))).collect();
-    let is_forbidden = |file: &&Module| {
-        let cycle: Vec<_> = reach[file].iter().filter(|other| reach[*other].contains(file)).collect();
-        // An ancestor sorts before its descendants.
-        let is_one_family = cycle.iter().all(|other| other.starts_with(cycle[0]));
-        !is_one_family || reachable(imports, file, |from, to| !from.starts_with(to)).contains(file)
-    };
-    imports.keys().filter(is_forbidden).map(|file| file.join("/")).collect()
-}
 
 #[test]
 fn each_submodule_uses_only_those_that_architecture_md_lists_before_it() {
@@ -116,7 +13,7 @@ fn each_submodule_uses_only_those_that_architecture_md_lists_before_it() {
     let rows = section.lines().take_while(|line| !line.starts_with('#')).filter(|line| line.starts_with("| `"));
     let names = rows.flat_map(|row| row.split('|').nth(1).unwrap_or_default().split('`').skip(1).step_by(2));
     let listed: Vec<&str> = names.map(|name| name.trim_end_matches(".rs").trim_end_matches('/')).collect();
-    let imports = imports(&sources());
+    let imports = imports("replicator", &sources(DIRECTORY));
     let existing: BTreeSet<&str> = imports.keys().map(|file| file[0].as_str()).collect();
     assert_eq!(listed.iter().copied().collect::<BTreeSet<_>>(), existing, "the table lists every submodule");
     let layer = |file: &Module| listed.iter().position(|name| *name == file[0]);
@@ -130,7 +27,7 @@ fn each_submodule_uses_only_those_that_architecture_md_lists_before_it() {
 
 #[test]
 fn files_form_no_cycle_except_a_parent_with_its_descendants() {
-    assert_eq!(in_forbidden_cycle(&imports(&sources())), Vec::<String>::new());
+    assert_eq!(in_forbidden_cycle(&imports("replicator", &sources(DIRECTORY))), Vec::<String>::new());
 }
 
 #[test]
@@ -139,26 +36,11 @@ fn only_the_admin_handlers_know_the_replicator() {
     let is_handler = |file: &String| file == "admin" || handlers.iter().any(|handler| file.starts_with(handler));
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
-    let mut sources = sources();
+    let mut sources = sources(DIRECTORY);
     let methods = sources.remove(&vec!["admin".to_owned(), "methods".to_owned()]).unwrap();
     let mut bodies = methods.split(" fn ").skip(1).map(|method| method.split_once(" {\n").unwrap().1);
     assert_eq!(bodies.find(|body| body.lines().nth(1) != Some("}")), None, "it must only forward to a service");
     let knowing = sources.iter().filter(|(_, code)| names_it(code)).map(|(file, _)| file.join("/"));
     assert_eq!(knowing.filter(|file| !is_handler(file)).collect::<Vec<_>>(), Vec::<String>::new());
     assert!(sources.values().all(|code| !code.contains("impl Replicator")), "its methods belong in replicator.rs");
-}
-
-#[test]
-fn cycles_are_found_through_every_form_of_path() {
-    let cycle = |files: &[(&str, &str)]| {
-        let file = |(path, code): &(&str, &str)| (path.split('/').map(String::from).collect(), code.to_string());
-        in_forbidden_cycle(&imports(&files.iter().map(file).collect()))
-    };
-    let family =
-        [("a", "use x::X; use y::Y;"), ("a/x", "use super::{A, y::{self, Y as Z},};"), ("a/y", "use super::A;")];
-    assert_eq!(cycle(&family), Vec::<String>::new());
-    let siblings = [family[0], family[1], ("a/y", "fn f() { crate::replicator::a::x::g::<u8>() }")];
-    assert_eq!(cycle(&siblings), ["a/x", "a/y"]);
-    let with_outsider = [("a", "use super::b::B;"), ("a/x", "use super::A;"), ("b", "use super::a::x::X;")];
-    assert_eq!(cycle(&with_outsider), ["a", "a/x", "b"]);
 }

@@ -64,142 +64,135 @@ pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
     Ok(())
 }
 
-impl Objects {
-    /// Executes one step of a failover drill, with the semantics of the corresponding S3 operation.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the bucket or key does not belong to a drill, or the object is too large. Otherwise the
-    /// errors of the S3 operation.
-    pub async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
-        check_scope(bucket, &request)?;
-        // Only the workload stands for clients, and waits for synchronous replication like them.
-        let is_workload = match &request {
-            DrillRequest::Put { key, .. } | DrillRequest::Delete { key } => !key.contains(PROBES),
-            _ => false,
+/// Implements [`Objects::drill`].
+pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+    check_scope(bucket, &request)?;
+    // Only the workload stands for clients, and waits for synchronous replication like them.
+    let is_workload = match &request {
+        DrillRequest::Put { key, .. } | DrillRequest::Delete { key } => !key.contains(PROBES),
+        _ => false,
+    };
+    let step = Box::pin(drill_step(objects, bucket, request));
+    if is_workload { step.await } else { crate::object::coordination::exempt(step).await }
+}
+
+async fn drill_step(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+    match request {
+        DrillRequest::Make => objects.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing),
+        DrillRequest::Remove => remove_drill_bucket(objects, bucket).await.map(|()| DrillReply::Nothing),
+        DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => Err(Error::Invalid(format!(
+            "a drill object of {} bytes exceeds the limit of {OBJECT_BYTES_MAX} bytes",
+            bytes.len()
+        ))),
+        DrillRequest::Put { key, bytes } => {
+            let body = futures::stream::iter([Ok::<_, io::Error>(bytes)]).boxed();
+            Ok(DrillReply::Made(objects.put(bucket, &key, NewObject::default(), body).await?.version.id))
+        }
+        DrillRequest::Delete { key } => {
+            let deleted = objects.delete(bucket, &key, None, Conditions::default(), false).await?;
+            let made = deleted.version_id.map(DrillReply::Made);
+            made.ok_or_else(|| {
+                Error::Invalid(format!(
+                    "the delete created no delete marker in bucket {bucket}; check that versioning is enabled"
+                ))
+            })
+        }
+        DrillRequest::Read { key } => read_whole(objects, bucket, &key).await.map(DrillReply::Read),
+        DrillRequest::Fence { drill, ttl_millis: 0, .. } => {
+            objects.fences().lift(bucket, &drill);
+            Ok(DrillReply::Nothing)
+        }
+        DrillRequest::Fence { drill, shuts_reads, ttl_millis } => {
+            objects.fences().set(bucket, &drill, shuts_reads, Duration::from_millis(ttl_millis));
+            if !shuts_reads && !objects.fences().drain_writes(bucket).await {
+                let why =
+                    format!("bucket {bucket} is fenced, but writes that started before the fence are still in flight");
+                return Err(Error::Conflict(why));
+            }
+            Ok(DrillReply::Nothing)
+        }
+        DrillRequest::Clear { prefix } => clear_prefix(objects, bucket, prefix).await.map(|()| DrillReply::Nothing),
+    }
+}
+
+async fn clear_prefix(objects: &Objects, bucket: &str, prefix: String) -> Result<(), Error> {
+    let mut after = None;
+    loop {
+        let list = ListQuery { prefix: prefix.clone(), after, limit: PAGE, versions: true, ..ListQuery::default() };
+        let page = match objects.list(bucket, list).await {
+            Err(Error::NoSuchBucket(_)) => return Ok(()),
+            page => page?,
         };
-        let step = Box::pin(self.drill_step(bucket, request));
-        if is_workload { step.await } else { crate::object::coordination::exempt(step).await }
-    }
-
-    async fn drill_step(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
-        match request {
-            DrillRequest::Make => self.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing),
-            DrillRequest::Remove => self.remove_drill_bucket(bucket).await.map(|()| DrillReply::Nothing),
-            DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => Err(Error::Invalid(format!(
-                "a drill object of {} bytes exceeds the limit of {OBJECT_BYTES_MAX} bytes",
-                bytes.len()
-            ))),
-            DrillRequest::Put { key, bytes } => {
-                let body = futures::stream::iter([Ok::<_, io::Error>(bytes)]).boxed();
-                Ok(DrillReply::Made(self.put(bucket, &key, NewObject::default(), body).await?.version.id))
+        let mut keys: Vec<Vec<ListEntry>> = Vec::new();
+        for entry in page.entries {
+            match keys.last_mut().filter(|key| key[0].version.key == entry.version.key) {
+                Some(key) => key.push(entry),
+                None => keys.push(vec![entry]),
             }
-            DrillRequest::Delete { key } => {
-                let deleted = self.delete(bucket, &key, None, Conditions::default(), false).await?;
-                let made = deleted.version_id.map(DrillReply::Made);
-                made.ok_or_else(|| {
-                    Error::Invalid(format!(
-                        "the delete created no delete marker in bucket {bucket}; check that versioning is enabled"
-                    ))
-                })
-            }
-            DrillRequest::Read { key } => self.read_whole(bucket, &key).await.map(DrillReply::Read),
-            DrillRequest::Fence { drill, ttl_millis: 0, .. } => {
-                self.fences().lift(bucket, &drill);
-                Ok(DrillReply::Nothing)
-            }
-            DrillRequest::Fence { drill, shuts_reads, ttl_millis } => {
-                self.fences().set(bucket, &drill, shuts_reads, Duration::from_millis(ttl_millis));
-                if !shuts_reads && !self.fences().drain_writes(bucket).await {
-                    let why = format!(
-                        "bucket {bucket} is fenced, but writes that started before the fence are still in flight"
-                    );
-                    return Err(Error::Conflict(why));
-                }
-                Ok(DrillReply::Nothing)
-            }
-            DrillRequest::Clear { prefix } => self.clear_prefix(bucket, prefix).await.map(|()| DrillReply::Nothing),
+        }
+        let cleared = futures::stream::iter(keys).map(|key| clear_key(objects, bucket, key));
+        cleared.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
         }
     }
+}
 
-    async fn clear_prefix(&self, bucket: &str, prefix: String) -> Result<(), Error> {
-        let mut after = None;
-        loop {
-            let list = ListQuery { prefix: prefix.clone(), after, limit: PAGE, versions: true, ..ListQuery::default() };
-            let page = match self.list(bucket, list).await {
-                Err(Error::NoSuchBucket(_)) => return Ok(()),
-                page => page?,
+/// Delete markers are removed last; one stays if it hides a version that cannot be removed.
+async fn clear_key(objects: &Objects, bucket: &str, versions: Vec<ListEntry>) -> Result<(), Error> {
+    let Some(key) = versions.first().map(|entry| entry.version.key.clone()) else { return Ok(()) };
+    let (markers, objects): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());
+    let mut is_all_gone = true;
+    for entry in objects {
+        match objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await {
+            Ok(_) => {}
+            Err(Error::Guarded(_)) => is_all_gone = false,
+            Err(other) => return Err(other),
+        }
+    }
+    if is_all_gone {
+        for entry in markers {
+            objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await?;
+        }
+    } else if !versions[0].version.is_delete_marker() {
+        objects.delete(bucket, &key, None, Conditions::default(), false).await?;
+    }
+    Ok(())
+}
+
+async fn remove_drill_bucket(objects: &Objects, bucket: &str) -> Result<(), Error> {
+    loop {
+        let page = match objects.versions_after(bucket, None, PAGE).await {
+            Err(Error::NoSuchBucket(_)) => return Ok(()),
+            page => page?,
+        };
+        if page.is_empty() {
+            return match objects.delete_bucket(bucket).await {
+                Err(Error::NoSuchBucket(_)) => Ok(()),
+                deleted => deleted,
             };
-            let mut keys: Vec<Vec<ListEntry>> = Vec::new();
-            for entry in page.entries {
-                match keys.last_mut().filter(|key| key[0].version.key == entry.version.key) {
-                    Some(key) => key.push(entry),
-                    None => keys.push(vec![entry]),
-                }
-            }
-            let cleared = futures::stream::iter(keys).map(|key| self.clear_key(bucket, key));
-            cleared.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-            after = page.next;
-            if after.is_none() {
-                return Ok(());
-            }
         }
+        let purges = futures::stream::iter(page).map(|version| async move {
+            let purged = objects.delete(bucket, &version.key, Some(version.id), Conditions::default(), false);
+            purged.await.map(drop)
+        });
+        purges.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     }
+}
 
-    /// Delete markers are removed last; one stays if it hides a version that cannot be removed.
-    async fn clear_key(&self, bucket: &str, versions: Vec<ListEntry>) -> Result<(), Error> {
-        let Some(key) = versions.first().map(|entry| entry.version.key.clone()) else { return Ok(()) };
-        let (markers, objects): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());
-        let mut is_all_gone = true;
-        for entry in objects {
-            match self.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await {
-                Ok(_) => {}
-                Err(Error::Guarded(_)) => is_all_gone = false,
-                Err(other) => return Err(other),
-            }
-        }
-        if is_all_gone {
-            for entry in markers {
-                self.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await?;
-            }
-        } else if !versions[0].version.is_delete_marker() {
-            self.delete(bucket, &key, None, Conditions::default(), false).await?;
-        }
-        Ok(())
+async fn read_whole(objects: &Objects, bucket: &str, key: &str) -> Result<Bytes, Error> {
+    let opened = objects.open(bucket, key, None).await?;
+    let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
+    if size > OBJECT_BYTES_MAX as u64 {
+        return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
     }
-
-    async fn remove_drill_bucket(&self, bucket: &str) -> Result<(), Error> {
-        loop {
-            let page = match self.versions_after(bucket, None, PAGE).await {
-                Err(Error::NoSuchBucket(_)) => return Ok(()),
-                page => page?,
-            };
-            if page.is_empty() {
-                return match self.delete_bucket(bucket).await {
-                    Err(Error::NoSuchBucket(_)) => Ok(()),
-                    deleted => deleted,
-                };
-            }
-            let purges = futures::stream::iter(page).map(|version| async move {
-                let purged = self.delete(bucket, &version.key, Some(version.id), Conditions::default(), false);
-                purged.await.map(drop)
-            });
-            purges.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-        }
+    let mut body = opened.read(0..size);
+    let mut whole = BytesMut::new();
+    while let Some(piece) = body.try_next().await.map_err(Error::Body)? {
+        whole.extend_from_slice(&piece);
     }
-
-    async fn read_whole(&self, bucket: &str, key: &str) -> Result<Bytes, Error> {
-        let opened = self.open(bucket, key, None).await?;
-        let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
-        if size > OBJECT_BYTES_MAX as u64 {
-            return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
-        }
-        let mut body = opened.read(0..size);
-        let mut whole = BytesMut::new();
-        while let Some(piece) = body.try_next().await.map_err(Error::Body)? {
-            whole.extend_from_slice(&piece);
-        }
-        Ok(whole.freeze())
-    }
+    Ok(whole.freeze())
 }
 
 #[cfg(test)]

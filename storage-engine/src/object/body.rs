@@ -3,6 +3,8 @@ use crate::seal::CustomerKey;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 
 /// A stream of object data. If it yields an error, all of its data must be discarded.
 pub type Body = BoxStream<'static, Result<Bytes, std::io::Error>>;
@@ -25,3 +27,6 @@ pub struct BodyClaims {
     /// Whether the body is a replica. A replica already has an ETag and is verified by its CRC, so no MD5 is computed.
     pub is_replica: bool,
 }
+
+/// A function that streams a byte range of a version at another site. The range must lie within the object.
+pub type ReadRange = Arc<dyn Fn(Range<u64>) -> Body + Send + Sync>;

@@ -100,7 +100,7 @@ impl Error {
     }
 
     /// Returns the error for a write that was refused because only `writable` of the `needed` drives take writes.
-    pub(super) fn read_only(writable: usize, needed: usize) -> Error {
+    pub(crate) fn read_only(writable: usize, needed: usize) -> Error {
         Error::Unavailable(format!("{READ_ONLY}, because a write needs {needed} drives and {writable} are online"))
     }
 
@@ -111,6 +111,6 @@ impl Error {
 }
 
 /// Converts a drive error to [`Error::Unavailable`], for work that needs that specific drive and is retried later.
-pub(super) fn unavailable(error: impl Into<RequestError>) -> Error {
+pub(crate) fn unavailable(error: impl Into<RequestError>) -> Error {
     Error::Unavailable(error.into().to_string())
 }

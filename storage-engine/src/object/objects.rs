@@ -1,25 +1,70 @@
-//! [`Objects`]: the handle to the object layer, and [`Store`], the parts that it is composed of.
-use super::audit::AuditSink;
-use super::bucket::Buckets;
-use super::bucket::quota::Quotas;
-use super::collect::Leftovers;
-use super::coordination::Coordinator;
-use super::damage::DamageList;
-use super::encryption::Encryptor;
-use super::feed::Feed;
-use super::forecast::SharedHistory;
-use super::lifecycle::KnownLifecycles;
-use super::migration::Migrations;
-use super::operation::writer::VersionWriter;
-use super::pools::{Pool, Sets};
-use super::problems::Problems;
-use super::redundancy::Directories;
-use super::replica::completeness::CompletenessState;
-use super::replica::packed::Packs;
+//! [`Objects`]: the handle to the object layer. It creates the services, and forwards each call to one of them.
+
+/// Calls a constructor, or fills a struct, with a clone of each named variable.
+macro_rules! with_clones {
+    ($type:ident::$new:ident($($part:ident),*)) => { $type::$new($($part.to_owned()),*) };
+    ($type:ident { $($part:ident),* }) => { $type { $($part: $part.to_owned()),* } };
+}
+
+/// Defines methods of [`Objects`] that call the method of the same name on a service, or the one named after `=`.
+///
+/// An `async` method returns the service's own future, because a second future around it would copy the arguments.
+macro_rules! forward {
+    ($service:ident:) => {};
+    ($service:ident: $(#[$doc:meta])* $vis:vis async fn $name:ident $args:tt -> $output:ty $(= $to:ident)?; $($rest:tt)*) => {
+        forward!($service: $(#[$doc])* $vis fn $name $args -> impl Future<Output = $output> $(= $to)?; $($rest)*);
+    };
+    ($service:ident: $(#[$doc:meta])* $vis:vis fn $name:ident $args:tt $(-> $output:ty)?; $($rest:tt)*) => {
+        forward!($service: $(#[$doc])* $vis fn $name $args $(-> $output)? = $name; $($rest)*);
+    };
+    (
+        $service:ident: $(#[$doc:meta])*
+        $vis:vis fn $name:ident($($arg:ident: $type:ty),*) $(-> $output:ty)? = $to:ident; $($rest:tt)*
+    ) => {
+        $(#[$doc])*
+        $vis fn $name(&self, $($arg: $type),*) $(-> $output)? {
+            self.0.$service.$to($($arg),*)
+        }
+        forward!($service: $($rest)*);
+    };
+}
+
+mod buckets;
+mod replication;
+mod store;
+mod tasks;
+pub(super) mod term;
+mod versions;
+
+use super::Fences;
+use super::background::forecast::sampler::Forecaster;
+use super::background::lifecycle::forecast::Lifecycles;
+use super::background::pools::PoolAdmin;
+use super::metadata::audit::Auditor;
+use super::metadata::bucket::Buckets;
+use super::metadata::cluster::Cluster;
+use super::metadata::completeness::CompletenessState;
+use super::metadata::damage::DamageList;
+use super::metadata::encryption::Encryptor;
+use super::metadata::feed::Feed;
+use super::metadata::journal::Journal;
+use super::metadata::leftovers::Leftovers;
+use super::metadata::packed::Packs;
+use super::metadata::problems::Problems;
+use super::metadata::quotas::Quotas;
+use super::metadata::redundancy::RedundancyMonitor;
+use super::metadata::system::SystemObjects;
+use super::metadata::tier::Tiers;
+use super::pool::{Pool, Sets};
+use super::request::buckets::BucketAdmin;
+use super::request::coordination::Coordinator;
+use super::request::direct::DirectTransfers;
+use super::request::migration::Migrations;
+use super::request::operation::Operations;
+use super::request::read::Reader;
+use super::request::replica::Replicas;
+use super::request::writer::VersionWriter;
 use super::set::{self, ErasureSet};
-use super::system::SystemObjects;
-use super::tier::Tiers;
-use super::{Fences, Neighbour};
 use crate::clock::{Clock, ClockDoubt, HlcClock};
 use crate::drive::interface::StoreDrive;
 use crate::drive::{Drive, OpenedStore, from_drive, to_drive};
@@ -27,45 +72,46 @@ use crate::metrics::Metrics;
 use crate::seal::Keyring;
 use crate::version::{Hlc, Origin};
 use crate::worker::Workers;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// A handle to the buckets and objects of a store. Cheap to clone.
 #[derive(Clone)]
 pub struct Objects(pub(crate) Arc<Store>);
 
-/// The parts of the object layer. Each owns its state and refers only to parts that are listed above it.
+/// The services of the object layer. [`Objects::with_sets`] shows which of them each one uses.
 pub(crate) struct Store {
     pub(super) clock: HlcClock,
-    /// The origin (site ID) that this store records in the versions that it creates.
-    pub(super) origin: Origin,
-    pub(super) metrics: Arc<Metrics>,
     pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
+    pub(super) audit: Arc<Auditor>,
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) encryptor: Arc<Encryptor>,
+    pub(super) journal: Arc<Journal>,
     pub(super) buckets: Arc<Buckets>,
+    pub(super) fences: Arc<Fences>,
     pub(super) feed: Arc<Feed>,
-    pub(super) writer: VersionWriter,
-    pub(super) encryptor: Encryptor,
-    pub(super) quotas: Quotas,
-    started: tokio::time::Instant,
-    pub(super) packs: Packs,
     pub(crate) tiers: Arc<Tiers>,
-    /// The cache of lifecycle rules, for the expiration dates that clients see.
-    pub(super) lifecycles: KnownLifecycles,
-    pub(super) leftovers: Leftovers,
+    pub(super) packs: Arc<Packs>,
+    pub(super) quotas: Arc<Quotas>,
+    pub(super) leftovers: Arc<Leftovers>,
+    pub(super) completeness: Arc<CompletenessState>,
     pub(super) damage: Arc<DamageList>,
-    pub(super) directories: Directories,
-    pub(super) growth: SharedHistory,
+    pub(super) redundancy: Arc<RedundancyMonitor>,
+    pub(super) reader: Arc<Reader>,
+    pub(super) writer: Arc<VersionWriter>,
+    pub(super) direct: Arc<DirectTransfers>,
+    pub(super) bucket_admin: Arc<BucketAdmin>,
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) operations: Arc<Operations>,
+    pub(super) migrations: Arc<Migrations>,
+    pub(super) lifecycles: Arc<Lifecycles>,
+    pub(super) pools: Arc<PoolAdmin>,
+    pub(super) forecaster: Arc<Forecaster>,
     pub(crate) problems: Problems,
-    pub(super) completeness: CompletenessState,
-    pub(super) migrations: Migrations,
-    pub(super) coordinator: Coordinator,
-    fences: Arc<Fences>,
     workers: Workers,
     /// The drives as [`Objects::drives`] returns them. The engine itself does not use this list.
     compat_drives: Vec<Arc<dyn Drive>>,
-    /// The proxy for reading versions that have not been replicated here yet.
-    pub(super) neighbour: OnceLock<Arc<dyn Neighbour>>,
-    pub(super) audit: OnceLock<Arc<dyn AuditSink>>,
 }
 
 impl Objects {
@@ -105,46 +151,98 @@ impl Objects {
         Objects::with_sets(Sets::new(pools.into_iter().map(|pool| pool.map(open)).collect()), origin)
     }
 
-    pub(super) fn with_sets(sets: Sets, origin: Origin) -> Self {
-        let (clock, metrics, sets) = (sets.clock.clone(), sets.metrics.clone(), Arc::new(sets));
+    /// Creates the services, from the lowest layer to the highest.
+    fn with_sets(sets: Sets, origin: Origin) -> Self {
+        let sets = Arc::new(sets);
+        let clock = sets.clock.clone();
         let is_new = sets.in_use().iter().all(|set| set::is_new(&set.drives));
-        let system = Arc::new(SystemObjects::new(sets.clone(), origin.clone()));
-        let buckets = Arc::new(Buckets::new(system.clone()));
-        let feed = Arc::new(Feed::new(sets.clone(), system.clone()));
-        Objects(Arc::new(Store {
-            writer: VersionWriter::new(sets.clone(), feed.clone(), origin.clone()),
-            encryptor: Encryptor::new(system.clone()),
-            started: tokio::time::Instant::now(),
-            quotas: Quotas::new(sets.clone(), system.clone()),
-            packs: Packs::new(sets.clone(), system.clone(), buckets.clone()),
-            tiers: Arc::new(Tiers::new(sets.clone(), system.clone(), buckets.clone())),
-            lifecycles: KnownLifecycles::default(),
-            leftovers: Leftovers::default(),
-            damage: Arc::new(DamageList::new(system.clone(), buckets.clone(), is_new)),
-            directories: Directories::default(),
-            growth: SharedHistory::default(),
-            problems: Problems::new(metrics.clone()),
-            completeness: CompletenessState::default(),
-            migrations: Migrations::default(),
-            coordinator: Coordinator::default(),
-            fences: Arc::default(),
-            workers: Workers::new(clock.wall_clock()),
-            compat_drives: sets.first().drives.iter().cloned().map(to_drive).collect(),
-            neighbour: OnceLock::new(),
-            audit: OnceLock::new(),
-            clock,
-            origin,
-            metrics,
+        let system = Arc::new(with_clones!(SystemObjects::new(sets, origin)));
+        let audit = Arc::new(with_clones!(Auditor::new(clock)));
+        let cluster = Arc::new(with_clones!(Cluster::new(sets)));
+        let encryptor = Arc::new(with_clones!(Encryptor::new(system, cluster)));
+        let journal = Arc::new(with_clones!(Journal::new(system, encryptor)));
+        let buckets = Arc::new(with_clones!(Buckets::new(system)));
+        let fences = Arc::<Fences>::default();
+        let feed = Arc::new(with_clones!(Feed::new(sets, system, buckets)));
+        let tiers = Arc::new(with_clones!(Tiers::new(sets, system, buckets)));
+        let packs = Arc::new(with_clones!(Packs::new(sets, system, buckets)));
+        let quotas = Arc::new(with_clones!(Quotas::new(sets, system, buckets, audit)));
+        let leftovers = Arc::<Leftovers>::default();
+        let completeness = Arc::new(with_clones!(CompletenessState::new(system, feed)));
+        let damage = Arc::new(with_clones!(DamageList::new(system, buckets, is_new)));
+        let redundancy = Arc::new(with_clones!(RedundancyMonitor::new(sets, damage)));
+        let reader =
+            Arc::new(with_clones!(Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin)));
+        let writer = Arc::new(with_clones!(VersionWriter::new(sets, feed, origin)));
+        let direct = Arc::new(with_clones!(DirectTransfers { sets, encryptor, reader }));
+        let bucket_admin = Arc::new(with_clones!(BucketAdmin { sets, system, buckets, fences, feed, encryptor }));
+        let replicas = Arc::new(with_clones!(Replicas {
             sets,
             system,
             buckets,
+            encryptor,
+            packs,
+            damage,
+            leftovers,
+            reader,
+            writer
+        }));
+        let coordinator =
+            Arc::new(with_clones!(Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas)));
+        let operations = Arc::new(with_clones!(Operations {
+            sets,
+            system,
+            buckets,
+            encryptor,
+            quotas,
+            leftovers,
+            reader,
+            writer,
+            coordinator
+        }));
+        let migrations =
+            Arc::new(with_clones!(Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin)));
+        let lifecycles = Arc::new(with_clones!(Lifecycles { sets, system, buckets, tiers, operations }));
+        let pools = Arc::new(with_clones!(PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy)));
+        let forecaster = Arc::new(with_clones!(Forecaster::new(pools)));
+        Objects(Arc::new(Store {
+            problems: Problems::new(sets.metrics.clone()),
+            workers: Workers::new(clock.wall_clock()),
+            compat_drives: sets.first().drives.iter().cloned().map(to_drive).collect(),
+            clock,
+            sets,
+            system,
+            audit,
+            cluster,
+            encryptor,
+            journal,
+            buckets,
+            fences,
             feed,
+            tiers,
+            packs,
+            quotas,
+            leftovers,
+            completeness,
+            damage,
+            redundancy,
+            reader,
+            writer,
+            direct,
+            bucket_admin,
+            replicas,
+            coordinator,
+            operations,
+            migrations,
+            lifecycles,
+            pools,
+            forecaster,
         }))
     }
 
     /// Returns the origin (site ID) that this store records in the versions that it creates.
     pub fn origin(&self) -> &Origin {
-        &self.0.origin
+        &self.0.system.origin
     }
 
     /// Returns the drives of the erasure set that was the first at the start, indexed by slot. [`Objects::pools`] has all.
@@ -152,24 +250,14 @@ impl Objects {
         &self.0.compat_drives
     }
 
-    /// Returns the drives of all attached erasure sets.
-    pub(crate) fn store_drives(&self) -> Vec<Arc<dyn StoreDrive>> {
-        self.0.sets.view().attached.iter().flat_map(|pool| &pool.sets).flat_map(|set| set.drives.clone()).collect()
-    }
-
     /// Returns the store's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.0.metrics
+        &self.0.sets.metrics
     }
 
     /// Returns this machine's wall-clock time in Unix milliseconds.
     pub fn now_millis(&self) -> u64 {
         self.0.clock.now_millis()
-    }
-
-    /// Returns the time since the store started or, on several nodes, since the last takeover.
-    pub fn uptime(&self) -> std::time::Duration {
-        self.0.started.elapsed()
     }
 
     /// Returns why the system clock is currently distrusted, or `None` if it is trusted.
@@ -227,10 +315,5 @@ impl Objects {
     /// Returns a reading of the hybrid logical clock that timestamps this store's writes.
     pub(crate) fn clock_reading(&self) -> Hlc {
         self.0.clock.present()
-    }
-
-    /// Sets the proxy for reading versions that have not been replicated here yet. Only the first call has an effect.
-    pub fn set_neighbour(&self, neighbour: Arc<dyn Neighbour>) {
-        let _ = self.0.neighbour.set(neighbour);
     }
 }

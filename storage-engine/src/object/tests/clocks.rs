@@ -3,7 +3,7 @@
 use super::*;
 use crate::clock::ManualClock;
 use crate::drive::memory::MemoryDrive;
-use crate::object::bucket::lock::{DefaultRetention, Period};
+use crate::object::metadata::bucket::lock::{DefaultRetention, Period};
 use crate::version::guard::{Retention, RetentionMode};
 use crate::version::{Hlc, Origin};
 use std::sync::Arc;

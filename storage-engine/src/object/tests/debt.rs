@@ -99,7 +99,7 @@ async fn a_replica_is_acked_by_the_rule_of_a_put() {
 #[tokio::test]
 async fn what_is_acked_without_every_drive_or_shard_is_counted() {
     let (set, objects) = store(Versioning::Enabled).await;
-    let count = || objects.0.metrics.snapshot().commits_below_target;
+    let count = || objects.metrics().snapshot().commits_below_target;
     let until = async |debts: u64| {
         let counted = async {
             while count() < debts {

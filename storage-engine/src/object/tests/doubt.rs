@@ -1,6 +1,6 @@
 //! Tests the writes that a crash leaves undecided, while the drives that could decide them are offline.
 use super::*;
-use crate::object::operation::put::marker;
+use crate::object::request::operation::put::marker;
 use crate::object::set::scan::Depth;
 use crate::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use crate::quorum::withdrawal::MARK;

@@ -1,6 +1,6 @@
 //! Tests of encrypted versions on every read and write path, and of lost, changed and added master keys.
 use super::*;
-use crate::object::bucket::state::DefaultEncryption;
+use crate::object::metadata::bucket::state::DefaultEncryption;
 use crate::seal::block::{PLAIN_BYTES, plain_bytes};
 use crate::seal::{CustomerKey, KeyError};
 use crate::version::{Encryption, VersionKind};

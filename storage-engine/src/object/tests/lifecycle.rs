@@ -3,9 +3,9 @@ use super::*;
 use crate::clock::ManualClock;
 use crate::drive::memory::MemoryDrive;
 use crate::lifecycle::Lifecycle;
-use crate::object::lifecycle::LifecyclePass;
-use crate::object::lifecycle::removal::Remover;
-use crate::object::lifecycle::walk::DueFinder;
+use crate::object::background::lifecycle::LifecyclePass;
+use crate::object::background::lifecycle::removal::Remover;
+use crate::object::background::lifecycle::walk::DueFinder;
 use crate::version::guard::GuardRefusal;
 use crate::version::{Hlc, Origin, Stamp, Tags};
 use std::sync::Arc;
@@ -328,7 +328,7 @@ async fn rules_that_were_kept_without_effect_wait_for_a_midnight() {
 
 #[tokio::test]
 async fn nothing_expires_in_a_migrating_bucket_before_its_cutover() {
-    use crate::object::migration::tests::{begin, end};
+    use crate::object::request::migration::tests::{begin, end};
     let (old, new) = (Dated::new("old", Versioning::Enabled).await, Dated::new("new", Versioning::Enabled).await);
     new.set_rules(&format!("{LOGS}{EXPIRE}")).await;
     begin(&new.objects, "bucket").await;

@@ -1,7 +1,7 @@
 //! Tests that retention and legal hold, set by S3 clients or other sites, block permanent deletes, and that the drives
 //! enforce them.
 use super::*;
-use crate::object::bucket::lock::{DefaultRetention, Period};
+use crate::object::metadata::bucket::lock::{DefaultRetention, Period};
 use crate::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use crate::version::guard::{GuardRefusal, Retention, RetentionMode};
 use crate::version::{Guards, Hlc, Origin, Purges, Stamp};

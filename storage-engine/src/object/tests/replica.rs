@@ -3,9 +3,9 @@
 use super::encryption::with_keys;
 use super::*;
 use crate::clock::{Clock, SystemClock};
-use crate::object::bucket::lock::{DefaultRetention, Period};
-use crate::object::bucket::state::DefaultEncryption;
-use crate::object::replica::pieces::PieceLayout;
+use crate::object::metadata::bucket::lock::{DefaultRetention, Period};
+use crate::object::metadata::bucket::state::DefaultEncryption;
+use crate::object::request::replica::pieces::PieceLayout;
 use crate::seal::CustomerKey;
 use crate::version::guard::{Retention, RetentionMode};
 use crate::version::{Encryption, Guards, Hlc, Origin, Stamp, Tags};
@@ -94,7 +94,7 @@ async fn a_replica_keeps_its_own_retention_and_a_marker_gets_none() {
     apply(&objects, &version, b"own").await;
     assert_eq!(record(&objects).await.version, version);
     let order = written_at("ams", 0, Versioning::Enabled, b"").await.birth.expect("it was written").order;
-    let marker = crate::object::operation::put::marker("k", order, None);
+    let marker = crate::object::request::operation::put::marker("k", order, None);
     objects.apply("bucket", marker.clone(), None, None).await.expect("W");
     assert_eq!(objects.stat("bucket", "k", marker.id).await.expect("R"), Some(marker));
 }

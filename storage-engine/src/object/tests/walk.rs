@@ -5,8 +5,8 @@
 //! restart. A seed reproduces each run.
 use crate::clock::{Clock, HlcClock};
 use crate::drive::{self, Drive, Logged, Lsn, ShardSink};
-use crate::object::operation::condition::conditions_hold;
-use crate::object::operation::put::marker;
+use crate::object::metadata::condition::conditions_hold;
+use crate::object::request::operation::put::marker;
 use crate::object::set::ErasureSet;
 use crate::object::set::ballot::{NewId, RecordDraft, Test};
 use crate::object::set::blob::BlobSet;

@@ -1,5 +1,5 @@
 //! The S3 operations that put, get and delete a lifecycle configuration, and the `x-amz-expiration` header.
-//! `object/lifecycle.rs` applies the rules.
+//! `object/background/lifecycle.rs` applies the rules.
 //!
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration; User Guide, "Lifecycle configuration elements".
 use crate::entropy;

@@ -130,7 +130,7 @@ impl KnownRules {
             policy,
             owner: roster.recreated.owner(&bucket),
             recreated: roster.recreated.clone(),
-            upstream: Upstream::of(objects, &bucket),
+            upstream: objects.upstream(&bucket),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {
                 // Removed controls leave an empty text.
                 Ownership::named(&name).unwrap_or(Ownership::Unsaid)

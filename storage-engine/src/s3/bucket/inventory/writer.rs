@@ -4,7 +4,7 @@ use super::row::{self, Column};
 use super::{ARN, Inventory, KIND};
 use crate::entropy;
 use crate::lifecycle::midnight_after;
-use crate::object::operation::list::PAGE_MAX;
+use crate::object::list::PAGE_MAX;
 use crate::object::{Error, ListMarker, ListQuery, NewObject, Objects};
 use crate::s3::RequestGate;
 use crate::s3::bucket::named;

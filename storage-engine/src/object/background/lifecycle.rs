@@ -1,0 +1,297 @@
+//! Applies bucket lifecycle rules: expires objects, deletes noncurrent versions, moves data to tiers and aborts
+//! incomplete uploads.
+//!
+//! [`Expirer`] runs in the background and throttles itself while clients are active. It scans each bucket that has
+//! rules once a day, and after the rules change. `walk` finds the versions that are due, `removal` deletes them if they
+//! are still due, `moves` transitions data to tiers, and `pass` saves the progress. `forecast` is a dry run, and
+//! computes the expiration date that clients see.
+//!
+//! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
+//! received it.
+mod forecast;
+mod moves;
+mod pass;
+pub(crate) mod removal;
+pub(crate) mod walk;
+
+pub(crate) use forecast::Lifecycles;
+pub use forecast::{Forecast, ForecastRow, LifecycleAnswer, LifecycleQuestion, LifecycleState};
+pub use pass::LifecyclePass;
+pub(crate) use pass::clean_passes;
+pub use walk::Place;
+
+use crate::lifecycle::{Due, Lifecycle};
+use crate::object::metadata::bucket::Buckets;
+use crate::object::metadata::feed::Feed;
+use crate::object::metadata::system::SystemObjects;
+use crate::object::metadata::tier::Tiers;
+use crate::object::pool::Sets;
+use crate::object::request::operation::Operations;
+use crate::object::request::writer::VersionWriter;
+use crate::object::{Bucket, DocumentKind, Error};
+use crate::version::Stamp;
+use crate::worker::{self, Worker};
+use futures::StreamExt;
+use removal::Remover;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use walk::DueFinder;
+
+const LOG_TARGET: &str = "storage_engine::object::lifecycle";
+
+/// How often the buckets are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The delay before changed rules are applied, so that an operator can review what they would remove.
+const SETTLE_MILLIS: u64 = 5 * 60_000;
+/// When what had to wait is looked at again.
+const AGAIN_MILLIS: u64 = 3_600_000;
+/// How long one bucket is worked on before the next one has its turn.
+const TURN: Duration = Duration::from_secs(60);
+/// How often it is kept how far a pass is. A restart repeats at most this much.
+const KEEP_EVERY: Duration = Duration::from_secs(20);
+/// Versions removed at the same time while nobody else uses the store, so that the drives write them together.
+const AT_ONCE: usize = 32;
+/// The number of versions removed concurrently while clients are active. A steady trickle affects clients less than
+/// occasional bursts.
+const BESIDE_CLIENTS: usize = 4;
+/// Versions removed one after the other before clients are looked for.
+const ROUNDS: usize = 16;
+
+/// The background task that applies the lifecycle rules of all buckets in a store.
+pub struct Expirer {
+    sets: Arc<Sets>,
+    system: Arc<SystemObjects>,
+    buckets: Arc<Buckets>,
+    feed: Arc<Feed>,
+    tiers: Arc<Tiers>,
+    writer: Arc<VersionWriter>,
+    operations: Arc<Operations>,
+    /// How far each bucket is, by name, as this process knows it. It alone writes that.
+    passes: Mutex<BTreeMap<String, LifecyclePass>>,
+}
+
+/// A bucket's lifecycle rules, with the time and origin of their last change.
+struct SetRules {
+    rules: Lifecycle,
+    stamp: Stamp,
+}
+
+impl SetRules {
+    /// Reads a bucket's lifecycle rules, or returns `None` if it has none.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], or [`Error::Corrupt`] if the rules cannot be parsed, in which case none is applied.
+    async fn read(buckets: &Buckets, tiers: &Tiers, bucket: &Bucket) -> Result<Option<SetRules>, Error> {
+        let document = buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
+        let Some((text, stamp)) = document.and_then(|document| Some((document.text?, document.stamp))) else {
+            return Ok(None);
+        };
+        let mut rules = Lifecycle::parse(&text).map_err(Error::Corrupt)?;
+        // Rules from another site may name tiers that only that site has.
+        rules.retain_classes(|class| tiers.has(class));
+        Ok(Some(SetRules { rules, stamp }))
+    }
+}
+
+impl Expirer {
+    pub(crate) fn over(
+        sets: Arc<Sets>,
+        system: Arc<SystemObjects>,
+        buckets: Arc<Buckets>,
+        feed: Arc<Feed>,
+        tiers: Arc<Tiers>,
+        writer: Arc<VersionWriter>,
+        operations: Arc<Operations>,
+    ) -> Self {
+        Expirer { sets, system, buckets, feed, tiers, writer, operations, passes: Mutex::default() }
+    }
+
+    /// Applies lifecycle rules until `stop` is cancelled. The future may be dropped at any time.
+    pub async fn run(&self, stop: &CancellationToken) {
+        let work = async {
+            let worker = Worker::start("lifecycle");
+            loop {
+                let is_busy =
+                    worker.try_pass("Lifecycle processing failed and will be retried.", self.take_turns(TURN)).await;
+                if is_busy != Some(true) {
+                    sleep(LOOK_EVERY).await;
+                }
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    /// Runs the lifecycle scan of each bucket that has work due, and spends about the duration `turn` on each bucket.
+    /// Returns whether any scan is unfinished.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]: the buckets cannot be listed.
+    pub async fn take_turns(&self, turn: Duration) -> Result<bool, Error> {
+        // By a clock that is wrong everything may look old.
+        if let Some(doubt) = self.sets.clock.doubt() {
+            worker::postpone(doubt);
+            return Ok(false);
+        }
+        let mut is_busy = false;
+        for bucket in self.buckets.buckets_that_may_have(DocumentKind::Lifecycle).await? {
+            match self.tend(&bucket, turn).await {
+                Ok(is_left) => is_busy |= is_left,
+                Err(err) => worker::fail(
+                    "Lifecycle processing of a bucket failed and will be retried.",
+                    format_args!("bucket {}: {err}", bucket.name),
+                ),
+            }
+        }
+        Ok(is_busy)
+    }
+
+    /// Starts a scan of the bucket if one is due, or resumes the current one. Returns whether the scan is unfinished.
+    async fn tend(&self, bucket: &Bucket, turn: Duration) -> Result<bool, Error> {
+        // The old store applies the rules until the cutover.
+        if bucket.is_migrating() {
+            return Ok(false);
+        }
+        let Some(set) = SetRules::read(&self.buckets, &self.tiers, bucket).await? else { return Ok(false) };
+        let held = self.passes.lock().unwrap_or_else(PoisonError::into_inner).get(&bucket.name).cloned();
+        let mut held = match held.filter(|pass| pass.bucket == Some(bucket.id)) {
+            Some(held) => held,
+            None => LifecyclePass::read(&self.system, bucket.id).await?,
+        };
+        let now = self.sets.clock.now_millis();
+        if held.notes(bucket.id, &set.stamp, now) {
+            held.save(&self.system).await?;
+            self.remember(&bucket.name, held);
+            return Ok(false);
+        }
+        let mut pass = match held.begins_at() {
+            None => held,
+            Some(at) if at <= now => LifecyclePass::begin(bucket.id, &set.stamp, now),
+            Some(_) => return Ok(false),
+        };
+        let worked = self.go_on(bucket, &set, &mut pass, turn).await;
+        let is_left = pass.ended_millis.is_none();
+        pass.save(&self.system).await?;
+        self.remember(&bucket.name, pass);
+        worked.map(|()| is_left)
+    }
+
+    fn remember(&self, bucket: &str, pass: LifecyclePass) {
+        self.passes.lock().unwrap_or_else(PoisonError::into_inner).insert(bucket.to_owned(), pass);
+    }
+
+    async fn go_on(
+        &self,
+        bucket: &Bucket,
+        set: &SetRules,
+        pass: &mut LifecyclePass,
+        turn: Duration,
+    ) -> Result<(), Error> {
+        let (begun, mut kept, mut at_once) = (Instant::now(), Instant::now(), BESIDE_CLIENTS);
+        if pass.place.is_none() {
+            self.abort_uploads(bucket, &set.rules, pass).await?;
+        }
+        loop {
+            worker::progress(format_args!("bucket {}: {} keys scanned", bucket.name, pass.keys));
+            let (place, until) = (pass.place.as_ref(), pass.begun_millis);
+            let page = DueFinder { sets: &self.sets, tiers: &self.tiers }
+                .due_page(bucket.id, &set.rules, place, until, &mut |_| {})
+                .await?;
+            if !self.move_all(bucket, &page.moves, begun + turn, pass).await? {
+                return Ok(());
+            }
+            let mut due = page.due.as_slice();
+            while !due.is_empty() {
+                let (batch, later) = due.split_at(due.len().min(at_once * ROUNDS));
+                let started = Instant::now();
+                if !self.carry_out(bucket, set, batch, at_once, pass).await? {
+                    return Ok(());
+                }
+                at_once = if self.has_clients(started.elapsed()).await { BESIDE_CLIENTS } else { AT_ONCE };
+                due = later;
+            }
+            pass.keys += page.keys;
+            pass.postponed += u64::from(page.is_cut);
+            match page.next {
+                Some(next) => pass.place = Some(next),
+                None => {
+                    pass.end(self.sets.clock.now_millis());
+                    return Ok(());
+                }
+            }
+            if kept.elapsed() >= KEEP_EVERY {
+                pass.save(&self.system).await?;
+                kept = Instant::now();
+            }
+            if begun.elapsed() >= turn {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Removes these versions, `at_once` of them at the same time. `false`: the rules were changed or taken away, and nothing
+    /// was removed.
+    async fn carry_out(
+        &self,
+        bucket: &Bucket,
+        set: &SetRules,
+        due: &[Due],
+        at_once: usize,
+        pass: &mut LifecyclePass,
+    ) -> Result<bool, Error> {
+        if SetRules::read(&self.buckets, &self.tiers, bucket).await?.is_none_or(|now| now.stamp != set.stamp) {
+            return Ok(false);
+        }
+        let floors = self.feed.floors(bucket.id).await?;
+        let remover = Remover { sets: &self.sets, writer: &self.writer, feed: &self.feed, origin: &self.system.origin };
+        let remove = |due| remover.remove(bucket, &set.rules, &floors, due);
+        let removals: Vec<_> = due.iter().map(remove).collect();
+        let mut removals = futures::stream::iter(removals).buffer_unordered(at_once);
+        while let Some((due, removed)) = removals.next().await {
+            removed.name().into_iter().for_each(|name| self.sets.metrics.removed_by_lifecycle(name));
+            pass.count(due, &removed);
+        }
+        Ok(true)
+    }
+
+    async fn abort_uploads(&self, bucket: &Bucket, rules: &Lifecycle, pass: &mut LifecyclePass) -> Result<(), Error> {
+        if rules.rules.iter().all(|rule| rule.aborts_after_days.is_none()) {
+            return Ok(());
+        }
+        let uploads = match self.operations.uploads(&bucket.name, "").await {
+            // One that this program cannot read keeps none of the objects.
+            Err(Error::Corrupt(why)) => {
+                tracing::warn!(target: LOG_TARGET, bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
+                worker::fail_quietly(format_args!("cannot list the uploads of bucket {}: {why}", bucket.name));
+                pass.postponed += 1;
+                return Ok(());
+            }
+            uploads => uploads?,
+        };
+        for upload in uploads {
+            let end = rules.upload_end(&upload.key, upload.initiated_millis);
+            if end.is_none_or(|(at, _)| at.millis() > pass.begun_millis) {
+                continue;
+            }
+            match self.operations.abort_upload(&bucket.name, &upload.key, &upload.id).await {
+                Ok(()) => {
+                    self.sets.metrics.removed_by_lifecycle("upload");
+                    pass.uploads += 1;
+                }
+                Err(Error::NoSuchUpload) => {}
+                Err(err) => return Err(err),
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the drives alone for a moment, and sees whether clients use them.
+    async fn has_clients(&self, worked: Duration) -> bool {
+        let requests = || self.sets.requests();
+        let before = requests();
+        sleep(worked / 10).await;
+        requests() != before
+    }
+}

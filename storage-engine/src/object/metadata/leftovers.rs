@@ -1,0 +1,29 @@
+//! [`Leftovers`]: the queue through which requests pass finished uploads and transfers to the garbage collector.
+use super::upload::Upload;
+use crate::record::BucketId;
+use crate::version::VersionId;
+use std::sync::{Mutex, PoisonError};
+
+/// System objects that are no longer needed and are waiting for garbage collection.
+#[derive(Debug)]
+pub(crate) enum Leftover {
+    /// The system objects of a finished multipart upload. The value is the key of the system object that describes the
+    /// upload.
+    Upload(String),
+    /// The transfer chunks of a version that has been committed.
+    Pieces(BucketId, VersionId),
+}
+
+/// The queue through which requests pass their leftovers to the garbage collector.
+#[derive(Default)]
+pub(crate) struct Leftovers(Mutex<Vec<Leftover>>);
+
+impl Leftovers {
+    pub(crate) fn push(&self, leftover: Leftover) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(leftover);
+    }
+
+    pub(crate) fn take(&self) -> Vec<Leftover> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

@@ -1,0 +1,42 @@
+//! [`LastErrors`]: the last error of each tier or inventory report that is currently failing, for the store's health report.
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const LOG_TARGET: &str = "storage_engine::object::problems::last_errors";
+
+/// The last error message of each failing tier or inventory report, by name.
+#[derive(Default)]
+pub(crate) struct LastErrors(Mutex<BTreeMap<String, String>>);
+
+impl LastErrors {
+    /// Records a task's error, or its success for `None`. It logs when a task starts or stops failing.
+    pub(crate) fn note(&self, name: &str, why: Option<String>) {
+        let before = match &why {
+            Some(why) => self.lock().insert(name.to_owned(), why.clone()),
+            None => self.lock().remove(name),
+        };
+        match (before, why) {
+            (None, Some(why)) => {
+                tracing::warn!(target: LOG_TARGET, name, why, "A background task failed and will be retried.")
+            }
+            (Some(_), None) => tracing::info!(target: LOG_TARGET, name, "A background task has recovered."),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.lock().contains_key(name)
+    }
+
+    pub(crate) fn retain(&self, stays: impl Fn(&str) -> bool) {
+        self.lock().retain(|name, _| stays(name));
+    }
+
+    pub(crate) fn sentences(&self) -> Vec<String> {
+        self.lock().values().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
