@@ -61,13 +61,14 @@ pub use transaction::{KeyChange, Transaction};
 use crate::config::{self, SECRET_BYTES_MIN, Settings};
 use crate::entropy;
 use crate::object::{Error, Objects};
+use crate::sync::{Mutex, RwLock};
 use crate::version::Hlc;
 use issuer::IssuerKeys;
 use recreated::Moment;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use stored::Stored;
 use table::{Draft, Table};
 
@@ -159,14 +160,14 @@ impl Accounts {
 
     /// Creates the accounts for the object layer of one term, with the configuration that these have now.
     pub(crate) fn for_term(&self, objects: Objects) -> Accounts {
-        let accounts = Accounts::new(objects, self.parts().declared.clone());
-        accounts.parts().declared_at = self.parts().declared_at;
+        let accounts = Accounts::new(objects, self.parts.lock().declared.clone());
+        accounts.parts.lock().declared_at = self.parts.lock().declared_at;
         Accounts { place: self.place.clone(), read_url: self.read_url.clone(), ..accounts }
     }
 
     /// Returns a digest of the configured users, keys, groups and policies, by which the nodes of a store compare them.
     pub fn configuration_digest(&self) -> String {
-        let Declaration { mut users, groups, policies, secrets, .. } = self.parts().declared.clone();
+        let Declaration { mut users, groups, policies, secrets, .. } = self.parts.lock().declared.clone();
         users.iter_mut().flat_map(|user| &mut user.keys).for_each(|key| key.secret_key_file.clear());
         history::digest(&[&serde_json::json!([users, groups, policies, secrets]).to_string()])
     }
@@ -188,7 +189,7 @@ impl Accounts {
 
     /// Returns the current snapshot of all accounts.
     pub fn now(&self) -> Arc<Roster> {
-        self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.now.read().clone()
     }
 
     /// Replaces the accounts that come from the configuration file. Returns whether they changed.
@@ -196,7 +197,7 @@ impl Accounts {
     /// # Errors
     /// A message if the new accounts are invalid. The previous ones stay active.
     pub fn declare(&self, declared: Declaration) -> Result<bool, String> {
-        let mut parts = self.parts();
+        let mut parts = self.parts.lock();
         if parts.declared == declared {
             return Ok(false);
         }
@@ -236,28 +237,23 @@ impl Accounts {
 
     /// Returns the configured and the managed accounts of one moment.
     fn snapshot(&self) -> (Declaration, Table) {
-        let parts = self.parts();
+        let parts = self.parts.lock();
         (parts.declared.clone(), parts.active.table.clone())
     }
 
     /// Keeps why the configuration was not taken. Returns what was kept before.
     fn refuse(&self, why: Option<String>) -> Option<String> {
-        let before = std::mem::replace(&mut self.parts().refused, why);
+        let before = std::mem::replace(&mut self.parts.lock().refused, why);
         self.show_trouble();
         before
     }
 
     /// Reports the account problems that an operator must fix in the store's health.
     fn show_trouble(&self) {
-        let refused = self.parts().refused.clone();
+        let refused = self.parts.lock().refused.clone();
         let misfits = self.now().misfits.clone();
         let all: Vec<String> = refused.into_iter().chain(misfits).chain(self.sharing.problems()).collect();
         self.objects.set_accounts_trouble((!all.is_empty()).then(|| all.join("; ")));
-    }
-
-    fn parts(&self) -> MutexGuard<'_, Parts> {
-        // Nothing panics while the lock is held, and every state is valid.
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,6 +9,7 @@ mod server;
 
 pub use server::ServerCertificate;
 
+use crate::sync::RwLock;
 use crate::worker::Worker;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -19,7 +20,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version::TLS13};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
@@ -154,31 +155,31 @@ impl Identity {
     /// # Errors
     /// Any [`Error`] from reloading the files. The new bundles then take effect with the next successful reload.
     pub async fn trust(&self, others: Vec<CaBundle>) -> Result<bool, Error> {
-        *self.others.write().unwrap_or_else(PoisonError::into_inner) = others;
+        *self.others.write() = others;
         self.reload().await
     }
 
     /// Returns the current TLS configurations, for new connections.
     pub fn configs(&self) -> Configs {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).configs.clone()
+        self.current.read().configs.clone()
     }
 
     /// Returns the start and end of this process's certificate's validity, in Unix milliseconds. `None` if the
     /// certificate has no usable URI.
     pub fn valid_millis(&self) -> Option<(u64, u64)> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         current.subject.as_ref().map(|subject| (subject.not_before_millis, subject.not_after_millis))
     }
 
     /// Returns the start and end of the trusted CAs' validity, in Unix milliseconds. Within a bundle, the CA that
     /// expires last counts, because the others are being rotated out. Across bundles, the earliest expiry counts.
     pub fn authorities_valid_millis(&self) -> Option<(u64, u64)> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).authorities
+        self.current.read().authorities
     }
 
     /// Returns the URI in this process's certificate, or `None` if it has no usable URI.
     pub fn uri(&self) -> Option<String> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).subject.as_ref().map(|subject| subject.uri.clone())
+        self.current.read().subject.as_ref().map(|subject| subject.uri.clone())
     }
 
     /// Reloads the files and returns whether they changed. Open connections are not affected.
@@ -187,14 +188,14 @@ impl Identity {
     /// Any [`Error`]; the current identity stays in use.
     pub async fn reload(&self) -> Result<bool, Error> {
         let _turn = self.reading.lock().await;
-        let others = self.others.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let known = self.current.read().unwrap_or_else(PoisonError::into_inner).bytes.others.clone();
+        let others = self.others.read().clone();
+        let known = self.current.read().bytes.others.clone();
         let bytes = FileBytes::read(&self.files, &others, Some(known)).await?;
-        if self.current.read().unwrap_or_else(PoisonError::into_inner).bytes == bytes {
+        if self.current.read().bytes == bytes {
             return Ok(false);
         }
         let current = LoadedIdentity::of(&self.files, bytes)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
+        *self.current.write() = current;
         Ok(true)
     }
 

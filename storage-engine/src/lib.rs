@@ -21,6 +21,8 @@ pub mod feed;
 
 pub use storage_drive as drive;
 pub use storage_drive::entropy;
+#[doc(hidden)]
+pub use storage_drive::sync;
 pub use storage_model::{erasure, quorum, record, version, wire};
 
 pub mod access;

@@ -5,9 +5,10 @@ pub mod memory;
 
 pub use crate::drive::histogram::{Distribution, FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};
 
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 /// Receives the duration and trace ID of each request. The embedding process exports them.
@@ -70,10 +71,10 @@ impl Reasons {
         Reasons(Mutex::new(all.iter().map(|reason| (*reason, 0)).collect()))
     }
     fn count(&self, reason: &'static str) {
-        *self.0.lock().expect("no thread panics while it holds this lock").entry(reason).or_default() += 1;
+        *self.0.lock().entry(reason).or_default() += 1;
     }
     fn read(&self) -> BTreeMap<&'static str, u64> {
-        self.0.lock().expect("no thread panics while it holds this lock").clone()
+        self.0.lock().clone()
     }
 }
 
@@ -166,7 +167,7 @@ impl Metrics {
     /// Counts a completed request. `took` is its duration, or `None` if the duration does not reflect the store's
     /// performance.
     pub fn request(&self, operation: &str, status: u16, took: Option<Duration>, trace_id: Option<&str>) {
-        let mut requests = self.requests.lock().expect("no thread panics while it holds this lock");
+        let mut requests = self.requests.lock();
         if !requests.contains_key(operation) {
             requests.insert(operation.to_owned(), BTreeMap::new());
         }
@@ -222,7 +223,7 @@ impl Metrics {
         self.count_event(receiver, |counts| counts.refuses = refuses);
     }
     fn count_event(&self, receiver: &str, count: impl FnOnce(&mut EventCounts)) {
-        let mut events = self.events.lock().expect("no thread panics while it holds this lock");
+        let mut events = self.events.lock();
         count(events.entry(receiver.to_owned()).or_default());
     }
     /// Counts a write that was acknowledged but is incomplete on some drive.
@@ -235,7 +236,7 @@ impl Metrics {
     }
     /// Returns the current values of all counters.
     pub fn snapshot(&self) -> MetricsSnapshot {
-        let requests = self.requests.lock().expect("no thread panics while it holds this lock");
+        let requests = self.requests.lock();
         MetricsSnapshot {
             requests: requests.clone(),
             reads_without_quorum: self.reads_without_quorum.load(Ordering::Relaxed),
@@ -245,7 +246,7 @@ impl Metrics {
             callers_refused: self.callers_refused.read(),
             logins_failed: self.logins_failed.read(),
             removed_by_lifecycle: self.removed_by_lifecycle.read(),
-            events: self.events.lock().expect("no thread panics while it holds this lock").clone(),
+            events: self.events.lock().clone(),
             purges_voided: self.purges_voided.load(Ordering::Relaxed),
             pieces_mended: self.pieces_mended.load(Ordering::Relaxed),
             shards_lost: self.shards_lost.load(Ordering::Relaxed),
@@ -265,7 +266,7 @@ mod tests {
 
     impl Times for RecordedTimes {
         fn took(&self, operation: &str, seconds: f64, trace_id: Option<&str>) {
-            self.0.lock().unwrap().push((operation.to_owned(), seconds, trace_id.map(str::to_owned)));
+            self.0.lock().push((operation.to_owned(), seconds, trace_id.map(str::to_owned)));
         }
     }
 
@@ -280,7 +281,7 @@ mod tests {
         let seen = metrics.snapshot();
         let (get, changes) = (&seen.requests["GetObject"], &seen.requests["Changes"]);
         assert_eq!((get[&200], get[&503], changes[&200]), (1, 1, 1));
-        let times = times.lock().unwrap().clone();
+        let times = times.lock().clone();
         assert_eq!(times, [("GetObject".to_owned(), 31.0, Some("a trace".to_owned()))], "a wait is no slow request");
         assert_eq!(seen.callers_refused.len(), CALLER_REFUSALS.len(), "they are there before they happen");
     }

@@ -64,7 +64,7 @@ pub use request::read::neighbour::{Neighbour, RemoteVersion};
 pub use request::replica::apply::Applied;
 pub use request::replica::pieces::PieceLayout;
 pub use request::{coordination, direct, migration};
-pub(crate) use request::{operation, read::list};
+pub(crate) use request::{long_poll, operation, read::list};
 pub(crate) use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 
 /// Pools: groups of erasure sets that can be added to a store, and drained, while it runs.

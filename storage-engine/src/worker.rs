@@ -20,10 +20,11 @@ mod tests;
 pub use state::{WorkerError, WorkerState, WorkerStatus};
 
 use crate::clock::{Clock, SystemClock};
+use crate::sync::Mutex;
 use state::{End, Record, WARNING_INTERVAL};
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 tokio::task_local! {
@@ -58,7 +59,7 @@ impl Workers {
     pub fn list(&self) -> Vec<WorkerStatus> {
         let now = Instant::now();
         let mut all: Vec<_> =
-            lock(&self.entries).values().map(|entry| entry.record().status(&entry.name, now)).collect();
+            self.entries.lock().values().map(|entry| entry.record.lock().status(&entry.name, now)).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
@@ -88,7 +89,7 @@ impl Worker {
     pub fn start(name: impl Into<String>) -> Worker {
         let registry = Workers::current();
         let entry = Arc::new(Entry { name: name.into(), clock: registry.clock.clone(), record: Mutex::default() });
-        let mut entries = lock(&registry.entries);
+        let mut entries = registry.entries.lock();
         let number = entries.last_key_value().map_or(0, |(last, _)| last + 1);
         entries.insert(number, entry.clone());
         drop(entries);
@@ -141,7 +142,7 @@ impl Worker {
 
     /// Ends a worker whose task is complete, so that it is listed as done instead of stopped.
     pub fn finish(self) {
-        self.entry.record().end(End::Done);
+        self.entry.record.lock().end(End::Done);
     }
 }
 
@@ -155,9 +156,9 @@ impl Drop for Worker {
         if std::thread::panicking() {
             self.entry.fail(None, &"the worker's task panicked");
         } else if self.is_temporary || DISMISSED.try_with(|()| ()).is_ok() {
-            lock(&self.registry.entries).remove(&self.number);
+            self.registry.entries.lock().remove(&self.number);
         }
-        self.entry.record().end(End::Stopped);
+        self.entry.record.lock().end(End::Stopped);
     }
 }
 
@@ -178,7 +179,7 @@ pub fn fail(warning: &'static str, error: impl Display) {
 fn is_due_outside_pass(warning: &'static str, now: Instant) -> bool {
     /// When each warning was last logged. The keys are string literals, so their number is bounded.
     static WARNED_AT: Mutex<BTreeMap<&str, Instant>> = Mutex::new(BTreeMap::new());
-    let mut warned_at = lock(&WARNED_AT);
+    let mut warned_at = WARNED_AT.lock();
     let is_due = warned_at.get(warning).is_none_or(|at| now.duration_since(*at) >= WARNING_INTERVAL);
     if is_due {
         warned_at.insert(warning, now);
@@ -194,13 +195,13 @@ pub fn fail_quietly(error: impl Display) {
 /// Records that the current pass cannot do its work yet, for a `reason` that is not an error of this worker. The pass does not
 /// count as a success.
 pub fn postpone(reason: impl Display) {
-    _ = CURRENT.try_with(|entry| entry.record().postpone(reason.to_string(), Instant::now()));
+    _ = CURRENT.try_with(|entry| entry.record.lock().postpone(reason.to_string(), Instant::now()));
 }
 
 /// Describes how far the current pass is. The text is shown until the next pass ends or replaces it. A long
 /// pass should call it regularly, because it is listed as stalled while the text does not change.
 pub fn progress(text: impl Display) {
-    _ = CURRENT.try_with(|entry| entry.record().set_progress(text.to_string(), Instant::now()));
+    _ = CURRENT.try_with(|entry| entry.record.lock().set_progress(text.to_string(), Instant::now()));
 }
 
 /// One worker in a registry.
@@ -211,15 +212,11 @@ struct Entry {
 }
 
 impl Entry {
-    fn record(&self) -> MutexGuard<'_, Record> {
-        lock(&self.record)
-    }
-
     fn fail(&self, warning: Option<&str>, error: &dyn Display) {
         let error = error.to_string();
-        self.record().fail(&error, self.clock.now_millis());
+        self.record.lock().fail(&error, self.clock.now_millis());
         let Some(warning) = warning else { return };
-        if self.record().should_warn(&error, Instant::now()) {
+        if self.record.lock().should_warn(&error, Instant::now()) {
             tracing::warn!(worker = self.name, error, "{warning}");
         } else {
             tracing::debug!(worker = self.name, error, "{warning}");
@@ -232,12 +229,12 @@ struct Pass<'a>(&'a Entry);
 
 impl<'a> Pass<'a> {
     fn begin(entry: &'a Entry) -> Self {
-        entry.record().begin_pass(Instant::now());
+        entry.record.lock().begin_pass(Instant::now());
         Pass(entry)
     }
 
     fn complete(self) {
-        let has_recovered = self.0.record().complete_pass(self.0.clock.now_millis());
+        let has_recovered = self.0.record.lock().complete_pass(self.0.clock.now_millis());
         if has_recovered {
             tracing::info!(worker = self.0.name, "A background worker has recovered.");
         }
@@ -246,10 +243,6 @@ impl<'a> Pass<'a> {
 
 impl Drop for Pass<'_> {
     fn drop(&mut self) {
-        self.0.record().abandon_pass();
+        self.0.record.lock().abandon_pass();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -34,13 +34,7 @@ pub use node::{ClusterHandle, ClusterNode, StartError};
 pub use primary::HANDOVER_WAIT_MAX;
 pub use report::NotReady;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_util::task::AbortOnDropHandle;
-
-/// Locks a mutex. Every state behind one of this crate's locks is valid, even after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Starts a task that ends when its handle is dropped.
 fn spawn(work: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {

@@ -1,16 +1,16 @@
 //! [`Leader`]: runs a term as the primary whenever this node leads the Raft group, and hands it over on request.
 pub mod uploads;
 
+use crate::NodeSet;
 use crate::drives::{ClusterDrives, Fence, TakeoverError, pool_terms};
 use crate::hosts::Hosts;
 use crate::layout::position_of;
 use crate::shared::Shared;
 use crate::state::pools::{self, PoolStage, PoolStages, Unconfigured};
 use crate::state::{ClusterMap, GroupId, Nodes, Primacy, Stage, links};
-use crate::{NodeSet, lock};
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_consensus::Consensus;
 use storage_engine::drive::interface::DriveMirror;
@@ -20,6 +20,7 @@ use storage_engine::node::{Standby, TermStore};
 use storage_engine::object::Completeness;
 use storage_engine::object::cluster::ClusterView;
 use storage_engine::object::pools::{PoolId, PoolState};
+use storage_engine::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -76,7 +77,7 @@ impl Primary {
     pub fn primacy(&self) -> Primacy {
         let is_unchecked = self.store.objects().completeness() == Some(Completeness::Unchecked);
         let in_sync = self.drives.iter().flat_map(ClusterDrives::in_sync).collect();
-        let (formatting, drained) = (lock(&self.formatting).clone(), lock(&self.drained).clone());
+        let (formatting, drained) = (self.formatting.lock().clone(), self.drained.lock().clone());
         let mut unwritable = BTreeMap::new();
         for (set, drives) in self.sets.iter().zip(&self.drives) {
             let slots = drives.term.slots.iter();
@@ -160,7 +161,7 @@ impl Leader {
             {
                 (problem, pause) = (Some(error.to_string()), RETRY_PAUSE);
             }
-            let has_yielded = lock(&self.yielded_at).is_some_and(|at| at.elapsed() < YIELD_REMEMBERED);
+            let has_yielded = self.yielded_at.lock().is_some_and(|at| at.elapsed() < YIELD_REMEMBERED);
             self.shared.update(|state| (state.takeover_problem, state.has_yielded) = (problem, has_yielded));
             stop.run_until_cancelled(sleep(pause)).await;
         }
@@ -222,7 +223,7 @@ impl Leader {
         match end {
             End::MovedTo(node) => self.transfer(node).await,
             End::Converted => finish_conversion(&primary, map).await?,
-            End::PoolChanges(pool, stage) => lock(&self.decided).advance(pool, stage),
+            End::PoolChanges(pool, stage) => self.decided.lock().advance(pool, stage),
             End::Deposed | End::StaleCaches | End::Stopping => {}
         }
         Ok(())
@@ -234,7 +235,7 @@ impl Leader {
         let nodes = self.shared.nodes();
         let known = committed.into_iter().chain(nodes.latest_group().map(|group| group.map));
         let mut map = known.reduce(ClusterMap::later).ok_or(TermError::Formatting)?;
-        map.pools.merge(&lock(&self.decided));
+        map.pools.merge(&self.decided.lock());
         if map.pools.of(self.shared.pool().id) != Some(PoolStage::Attached) {
             self.move_elections(&consensus, &nodes, map).await?;
             return Err(TermError::MovingElections);
@@ -319,9 +320,9 @@ impl Leader {
                 return End::PoolChanges(pool, PoolStage::Removed);
             }
             let stored = objects.load_pools().await;
-            *lock(&primary.drained) = stored.as_ref().map(drained_among).unwrap_or_default();
+            *primary.drained.lock() = stored.as_ref().map(drained_among).unwrap_or_default();
             let plan = stored.map(|stored| pools::plan(&self.shared.nodes(), &map.pools, &stored)).unwrap_or_default();
-            *lock(&primary.formatting) = plan.format;
+            *primary.formatting.lock() = plan.format;
             match plan.change {
                 Some((pool, stage)) if primary.uploads.try_end(POOLS_WAIT_MAX) => return End::PoolChanges(pool, stage),
                 None if is_waiting => primary.uploads.resume(),
@@ -356,7 +357,7 @@ impl Leader {
             match links::better_primary(&nodes) {
                 Some(node) if best_connected_at.elapsed() > WORSE_LINKS_MAX => {
                     tracing::warn!(node = self.shared.name(node), "Handing over to a node with better network links.");
-                    *lock(&self.yielded_at) = Some(Instant::now());
+                    *self.yielded_at.lock() = Some(Instant::now());
                     return End::MovedTo(node);
                 }
                 Some(_) => {}

@@ -1,11 +1,11 @@
 //! [`Shared`]: the settings and the state that the control thread and the request tasks of a node both use.
 use crate::net::{self, Agreement, Hello, LinkQuality, NodeTls, PoolCommand, Protocols, Purpose, Resolver, Socket};
 use crate::state::{GroupId, NodeState, Nodes, Peer, key_id};
-use crate::{Member, NodePool, Topology, lock, report};
+use crate::{Member, NodePool, Topology, report};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use storage_consensus::Consensus;
 use storage_engine::clock::Clock;
 use storage_engine::object::Objects;
@@ -13,6 +13,7 @@ use storage_engine::object::cluster::{ClusterReport, ClusterView};
 use storage_engine::object::locations::Locations;
 use storage_engine::object::pools::PoolId;
 use storage_engine::release;
+use storage_engine::sync::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// Applies a command to the node's configuration file, and returns the pools that the file has afterwards. It may block.
@@ -149,7 +150,7 @@ impl ClusterView for Shared {
 
     fn locations(&self) -> Locations {
         let nodes = self.nodes();
-        let mut states = lock(&self.last_seen).clone();
+        let mut states = self.last_seen.lock().clone();
         states.insert(self.node, nodes.own().clone());
         report::locations(&nodes, &states)
     }

@@ -1,6 +1,7 @@
 //! [`BucketCounts`]: the number of versions and their total size for each bucket on one drive.
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use storage_model::record::BucketId;
 
 /// A number of versions and their total size. Delete markers and permanently deleted versions are not counted.
@@ -27,14 +28,10 @@ impl BucketCounts {
         BucketCounts(Arc::new(Mutex::new(Counts { buckets, news: BTreeSet::new() })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds `more` to a bucket's version count and total size.
     pub fn add(&self, bucket: BucketId, more: Count) {
         if more != Count::default() {
-            let mut counts = self.lock();
+            let mut counts = self.0.lock();
             let count = counts.buckets.entry(bucket).or_default();
             *count = Count { versions: count.versions + more.versions, bytes: count.bytes + more.bytes };
             counts.news.insert(bucket);
@@ -43,18 +40,18 @@ impl BucketCounts {
 
     /// Returns the number and total size of a bucket's versions.
     pub fn of(&self, bucket: BucketId) -> Count {
-        self.lock().buckets.get(&bucket).copied().unwrap_or_default()
+        self.0.lock().buckets.get(&bucket).copied().unwrap_or_default()
     }
 
     /// Returns the counts of all buckets that have versions.
     pub fn all(&self) -> Vec<(BucketId, Count)> {
-        self.lock().buckets.iter().map(|(bucket, count)| (*bucket, *count)).collect()
+        self.0.lock().buckets.iter().map(|(bucket, count)| (*bucket, *count)).collect()
     }
 
     /// Returns the bucket usage counts that changed since the last call. A count of `None` means that the bucket is now
     /// empty.
     pub fn news(&self) -> Vec<(BucketId, Option<Count>)> {
-        let mut counts = self.lock();
+        let mut counts = self.0.lock();
         let changed = std::mem::take(&mut counts.news);
         let current = |id| {
             let count = counts.buckets.get(&id).copied().filter(|count| *count != Count::default());

@@ -10,9 +10,9 @@ mod watched;
 pub use watched::WatchedDrive;
 
 use crate::interface::RequestError;
+use crate::sync::Mutex;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::BucketId;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
@@ -109,7 +109,7 @@ impl Monitor {
 
     /// Sets how the drive responds. If it is hung, its waiting requests fail by the next tick.
     pub fn set(&self, responsiveness: Responsiveness) {
-        let mut current = self.responsiveness();
+        let mut current = self.responsiveness.lock();
         self.is_hung.store(responsiveness.hung.is_some(), Ordering::Release);
         self.is_avoided.store(responsiveness.is_avoided, Ordering::Relaxed);
         *current = responsiveness;
@@ -125,10 +125,6 @@ impl Monitor {
         self.is_closing.load(Ordering::Relaxed)
     }
 
-    fn responsiveness(&self) -> MutexGuard<'_, Responsiveness> {
-        self.responsiveness.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn unreachable(&self, why: &str) -> RequestError {
         RequestError::Unreachable { slot: self.slot, why: why.to_owned() }
     }
@@ -137,7 +133,7 @@ impl Monitor {
         if !self.is_hung() {
             return Ok(());
         }
-        self.responsiveness().hung.as_ref().map_or(Ok(()), |why| Err(self.unreachable(why)))
+        self.responsiveness.lock().hung.as_ref().map_or(Ok(()), |why| Err(self.unreachable(why)))
     }
 
     /// Reserves memory for a write with `bytes` of shards. Only the writes to an avoided drive are counted.

@@ -6,6 +6,7 @@
 mod direct;
 
 use super::descriptors;
+use crate::sync::Mutex;
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
@@ -15,7 +16,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use storage_model::erasure::block::PAGE_BYTES;
 
 /// The alignment of direct I/O, in the file and in memory. It is the largest sector size of common disks.
@@ -221,12 +222,8 @@ impl Directory {
         Directory { anchor: Some(root.join(anchor)), open, file_system, ..Directory::new(root) }
     }
 
-    fn open(&self) -> MutexGuard<'_, OpenFiles> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn anchor_file(&self) -> io::Result<Arc<File>> {
-        self.open().anchor.clone().ok_or_else(|| io::Error::other("the drive is closed"))
+        self.open.lock().anchor.clone().ok_or_else(|| io::Error::other("the drive is closed"))
     }
 
     fn check_anchor(&self) -> io::Result<()> {
@@ -239,7 +236,7 @@ impl Directory {
     }
 
     fn open_handle(&self, name: &str) -> Option<Arc<File>> {
-        self.open().by_name.get(name).cloned()
+        self.open.lock().by_name.get(name).cloned()
     }
 
     fn handle(&self, name: &str, create: bool) -> io::Result<Arc<File>> {
@@ -262,7 +259,7 @@ impl Directory {
         let file = Arc::new(file);
         // Declared before the lock, so that it is closed after the lock is free again.
         let mut evicted = Vec::new();
-        let mut files = self.open();
+        let mut files = self.open.lock();
         if files.is_closed {
             return Ok(file);
         }
@@ -435,7 +432,7 @@ impl Disk for Directory {
     }
 
     fn forget(&self, name: &str) {
-        let file = self.open().by_name.remove(name);
+        let file = self.open.lock().by_name.remove(name);
         // Closed outside the lock: that frees the blocks of a removed file, which takes time.
         drop(file);
     }
@@ -447,17 +444,17 @@ impl Disk for Directory {
             None => space(&self.root)?,
         };
         if self.file_system == FileSystem::Other {
-            self.open().space = space;
+            self.open.lock().space = space;
         }
         Ok(space)
     }
 
     fn recent_space(&self) -> (u64, u64) {
-        if self.file_system == FileSystem::Other { self.open().space } else { self.space().unwrap_or((0, 0)) }
+        if self.file_system == FileSystem::Other { self.open.lock().space } else { self.space().unwrap_or((0, 0)) }
     }
 
     fn close(&self) {
-        let files = std::mem::replace(&mut *self.open(), OpenFiles { is_closed: true, ..OpenFiles::default() });
+        let files = std::mem::replace(&mut *self.open.lock(), OpenFiles { is_closed: true, ..OpenFiles::default() });
         // Closed outside the lock, because that may wait for the disk.
         drop(files);
     }

@@ -11,10 +11,11 @@ use super::slot::JoinPlan;
 use super::superblock::{Superblock, Unreadable};
 use super::{Members, Membership, OpenError, index, mounts};
 use crate::entropy;
+use crate::sync::Mutex;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// The target of this module's log lines: its public path.
@@ -74,14 +75,10 @@ impl DriveFolder {
         DriveFolder { slot, ..self }
     }
 
-    fn late(&self) -> MutexGuard<'_, Option<LateStep>> {
-        self.late.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Keeps a step that is still running, so that a later [`open`](SlotSource::open) continues from its result. Returns
     /// the error for the slot until then.
     pub(crate) fn defer(&self, step: LateStep) -> OpenError {
-        *self.late() = Some(step);
+        *self.late.lock() = Some(step);
         OpenError::Unresponsive { dir: self.dir().to_path_buf() }
     }
 
@@ -143,7 +140,7 @@ impl LocalSource for DriveFolder {
     }
 
     fn open_local(&self) -> Result<LocalDrive, OpenError> {
-        let late = self.late().take();
+        let late = self.late.lock().take();
         match late {
             None => self.start(find(self.dir())?),
             Some(LateStep::Find(step)) => self.start(step.finish().map_err(|step| self.defer(LateStep::Find(step)))??),

@@ -467,7 +467,7 @@ fn needed(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
 mod tests {
     use super::table::MemoryTable;
     use super::*;
-    use std::sync::Mutex;
+    use crate::sync::Mutex;
     use storage_model::record::Record;
     use storage_model::version::{Birth, Hlc, Order, Origin, Stamp, Tags, Version, VersionKind};
 
@@ -483,7 +483,7 @@ mod tests {
         }
         fn visit(&self, from: &[u8], to: &[u8], most: usize, see: table::SeeRow<'_>) -> Result<(), Error> {
             self.rows.visit(from, to, most, see)?;
-            let next = self.next.lock().unwrap().take();
+            let next = self.next.lock().take();
             next.map_or(Ok(()), |rows| self.rows.commit(rows))
         }
         fn commit(&self, rows: RowChanges) -> Result<(), Error> {
@@ -510,7 +510,7 @@ mod tests {
         Index::stage(&mut held, 12, &tag, &mut then);
         let table = Arc::new(Moving { rows: MemoryTable::default(), next: Mutex::default() });
         table.commit(first).unwrap();
-        *table.next.lock().unwrap() = Some(then);
+        *table.next.lock() = Some(then);
         let index = Index::new(table, Recent::default());
         let met = index.tail(bucket, 0, 10).unwrap();
         assert!(met.iter().all(|l| l.lsn == 12 || l.record.version.tags.is_none()), "{met:?}");

@@ -52,6 +52,8 @@ pub mod slot;
 pub mod space;
 pub mod state;
 pub mod superblock;
+#[doc(hidden)]
+pub mod sync;
 
 /// The former name of [`membership`].
 #[deprecated(note = "renamed to `membership`")]

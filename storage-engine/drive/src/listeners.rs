@@ -3,8 +3,9 @@
 //! A drive logs the changes of all buckets, but a change feed reader should only wake up for its own bucket. The
 //! committer sends the notifications, and the engine's change feed waits for them.
 use super::Lsn;
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use storage_model::record::BucketId;
 use tokio::sync::watch;
 
@@ -63,7 +64,7 @@ impl Listeners {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -22,6 +22,7 @@ use super::space::Space;
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use super::{DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions};
+use crate::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -30,7 +31,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Recent, Record};
@@ -412,7 +413,7 @@ impl DriveRequests for LocalDrive {
         let (answer, stored) = oneshot::channel();
         self.send(CommitMessage::Stand(Box::new(standing.clone()), answer))?;
         stored.await.unwrap_or_else(|_| Err(self.closed()))?;
-        *self.0.standing.lock().unwrap_or_else(PoisonError::into_inner) = standing;
+        *self.0.standing.lock() = standing;
         Ok(())
     }
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardStream>, RequestError> {
@@ -551,7 +552,7 @@ impl DriveMirror for LocalDrive {
         self.0.epoch
     }
     fn standing(&self) -> Membership {
-        self.0.standing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.standing.lock().clone()
     }
     fn count(&self, bucket: BucketId) -> Count {
         self.0.buckets.of(bucket)

@@ -2,7 +2,8 @@
 //!
 //! Each drive stores its own state in its superblock, together with the last known log positions of the others.
 use super::Lsn;
-use std::sync::{Arc, Mutex, PoisonError};
+use crate::sync::Mutex;
+use std::sync::Arc;
 use storage_model::version::Ballot;
 use uuid::Uuid;
 
@@ -63,7 +64,7 @@ impl Members {
 
     /// Records that the drive in `slot` has synced its log up to `head`.
     pub fn set(&self, slot: usize, incarnation: Uuid, head: Lsn) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.len() <= slot {
             known.resize(slot + 1, (Uuid::nil(), 0));
         }
@@ -72,13 +73,13 @@ impl Members {
 
     /// Takes over the list of another process. Of two positions in the same log, the later one stays.
     pub fn learn(&self, newer: &LogPlaces) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         *known = merge_members(vec![(1, newer), (0, &known)]);
     }
 
     /// Returns the current incarnation and synced position of each slot.
     pub fn read(&self) -> LogPlaces {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Returns how far the log of the drive with this slot and incarnation (format ID) was synced. Returns `None` if

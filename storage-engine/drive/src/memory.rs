@@ -20,13 +20,14 @@ use super::shard::shard_name;
 use super::superblock::Superblock;
 use super::{Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions, OpenError, log};
 use crate::entropy;
+use crate::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
@@ -112,7 +113,7 @@ impl MemoryDrive {
     /// readable.
     pub fn hold_head(&self, held: bool) {
         let now = || watch::Sender::new(*self.drive.head().borrow());
-        *self.held_head.lock().unwrap_or_else(PoisonError::into_inner) = held.then(now);
+        *self.held_head.lock() = held.then(now);
     }
     /// Flips a bit in the middle of this drive's shard of a blob. Returns `false` if there is no such shard.
     pub fn corrupt_shard(&self, blob: Uuid) -> bool {
@@ -269,11 +270,11 @@ impl DriveMirror for MemoryDrive {
         self.drive.count(bucket)
     }
     fn head(&self) -> watch::Receiver<Lsn> {
-        let held = self.held_head.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = self.held_head.lock();
         held.as_ref().map_or_else(|| self.drive.head(), watch::Sender::subscribe)
     }
     fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
-        let held = self.held_head.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = self.held_head.lock();
         held.as_ref().map_or_else(|| self.drive.head_of(bucket), watch::Sender::subscribe)
     }
     fn health(&self) -> DriveStatus {

@@ -4,8 +4,9 @@
 //! would sync each one separately although more are about to arrive. It is therefore woken after the async thread has
 //! run its ready tasks, which on an idle store is immediately.
 use super::commit::CommitMessage;
+use crate::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The error for sending to a committer that has stopped.
@@ -89,7 +90,7 @@ impl Inbox {
 
 impl Bell {
     fn lock(&self) -> MutexGuard<'_, bool> {
-        self.needs_ringing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.needs_ringing.lock()
     }
 }
 

@@ -9,11 +9,12 @@ use super::interface::{
 use super::membership::Membership;
 use super::planted::{self, Planted};
 use super::{Count, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, OpenError};
+use crate::sync::RwLock;
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
@@ -180,11 +181,11 @@ impl DriveSlot {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Content> {
-        self.content.read().unwrap_or_else(PoisonError::into_inner)
+        self.content.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Content> {
-        self.content.write().unwrap_or_else(PoisonError::into_inner)
+        self.content.write()
     }
 
     /// Returns the slot's drive together with its deadlines.

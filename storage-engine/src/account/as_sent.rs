@@ -29,7 +29,7 @@ impl ManagedPolicy {
 impl Accounts {
     /// Returns the original that a listed policy was translated from, if there is one.
     pub fn policy_as_sent(&self, listed: &ListedPolicy) -> Option<Value> {
-        self.parts().active.table.policy(&listed.name)?.original_of(&listed.document).cloned()
+        self.parts.lock().active.table.policy(&listed.name)?.original_of(&listed.document).cloned()
     }
 }
 

@@ -82,7 +82,7 @@ impl Accounts {
         seconds: u64,
         policy: Option<Value>,
     ) -> Result<(SessionKeys, WebIdentity, Subject), AssumeError> {
-        let issuers = self.parts().declared.web_identities.clone();
+        let issuers = self.parts.lock().declared.web_identities.clone();
         let (token, issuer) = issuer::read(token, &issuers)?;
         let now_millis = self.objects.now_millis();
         let mut subject = self.issuer_keys.verify(issuer, &token, self.read_url.get(), now_millis).await?;

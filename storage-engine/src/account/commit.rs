@@ -8,7 +8,7 @@ use crate::object::Error;
 use crate::object::system::document::RACES_MAX;
 use crate::{entropy, worker};
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 impl Accounts {
     /// Loads the accounts created at run time from the drives, unless they are already loaded. Also records added and removed
@@ -18,7 +18,7 @@ impl Accounts {
     /// Too few drives answered, or the stored accounts are corrupt. Managed users are denied until a call succeeds.
     pub async fn read_made(&self) -> Result<(), Error> {
         self.load().await?;
-        let is_recorded = self.parts().active.changed.is_empty();
+        let is_recorded = self.parts.lock().active.changed.is_empty();
         if !is_recorded && let Err(error) = self.commit(self.place(), |_| Ok::<(), Error>(())).await {
             worker::fail("Cannot record the names of the configured users; retrying.", error);
         }
@@ -29,7 +29,7 @@ impl Accounts {
     pub(crate) async fn load(&self) -> Result<(), Error> {
         let _turn = self.changing.lock().await;
         let is_known = {
-            let parts = self.parts();
+            let parts = self.parts.lock();
             parts.made.is_some() && parts.unconfirmed.is_none()
         };
         if is_known { Ok(()) } else { self.refresh().await }
@@ -37,15 +37,15 @@ impl Accounts {
 
     /// Activates the accounts on the drives, if they have changed. The caller holds `changing`.
     async fn refresh(&self) -> Result<(), Error> {
-        let known = self.parts().made.clone();
+        let known = self.parts.lock().made.clone();
         let stored = Stored::read(&self.objects, known.as_deref()).await?;
-        let unconfirmed = self.parts().unconfirmed.take();
+        let unconfirmed = self.parts.lock().unconfirmed.take();
         let Some(stored) = stored else { return Ok(()) };
         if let Some(Stored { table: before, .. }) = known.as_deref() {
             let source = unconfirmed.unwrap_or_else(|| "an earlier request".into());
             self.audit(&source, before, &stored.table, &(&before.ids() | &stored.table.ids()));
         }
-        let mut parts = self.parts();
+        let mut parts = self.parts.lock();
         parts.made = Some(Arc::new(stored));
         self.rebuild(&mut parts)?;
         drop(parts);
@@ -86,7 +86,7 @@ impl Accounts {
     async fn store(&self, source: &str, mut transaction: Transaction<'_>) -> Result<bool, Error> {
         let roster = transaction.finish().map_err(Error::Invalid)?;
         let Transaction { mut draft, declared, is_bulk, .. } = transaction;
-        let before = self.parts().made.clone().unwrap_or_default();
+        let before = self.parts.lock().made.clone().unwrap_or_default();
         draft.changed.retain(|id| before.table.get(id) != draft.table.get(id));
         let mut stored = before.clone();
         if !draft.changed.is_empty() {
@@ -94,14 +94,14 @@ impl Accounts {
                 draft.edit([Id::COMMON].into(), |common| common.id = Some(entropy::id().to_string()));
             }
             // If the write fails or this future is dropped, the next load finds out whether it took effect.
-            self.parts().unconfirmed = Some(source.to_owned());
+            self.parts.lock().unconfirmed = Some(source.to_owned());
             let Some(written) = before.write(&self.objects, &draft).await? else { return Ok(false) };
             stored = Arc::new(written);
-        } else if self.parts().active.changed.is_empty() {
+        } else if self.parts.lock().active.changed.is_empty() {
             return Ok(true);
         }
         self.audit(source, &before.table, &draft.table, &draft.changed);
-        let mut parts = self.parts();
+        let mut parts = self.parts.lock();
         parts.made = Some(stored);
         parts.unconfirmed = None;
         if parts.declared == declared {
@@ -153,12 +153,12 @@ impl Accounts {
         if is_bulk {
             parts.bulk_revision = parts.revision;
         }
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(roster);
+        *self.now.write() = Arc::new(roster);
     }
 
     /// Deletes unused pages once after each compaction. `cleaned` is the snapshot for which that was last done.
     pub(super) async fn clean_up(&self, cleaned: &mut Option<String>) {
-        let stored = self.parts().made.clone().unwrap_or_default();
+        let stored = self.parts.lock().made.clone().unwrap_or_default();
         if stored.snapshot() != cleaned.as_deref() {
             match stored.delete_unused_pages(&self.objects).await {
                 Ok(()) => *cleaned = stored.snapshot().map(String::from),

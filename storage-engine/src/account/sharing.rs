@@ -15,13 +15,14 @@ use super::table::Table;
 use super::{AccountRequest, Accounts, ManagedAccounts};
 use crate::entropy;
 use crate::object::Error;
+use crate::sync::Mutex;
 use freshness::Freshness;
 use offer::Offers;
 use partitions::Partitions;
 pub use partitions::{Poll, Update};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The name of the private API operation that carries a [`Request`].
@@ -92,7 +93,7 @@ struct Received {
 impl State {
     /// Describes each copy of accounts, here or at a peer, that is not known to be current.
     pub fn problems(&self) -> Vec<String> {
-        lock(&self.freshness).problems(Instant::now())
+        self.freshness.lock().problems(Instant::now())
     }
 }
 
@@ -109,34 +110,35 @@ impl Accounts {
         let response = match request {
             Request::Expect { takes, gives } => {
                 copies.lock().await.retain(|peer, _| takes.contains(peer));
-                lock(offers).retain(|peer, _| gives.contains(peer));
-                lock(freshness).expect(&takes, &gives, now);
+                offers.lock().retain(|peer, _| gives.contains(peer));
+                freshness.lock().expect(&takes, &gives, now);
                 Response::Done
             }
             Request::Begin { peer, round } => {
-                let problem = self.problem_of(&peer).or_else(|| lock(freshness).staleness_here(&peer, now));
+                let problem = self.problem_of(&peer).or_else(|| freshness.lock().staleness_here(&peer, now));
                 Response::Poll(copies.lock().await.entry(peer).or_default().partitions.poll(round, problem))
             }
             Request::Give { peer, poll } => {
                 let update = self.update_for(&poll).await?;
-                lock(freshness).polled(&peer, poll.problem, now);
+                freshness.lock().polled(&peer, poll.problem, now);
                 Response::Update(update)
             }
             Request::Take { peer, update } => Box::pin(self.take(peer, update)).await?,
             Request::Refreshed { peer, error } => {
-                lock(freshness).refreshed(&peer, error, now);
+                freshness.lock().refreshed(&peer, error, now);
                 Response::Done
             }
             Request::Marker { peer } => {
-                lock(offers).get(&peer).and_then(Offers::unconfirmed).map_or(Response::Done, Response::Marker)
+                offers.lock().get(&peer).and_then(Offers::unconfirmed).map_or(Response::Done, Response::Marker)
             }
             Request::Offer { peer, has_marker } => {
                 let mut own = self.own_partitions().accounts();
                 own.policies.values_mut().for_each(|policy| policy.set_as_sent(None));
                 let own = Table::of(own);
                 let site = self.objects.origin().to_string();
-                let (offer, problem) = lock(offers).entry(peer.clone()).or_default().next(&own, &site, has_marker, now);
-                lock(freshness).polled(&peer, problem, now);
+                let (offer, problem) =
+                    offers.lock().entry(peer.clone()).or_default().next(&own, &site, has_marker, now);
+                freshness.lock().polled(&peer, problem, now);
                 Response::Offer(offer)
             }
             Request::Digest { names } => {
@@ -171,13 +173,13 @@ impl Accounts {
     }
 
     fn own_partitions(&self) -> Arc<Partitions> {
-        let revision = self.parts().revision;
-        if let Some((_, own)) = lock(&self.sharing.own).as_ref().filter(|(made_at, _)| *made_at == revision) {
+        let revision = self.parts.lock().revision;
+        if let Some((_, own)) = self.sharing.own.lock().as_ref().filter(|(made_at, _)| *made_at == revision) {
             return own.clone();
         }
         let (declared, table) = self.snapshot();
         let own = Arc::new(Partitions::of(table.whole().shared(&declared)));
-        *lock(&self.sharing.own) = Some((revision, own.clone()));
+        *self.sharing.own.lock() = Some((revision, own.clone()));
         own
     }
 
@@ -201,9 +203,9 @@ impl Accounts {
             return Ok(Response::Incomplete);
         }
         let has_problem = self.problem_of(&peer).is_some();
-        let revision = self.parts().revision;
+        let revision = self.parts.lock().revision;
         // Any local change may have freed a name or some space for what was left out.
-        let relevant = if has_problem { revision } else { self.parts().bulk_revision };
+        let relevant = if has_problem { revision } else { self.parts.lock().bulk_revision };
         if copy.applied_at.is_none_or(|applied_at| applied_at < relevant) {
             match self.carry_out(AccountRequest::Follow { peer, accounts: copy.partitions.accounts() }).await {
                 // A refusal is stored with the accounts, and reported from there.
@@ -222,8 +224,4 @@ impl Accounts {
         let unusable = roster.problems.iter().find(|(id, _)| table.source(id) == Some(&from));
         table.common()?.followed.get(peer)?.left_out.first().or(unusable.map(|(_, problem)| problem)).cloned()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

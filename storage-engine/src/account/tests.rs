@@ -172,7 +172,7 @@ async fn a_change_that_does_not_fit_is_refused_with_its_reason() {
 async fn a_user_who_lost_a_policy_is_shut_out_and_the_health_says_so() {
     let objects = Set::new().start();
     let accounts = accounts(&objects).await;
-    let mut declared = accounts.parts().declared.clone();
+    let mut declared = accounts.parts.lock().declared.clone();
     let request = AccountRequest::AddUser {
         user: "bob".into(),
         policies: Vec::new(),
@@ -257,7 +257,7 @@ async fn an_added_key_follows_its_configured_user_and_never_passes_to_another() 
     let key = accounts.transact(|steps| steps.add_key("ann", GivenKey::default())).await.unwrap();
     let export = accounts.carry_out(AccountRequest::Export).await.unwrap();
     assert!(!serde_json::to_string(&export).unwrap().contains(&key.access_key));
-    let ann = accounts.parts().declared.clone();
+    let ann = accounts.parts.lock().declared.clone();
     let other = Declaration { secrets: BTreeMap::from([("ann".into(), "another secret".into())]), ..ann.clone() };
     let nobody = Declaration::default();
     for (step, declared, works) in [

@@ -62,7 +62,7 @@ pub struct KeyChange {
 
 impl Accounts {
     pub(super) fn begin_transaction(&self) -> Transaction<'_> {
-        let parts = self.parts();
+        let parts = self.parts.lock();
         Transaction {
             declared: parts.declared.clone(),
             declared_at: parts.declared_at,

@@ -5,18 +5,21 @@
 //! the read fails immediately. `object/request/read.rs` checks that the version was not deleted locally, and the other site
 //! decides whether to serve it.
 use super::{RemoteAnswer, RemoteRead};
+use crate::object::long_poll::{OnDrop, PollQueue, Presence, Queued};
 use crate::object::{Body, Error, Neighbour, RemoteVersion};
+use crate::sync::Mutex;
 use crate::version::VersionId;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 /// How long a reader waits for the version: the replicator asks several sites, one after another.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -31,30 +34,12 @@ const CHUNKS: usize = 4;
 
 /// The queue of proxied reads that are waiting for a replicator to take or answer them. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct RemoteReads(Arc<ReadQueue>);
-
-#[derive(Default)]
-struct ReadQueue {
-    state: Mutex<ReadQueueState>,
-    added: Notify,
-}
-
-#[derive(Default)]
-struct ReadQueueState {
-    last: u64,
-    /// Reads that no replicator has taken yet, oldest first.
-    waiting: VecDeque<RemoteRead>,
-    readers: BTreeMap<u64, WaitingReader>,
-    /// By bucket, the replicators that ask for its reads.
-    replicators: BTreeMap<String, Replicators>,
-    /// The store has lost data and does not have all of it back, as a replicator said last.
-    is_incomplete: bool,
-}
-
-#[derive(Default)]
-struct Replicators {
-    waiting: usize,
-    left: Option<Instant>,
+pub struct RemoteReads {
+    queue: Arc<PollQueue<RemoteRead, WaitingReader>>,
+    /// The replicators that poll for the reads of each bucket.
+    replicators: Arc<Mutex<BTreeMap<String, Presence>>>,
+    /// Whether the store has lost data and does not have all of it back, as a replicator last reported.
+    is_incomplete: Arc<AtomicBool>,
 }
 
 /// The reader that waits for an answer: for a version, or for bytes.
@@ -66,30 +51,25 @@ enum WaitingReader {
 impl RemoteReads {
     /// Takes the next read for one of `buckets`, or returns `None` if none arrives within `wait`. Cancel-safe.
     pub async fn next(&self, buckets: &[String], wait: Duration) -> Option<RemoteRead> {
-        let _presence = Presence::new(&self.0, buckets);
-        let taken = async {
-            loop {
-                let added = self.0.added.notified();
-                let mut added = std::pin::pin!(added);
-                added.as_mut().enable();
-                if let Some(read) = self.0.state().take(buckets) {
-                    return read;
-                }
-                added.await;
-            }
+        let update = |change: fn(&mut Presence)| {
+            let mut replicators = self.replicators.lock();
+            buckets.iter().for_each(|bucket| change(replicators.entry(bucket.clone()).or_default()));
         };
-        timeout(wait, taken).await.ok()
+        self.replicators.lock().retain(|_, seen| seen.is_within(ABSENCE_MAX));
+        update(Presence::begin_poll);
+        let _end_poll = OnDrop(|| update(Presence::end_poll));
+        self.queue.next(wait, |read| buckets.contains(&read.bucket)).await
     }
 
     /// Records whether the store has lost data and is still resyncing, as reported by a replicator.
     pub fn set_incomplete(&self, is_incomplete: bool) {
-        self.0.state().is_incomplete = is_incomplete;
+        self.is_incomplete.store(is_incomplete, Ordering::SeqCst);
     }
 
     /// Delivers the answer to the proxied read with the ID `number`. `body` holds any requested data. The answer is dropped
     /// if the reader is no longer waiting.
     pub async fn answer(&self, number: u64, found: RemoteAnswer, mut body: Body) {
-        let Some(reader) = self.0.state().readers.remove(&number) else { return };
+        let Some(reader) = self.queue.channel(number) else { return };
         match (reader, found) {
             (WaitingReader::Place(sender), found) => _ = sender.send(found),
             (WaitingReader::Bytes(sender), RemoteAnswer::Bytes) => {
@@ -112,24 +92,11 @@ impl RemoteReads {
         version: Option<VersionId>,
         range: Option<Range<u64>>,
         reader: WaitingReader,
-    ) -> Option<PendingRead> {
-        let mut state = self.0.state();
-        let is_taken = state.replicators.get(bucket).is_some_and(Replicators::are_present);
-        if !is_taken || state.waiting.len() >= READS_MAX {
-            return None;
-        }
-        if state.last == 0 {
-            // A late answer that was meant for an earlier process or primary must match no read of this one.
-            state.last = crate::entropy::id().as_u128() as u64 >> 2;
-        }
-        state.last += 1;
-        let number = state.last;
-        let (bucket, key) = (bucket.to_owned(), key.to_owned());
-        state.waiting.push_back(RemoteRead { number, bucket, key, version, range });
-        state.readers.insert(number, reader);
-        drop(state);
-        self.0.added.notify_waiters();
-        Some(PendingRead { inner: self.0.clone(), number })
+    ) -> Option<Queued<RemoteRead, WaitingReader>> {
+        self.replicators.lock().get(bucket).filter(|seen| seen.is_within(ABSENCE_MAX))?;
+        let number = crate::entropy::id().as_u64_pair().1 >> 2;
+        let read = RemoteRead { number, bucket: bucket.to_owned(), key: key.to_owned(), version, range };
+        self.queue.push(number, read, reader, READS_MAX)
     }
 
     /// The bytes of a range, as they arrive.
@@ -150,7 +117,7 @@ impl RemoteReads {
 struct RemoteBody {
     chunks: mpsc::Receiver<io::Result<Bytes>>,
     left: u64,
-    _asked: PendingRead,
+    _asked: Queued<RemoteRead, WaitingReader>,
 }
 
 impl RemoteBody {
@@ -190,70 +157,7 @@ impl Neighbour for RemoteReads {
     }
 
     fn is_incomplete(&self) -> bool {
-        self.0.state().is_incomplete
-    }
-}
-
-/// A read somebody waits for; dropping it withdraws the read.
-struct PendingRead {
-    inner: Arc<ReadQueue>,
-    number: u64,
-}
-
-impl Drop for PendingRead {
-    fn drop(&mut self) {
-        let mut state = self.inner.state();
-        state.readers.remove(&self.number);
-        state.waiting.retain(|read| read.number != self.number);
-    }
-}
-
-/// A replicator that asks for reads of these buckets right now.
-struct Presence<'a> {
-    inner: &'a ReadQueue,
-    buckets: &'a [String],
-}
-
-impl<'a> Presence<'a> {
-    fn new(inner: &'a ReadQueue, buckets: &'a [String]) -> Self {
-        let mut state = inner.state();
-        let is_recent = |left: Instant| left.elapsed() < ABSENCE_MAX;
-        state.replicators.retain(|_, replicators| replicators.waiting > 0 || replicators.left.is_some_and(is_recent));
-        for bucket in buckets {
-            state.replicators.entry(bucket.clone()).or_default().waiting += 1;
-        }
-        Presence { inner, buckets }
-    }
-}
-
-impl Drop for Presence<'_> {
-    fn drop(&mut self) {
-        let mut state = self.inner.state();
-        for bucket in self.buckets {
-            if let Some(replicators) = state.replicators.get_mut(bucket) {
-                replicators.waiting -= 1;
-                replicators.left = Some(Instant::now());
-            }
-        }
-    }
-}
-
-impl Replicators {
-    fn are_present(&self) -> bool {
-        self.waiting > 0 || self.left.is_some_and(|left| left.elapsed() < ABSENCE_MAX)
-    }
-}
-
-impl ReadQueue {
-    fn state(&self) -> MutexGuard<'_, ReadQueueState> {
-        self.state.lock().expect("no thread panics while it holds this lock")
-    }
-}
-
-impl ReadQueueState {
-    fn take(&mut self, buckets: &[String]) -> Option<RemoteRead> {
-        let at = self.waiting.iter().position(|read| buckets.contains(&read.bucket))?;
-        self.waiting.remove(at)
+        self.is_incomplete.load(Ordering::SeqCst)
     }
 }
 

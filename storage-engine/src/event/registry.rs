@@ -8,8 +8,8 @@ use super::rules::SendRule;
 use super::{Notifications, consumer_of};
 use crate::config::EventReceiverSettings;
 use crate::object::{DocumentKind, Error, Objects};
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -102,14 +102,14 @@ impl EventRegistry {
 
     /// Asks the event senders to reload the notification configuration of these buckets.
     pub(super) fn look_at(&self, buckets: impl IntoIterator<Item = String>) {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner).extend(buckets);
+        self.changed.lock().extend(buckets);
         self.notify.notify_one();
     }
 
     /// Waits until some buckets need their notification configuration reloaded, and returns their names.
     pub(super) async fn changed(&self) -> BTreeSet<String> {
         loop {
-            let changed = std::mem::take(&mut *self.changed.lock().unwrap_or_else(PoisonError::into_inner));
+            let changed = std::mem::take(&mut *self.changed.lock());
             if !changed.is_empty() {
                 return changed;
             }

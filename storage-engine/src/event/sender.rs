@@ -9,13 +9,14 @@ use super::minio::RecordFormat;
 use super::{Notifications, consumer_of};
 use crate::feed::{Cursor, FeedEvent};
 use crate::object::{Bucket, Error, Objects, Versioning};
+use crate::sync::Mutex;
 use crate::version::Version;
 use crate::worker::{self, Worker};
 use async_trait::async_trait;
 use futures::stream::{self, StreamExt};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -195,13 +196,13 @@ impl Sender {
                 while let Some((version, first)) = news.front().filter(|_| !is_refused.load(Ordering::Relaxed)) {
                     match self.tell_one(version, first).await {
                         Ok(()) => {
-                            told.lock().unwrap_or_else(PoisonError::into_inner).note(version.id, first, here);
+                            told.lock().note(version.id, first, here);
                             news.pop_front();
                         }
                         Err(why) => {
                             worker::fail_quietly(&why);
                             is_refused.store(true, Ordering::Relaxed);
-                            refused.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(why);
+                            refused.lock().get_or_insert(why);
                         }
                     }
                 }
@@ -212,7 +213,7 @@ impl Sender {
             // A target that hangs must not delay shutdown.
             let Some(left) = stop.run_until_cancelled(worker.pass(asked)).await else { return false };
             waiting = left;
-            let refused = refused.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let refused = refused.into_inner();
             self.objects.note_event_trouble(&self.receiver.name, &self.bucket.name, refused.as_deref());
             if refused.is_some() {
                 pause = if count(&waiting) < before { PAUSE.0 } else { (2 * pause).min(PAUSE.1) };

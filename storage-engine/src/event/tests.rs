@@ -5,12 +5,13 @@ use super::*;
 use crate::config::{EventReceiverSettings, ReceiverKind, Webhook};
 use crate::object::fixture::{Set, body};
 use crate::object::{Conditions, NewObject, Objects, Versioning};
+use crate::sync::Mutex;
 use crate::version::{Birth, Hlc, MadeBy, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -168,8 +169,8 @@ impl EventReceiver for Listener {
         let said: Value = serde_json::from_slice(&event.body).unwrap();
         let record = &said["Records"][0];
         let [name, sequencer] = [&record["eventName"], &record["s3"]["object"]["sequencer"]].map(ToString::to_string);
-        if self.seen.lock().unwrap().insert((name.clone(), sequencer)) {
-            self.told.lock().unwrap().push((event.key.clone(), name.trim_matches('"').to_owned()));
+        if self.seen.lock().insert((name.clone(), sequencer)) {
+            self.told.lock().push((event.key.clone(), name.trim_matches('"').to_owned()));
         }
         Ok(())
     }
@@ -177,7 +178,7 @@ impl EventReceiver for Listener {
 
 impl Listener {
     fn keys(&self) -> Vec<String> {
-        self.told.lock().unwrap().iter().map(|(key, _)| key.clone()).collect()
+        self.told.lock().iter().map(|(key, _)| key.clone()).collect()
     }
 }
 
@@ -245,12 +246,12 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     put(&objects, "logs", "a").await;
     objects.delete("logs", "a", None, Conditions::default(), false).await.unwrap();
     run_until(&objects, &book, &both, true, async || {
-        good.told.lock().unwrap().len() >= 2 && !objects.event_troubles().is_empty()
+        good.told.lock().len() >= 2 && !objects.event_troubles().is_empty()
     })
     .await;
     let said = |key: &str, name: &str| (key.to_owned(), name.to_owned());
     let of_a = [said("a", "ObjectCreated:Put"), said("a", "ObjectRemoved:DeleteMarkerCreated")];
-    assert_eq!(*good.told.lock().unwrap(), of_a, "nothing of before, and the other receiver holds nothing up");
+    assert_eq!(*good.told.lock(), of_a, "nothing of before, and the other receiver holds nothing up");
     assert!(objects.event_troubles()[0].contains("target bad is not accepting events from logs"));
 
     // The process died, and the next one finds everything in the store.
@@ -263,8 +264,8 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     }
     objects.delete("logs", "b", Some(versions[0]), Conditions::default(), false).await.unwrap();
     run_until(&objects, &book, &both, false, async || [&good, &bad].iter().all(|l| l.keys().len() >= 23)).await;
-    assert_eq!(bad.told.lock().unwrap()[..2], of_a);
-    let of_b: Vec<String> = bad.told.lock().unwrap()[2..].iter().map(|(_, name)| name.clone()).collect();
+    assert_eq!(bad.told.lock()[..2], of_a);
+    let of_b: Vec<String> = bad.told.lock()[2..].iter().map(|(_, name)| name.clone()).collect();
     let removed = of_b.iter().position(|name| name == "ObjectRemoved:Delete").expect("it is told");
     assert_eq!(
         (of_b.len(), removed > 0),
@@ -307,7 +308,7 @@ async fn what_came_from_another_site_is_told_there_unless_a_receiver_wants_it_he
         own.keys() == ["ours"] && all.keys().len() == 3
     })
     .await;
-    let names: Vec<String> = all.told.lock().unwrap().iter().map(|(_, name)| name.clone()).collect();
+    let names: Vec<String> = all.told.lock().iter().map(|(_, name)| name.clone()).collect();
     assert!(names.contains(&"ObjectRemoved:DeleteMarkerCreated".to_owned()), "its birth is new here: {names:?}");
 }
 
@@ -368,5 +369,5 @@ async fn imported_versions_cause_no_events_even_if_they_are_read_after_the_cutov
     end(&objects, "logs").await;
     put(&objects, "logs", "k").await;
     run_until(&objects, &book, &[("every-site", &all)], false, async || !all.keys().is_empty()).await;
-    assert_eq!(*all.told.lock().unwrap(), [("k".to_owned(), "ObjectCreated:Put".to_owned())]);
+    assert_eq!(*all.told.lock(), [("k".to_owned(), "ObjectCreated:Put".to_owned())]);
 }

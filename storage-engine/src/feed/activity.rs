@@ -2,9 +2,10 @@
 //!
 //! The log is in memory and holds only names. A reader that has missed a part of it is told to check every bucket.
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The name of the operation in the private API.
@@ -78,7 +79,7 @@ impl Drop for Changing<'_> {
 impl ActivityLog {
     /// Records the writes to this bucket from now on, and makes the next one end the readers' wait.
     pub(crate) fn watch(&self, bucket: BucketId, name: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.buckets.len() >= ENTRIES_MAX && !state.buckets.contains_key(&bucket) {
             let last = state.last + 1;
             *state = State { last, last_urgent: last, dropped: last, ..State::default() };
@@ -93,7 +94,7 @@ impl ActivityLog {
     }
 
     fn note_write(&self, bucket: BucketId) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         let Some(entry) = state.buckets.get_mut(&bucket) else { return };
         if entry.number <= state.last_read {
             state.objects.remove(&entry.number);
@@ -113,7 +114,7 @@ impl ActivityLog {
     }
 
     fn note_settings(&self, name: &str) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         state.last += 1;
         state.last_urgent = state.last;
         state.settings.insert(state.last, name.into());
@@ -126,7 +127,7 @@ impl ActivityLog {
     /// Waits for an urgent change after the one with this number.
     pub(crate) async fn wait(&self, after: u64) {
         let notified = self.urgent.notified();
-        let has_changed = self.state().last_urgent > after;
+        let has_changed = self.state.lock().last_urgent > after;
         if !has_changed {
             notified.await;
         }
@@ -134,17 +135,13 @@ impl ActivityLog {
 
     /// Returns the changes after the one with this number, and the number of the last.
     pub(crate) fn read(&self, after: u64) -> (Activity, u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.last_read = state.last;
         let names = |changes: &BTreeMap<u64, Arc<str>>| -> Vec<String> {
             changes.range(after.saturating_add(1)..).map(|(_, name)| name.to_string()).collect()
         };
         let (objects, settings) = (names(&state.objects), names(&state.settings));
         (Activity { is_complete: after >= state.dropped, objects, settings, ..Activity::default() }, state.last)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,13 +2,14 @@
 //!
 //! It is loaded from files and reloaded when they change. Every handshake uses the latest certificate.
 use super::{Error, certificates, fresh, malformed, read, unusable, validity_millis};
+use crate::sync::RwLock;
 use crate::worker::Worker;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// The protocol inside TLS; the S3 listener does not support HTTP/2.
@@ -50,12 +51,12 @@ impl ServerCertificate {
 
     /// Returns the current TLS configuration, for new connections.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).config.clone()
+        self.current.read().config.clone()
     }
 
     /// Returns the start and end of the certificate's validity, in Unix milliseconds.
     pub fn valid_millis(&self) -> (u64, u64) {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).valid
+        self.current.read().valid
     }
 
     /// Reloads the files and returns whether they changed. Open connections are not affected.
@@ -64,11 +65,11 @@ impl ServerCertificate {
     /// Any [`Error`]; the current certificate stays in use.
     pub async fn reload(&self) -> Result<bool, Error> {
         let bytes = [read(&self.certificate).await?, read(&self.key).await?];
-        if self.current.read().unwrap_or_else(PoisonError::into_inner).bytes == bytes {
+        if self.current.read().bytes == bytes {
             return Ok(false);
         }
         let current = LoadedCertificate::of(&self.certificate, &self.key, bytes)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
+        *self.current.write() = current;
         Ok(true)
     }
 

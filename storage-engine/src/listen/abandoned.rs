@@ -3,9 +3,10 @@
 //! hyper drops a handler together with its connection. That would leave a change of several steps half done, and skip what
 //! follows a commit, such as clearing a cache or writing the audit line. The handler continues in the connection's task, so
 //! it still counts against the listener's limits.
+use crate::sync::Mutex;
 use futures::future::BoxFuture;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ impl<T> AbandonedRequest<T> {
 
     /// Runs the dropped handler, if there is one. Call it after dropping the connection, which fails an incomplete body.
     pub async fn finish(&self) {
-        let handler = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let handler = self.0.lock().take();
         if let Some(handler) = handler {
             drop(tokio::time::timeout(FINISH_MAX, handler).await);
         }
@@ -55,7 +56,7 @@ impl<T> Future for WatchedRequest<T> {
 impl<T> Drop for WatchedRequest<T> {
     fn drop(&mut self) {
         if let (Some(handler), Some(keeper)) = (self.handler.take(), &self.keeper) {
-            *keeper.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(handler);
+            *keeper.0.lock() = Some(handler);
         }
     }
 }

@@ -4,11 +4,12 @@
 //! a client over the per-address limit is refused. A client over the total limit waits or is refused, depending on the
 //! listener.
 use super::Activity;
+use crate::sync::Mutex;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -69,7 +70,7 @@ impl ConnectionSlots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     pub(super) fn exempt(&self, networks: &[IpNet]) {

@@ -1,6 +1,6 @@
 //! [`FilterCounts`]: request and byte counters for the key prefixes in each bucket's request metrics configurations.
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The counters of one request metrics filter.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,7 +20,7 @@ pub struct FilterCounts(Mutex<ByFilter>);
 
 impl FilterCounts {
     pub(crate) fn count(&self, bucket: &str, filter: &str, operation: &str, status: u16, (up, down): (u64, u64)) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let count = all.entry((bucket.to_owned(), filter.to_owned())).or_default();
         *count.requests.entry((operation.to_owned(), status)).or_default() += 1;
         count.uploaded_bytes = count.uploaded_bytes.saturating_add(up);
@@ -29,14 +29,10 @@ impl FilterCounts {
 
     /// Drops the counts of one filter, or of all filters of the bucket.
     pub(crate) fn forget(&self, bucket: &str, filter: Option<&str>) {
-        self.lock().retain(|(of, id), _| of != bucket || filter.is_some_and(|filter| filter != id));
+        self.0.lock().retain(|(of, id), _| of != bucket || filter.is_some_and(|filter| filter != id));
     }
 
     pub fn read(&self) -> ByFilter {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ByFilter> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }

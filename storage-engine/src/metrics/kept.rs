@@ -1,7 +1,7 @@
 //! [`KeptShards`]: the amount of deleted data that cannot be freed yet, grouped by the reason for keeping it.
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Add;
-use std::sync::{Mutex, PoisonError};
 
 /// The size of unreferenced shards that cannot be freed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,12 +25,12 @@ pub struct KeptShards(Mutex<BTreeMap<usize, KeptBytes>>);
 
 impl KeptShards {
     pub fn set(&self, slot: usize, kept: KeptBytes) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(slot, kept);
+        self.0.lock().insert(slot, kept);
     }
 
     /// Returns the total over all drives.
     pub fn sum(&self) -> KeptBytes {
-        let drives = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.0.lock();
         drives.values().fold(KeptBytes::default(), |sum, kept| sum + *kept)
     }
 }

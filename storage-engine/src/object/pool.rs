@@ -35,6 +35,7 @@ use crate::drive::interface::StoreDrive;
 use crate::feed::activity::ActivityLog;
 use crate::metrics::Metrics;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::worker;
 use futures::StreamExt;
 use futures::future::join_all;
@@ -42,7 +43,7 @@ use futures::stream::FuturesUnordered;
 use map::PoolMap;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -138,7 +139,7 @@ impl Sets {
 
     pub(crate) fn publish(&self, change: impl FnOnce(&View) -> View) {
         self.view.send_modify(|view| {
-            let mut earlier = self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut earlier = self.earlier.lock();
             earlier.retain(|view| view.strong_count() > 0);
             earlier.push(Arc::downgrade(view));
             *view = Arc::new(change(view));
@@ -147,7 +148,7 @@ impl Sets {
 
     /// Waits until no operation uses an earlier view.
     pub(crate) async fn quiesce(&self) {
-        let earlier = self.earlier.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let earlier = self.earlier.lock().clone();
         while earlier.iter().any(|view| view.strong_count() > 0) {
             tokio::time::sleep(QUIESCE_POLL).await;
         }

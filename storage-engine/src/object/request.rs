@@ -2,6 +2,7 @@
 pub(crate) mod buckets;
 pub mod coordination;
 pub mod direct;
+pub(crate) mod long_poll;
 pub mod migration;
 pub(crate) mod operation;
 pub(crate) mod read;

@@ -3,9 +3,10 @@ use super::block::{DataKey, KEY_BYTES};
 use super::key_file::MasterKey;
 use super::service::KeyService;
 use crate::record::Seal;
+use crate::sync::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock, RwLockReadGuard};
 
 const NOT_LOADED: &str = "the master keys have not been loaded yet";
 
@@ -75,21 +76,21 @@ impl Keyring {
     }
     /// Replaces the loaded master keys.
     pub fn hold(&self, held: HeldKeys) {
-        *self.held.write().unwrap_or_else(PoisonError::into_inner) = held;
+        *self.held.write() = held;
     }
     /// Replaces the loaded master keys after a load. `unusable` names the keys that `held.troubles` is about.
     pub(crate) fn hold_loaded(&self, held: HeldKeys, unusable: BTreeSet<String>) {
-        let mut current = self.held.write().unwrap_or_else(PoisonError::into_inner);
-        *self.unusable.write().unwrap_or_else(PoisonError::into_inner) = unusable;
+        let mut current = self.held.write();
+        *self.unusable.write() = unusable;
         *current = held;
     }
     /// Whether `held.troubles` says why the key of this name is not available.
     fn explains_absence(&self, held: &HeldKeys, name: &str) -> bool {
-        held.keys.is_empty() || self.unusable.read().unwrap_or_else(PoisonError::into_inner).contains(name)
+        held.keys.is_empty() || self.unusable.read().contains(name)
     }
     /// Returns the currently loaded master keys.
     pub fn held(&self) -> RwLockReadGuard<'_, HeldKeys> {
-        self.held.read().unwrap_or_else(PoisonError::into_inner)
+        self.held.read()
     }
 
     /// Checks that a master key is available to encrypt new data.

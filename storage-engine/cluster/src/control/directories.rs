@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use storage_engine::drive::folder::{self, CLUSTER, SetLayout};
 use storage_engine::drive::superblock::Superblock;
 use storage_engine::drive::{OpenError, disk, mounts};
+use storage_engine::sync::Mutex;
 use storage_engine::{durable, entropy};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -89,7 +90,7 @@ impl Place {
             has_raft_state: saved.is_some(),
             problem: usable.err().map(|error| error.reason()),
         };
-        *lock(&self.saved) = saved;
+        *self.saved.lock() = saved;
         directory
     }
 
@@ -106,7 +107,7 @@ impl Place {
 
     /// Returns the state that an earlier process has left here, if it is ahead of `own`.
     fn ahead_of(&self, own: &Saved) -> Option<Saved> {
-        let (found, written) = (lock(&self.saved), lock(&self.written));
+        let (found, written) = (self.saved.lock(), self.written.lock());
         let is_own = |found: &&Saved| (found.node, found.group.store) == (own.node, own.group.store);
         found.as_ref().filter(is_own).filter(|it| *found != *written && it.progress() > own.progress()).cloned()
     }
@@ -123,7 +124,7 @@ impl Place {
             durable::create_dir(&directory)?;
         }
         durable::write(&directory.join(STATE_FILE), serde_json::to_vec(saved)?, durable::ORDINARY)?;
-        let (mut found, mut written) = (lock(&self.saved), lock(&self.written));
+        let (mut found, mut written) = (self.saved.lock(), self.written.lock());
         (*found, *written) = (Some(saved.clone()), Some(saved.clone()));
         Ok(())
     }
@@ -189,9 +190,9 @@ impl Directories {
         loop {
             sleep(SURVEY_INTERVAL).await;
             self.survey().await;
-            let latest = lock(&self.latest).as_ref().map(|(saved, _)| saved.clone());
+            let latest = self.latest.lock().as_ref().map(|(saved, _)| saved.clone());
             for place in &self.places {
-                if *lock(&place.saved) != latest {
+                if *place.saved.lock() != latest {
                     // The survey reports a directory that cannot be used.
                     drop(timeout(SURVEY_MAX, self.write_latest(place)).await);
                 }
@@ -201,7 +202,7 @@ impl Directories {
 
     /// Returns the latest state that the surveys have found for this store.
     pub fn load(&self, store: Uuid) -> Option<Saved> {
-        let copies = self.places.iter().filter_map(|place| lock(&place.saved).clone());
+        let copies = self.places.iter().filter_map(|place| place.saved.lock().clone());
         let own = copies.filter(|saved| saved.group.store == store && saved.node == self.shared.node);
         own.max_by_key(|saved| (saved.progress(), saved.serial))
     }
@@ -214,7 +215,7 @@ impl Directories {
     async fn write_latest(&self, place: &Arc<Place>) -> io::Result<()> {
         let latest = self.latest.clone();
         let write = move |place: &Place| {
-            let Some((saved, creates)) = lock(&latest).clone() else { return Ok(()) };
+            let Some((saved, creates)) = latest.lock().clone() else { return Ok(()) };
             place.save(&saved, creates).map_err(|error| place.named(error))
         };
         place.blocking(write).await
@@ -222,7 +223,7 @@ impl Directories {
 
     /// Saves the state in every usable directory, and returns once one has it. `creates` creates missing directories.
     pub async fn save(&self, saved: Saved, creates: bool) -> io::Result<()> {
-        *lock(&self.latest) = Some((saved, creates));
+        *self.latest.lock() = Some((saved, creates));
         let mut writes: FuturesUnordered<_> = self.places.iter().map(|place| self.write_latest(place)).collect();
         let mut result = Err(io::ErrorKind::NotFound.into());
         while result.is_err() {

@@ -121,7 +121,7 @@ fn set(shared: &Shared, index: usize, peer: Peer) {
         return;
     };
     if let Peer::Up { state, .. } = &peer {
-        crate::lock(&shared.last_seen).insert(index, state.clone());
+        shared.last_seen.lock().insert(index, state.clone());
     }
     let node = shared.name(index);
     match (&before, &peer) {

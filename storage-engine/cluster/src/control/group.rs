@@ -4,18 +4,18 @@
 use super::directories::{Directories, Saved};
 use super::transport::RaftClient;
 use crate::layout::{FIRST_POOL, position_of};
-use crate::lock;
 use crate::shared::Shared;
 use crate::state::founding;
 use crate::state::pools::{self, PoolStage};
 use crate::state::{ClusterMap, Group, GroupId, Nodes, Stage};
 use async_trait::async_trait;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_consensus::{Consensus, Options, StateStore};
 use storage_engine::entropy;
+use storage_engine::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
                 let task = if is_member { "take part in elections" } else { "prepare its drive directories" };
                 shared.update(|state| state.raft_problem = Some(format!("it cannot {task}: {error}")));
                 sleep(RESTART_PAUSE).await;
-                let saved = lock(&file.saved).clone();
+                let saved = file.saved.lock().clone();
                 later_group(shared, saved.group.id).unwrap_or(saved)
             }
         };
@@ -99,7 +99,7 @@ fn publish(shared: &Shared, nodes: &Nodes, group: &Group) {
 
 /// Follows the map of another pool's group until a later group replaces that, and returns this node's state for it.
 async fn observe(shared: &Shared, file: &StateFile) -> io::Result<Saved> {
-    let mut saved = lock(&file.saved).clone();
+    let mut saved = file.saved.lock().clone();
     let mut written = None;
     loop {
         let nodes = shared.nodes();
@@ -120,7 +120,7 @@ async fn observe(shared: &Shared, file: &StateFile) -> io::Result<Saved> {
             }
         } else if written.as_ref() != Some(&saved.group) {
             saved.serial += 1;
-            *lock(&file.saved) = saved.clone();
+            *file.saved.lock() = saved.clone();
             file.directories.save(saved.clone(), false).await?;
             written = Some(saved.group.clone());
         }
@@ -148,7 +148,7 @@ fn awaits_founder(nodes: &Nodes, group: &Group) -> bool {
 
 /// Runs Raft until this node has to change to another group, and returns its state for that one.
 async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Saved> {
-    let saved = lock(&file.saved).clone();
+    let saved = file.saved.lock().clone();
     let Saved { mut group, is_founder, raft, .. } = saved.clone();
     // Drives are formatted before the node's first vote. A directory that is empty later has lost its drive.
     let stage = shared.nodes().latest_group().map_or(group.map.stage, |latest| latest.map.stage.max(group.map.stage));
@@ -207,7 +207,7 @@ async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Sa
             }
             return Ok(later);
         }
-        if let Some(found) = file.directories.ahead_of(&lock(&file.saved)) {
+        if let Some(found) = file.directories.ahead_of(&file.saved.lock()) {
             tracing::info!("A drive has appeared with this node's Raft state, which is used from now on.");
             return Ok(found);
         }
@@ -226,7 +226,7 @@ struct StateFile {
 impl StateStore for StateFile {
     async fn save(&self, state: serde_json::Value) -> io::Result<()> {
         let saved = {
-            let mut saved = lock(&self.saved);
+            let mut saved = self.saved.lock();
             (saved.serial, saved.raft) = (saved.serial + 1, Some(state));
             saved.clone()
         };

@@ -2,15 +2,15 @@
 //!
 //! Raft repeats slow requests and abandons late ones. If each of those cost a TLS handshake, overloaded nodes would never
 //! finish an election. An abandoned request therefore keeps its connection usable, and only one is opened at a time.
-use crate::lock;
 use crate::net::{self, Purpose, Socket};
 use crate::shared::Shared;
 use crate::state::GroupId;
 use async_trait::async_trait;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_consensus::Transport;
+use storage_engine::sync::Mutex;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -62,7 +62,7 @@ impl RaftClient {
 
 impl Connections {
     fn take_idle(&self) -> Option<Turn> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
         idle.pop().map(|(_, socket)| Turn::Send(socket))
     }
@@ -86,7 +86,7 @@ impl Connections {
             net::send_bytes(&mut socket, request).await?;
             reply = timeout(REPLY_MAX, net::receive_bytes(&mut socket)).await??;
         }
-        lock(&self.idle).push((Instant::now(), socket));
+        self.idle.lock().push((Instant::now(), socket));
         Ok(reply)
     }
 }

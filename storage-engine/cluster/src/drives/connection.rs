@@ -3,13 +3,13 @@ use super::codec::Wire;
 use super::frame::{Inbox, Outbox};
 use super::message::Reply;
 use super::mirror::RemoteMirror;
-use crate::lock;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use storage_engine::listen::Stream;
 use storage_engine::record::BucketId;
+use storage_engine::sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -69,7 +69,7 @@ impl Connection {
     /// Queues a message at once. Messages arrive in the order of these calls.
     pub fn send(&self, message: &impl Wire, kept: UntilReply) -> Awaited {
         let (answer, reply) = oneshot::channel();
-        let mut pending = lock(&self.shared.pending);
+        let mut pending = self.shared.pending.lock();
         if !self.is_closed() {
             pending.sent += 1;
             let number = pending.sent;
@@ -101,7 +101,7 @@ impl Shared {
         loop {
             let (number, reply) = inbox.next::<Reply>().await?;
             self.has_heard.store(true, Ordering::Relaxed);
-            let Some((answer, UntilReply { window, mirror })) = lock(&self.pending).requests.remove(&number) else {
+            let Some((answer, UntilReply { window, mirror })) = self.pending.lock().requests.remove(&number) else {
                 return Err(io::Error::other("the node answered a request that was not sent"));
             };
             if let (Some((mirror, bucket)), Reply::Called { head, ceiling, count, .. }) = (mirror, &reply) {
@@ -114,6 +114,6 @@ impl Shared {
 
     fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        lock(&self.pending).requests.clear();
+        self.pending.lock().requests.clear();
     }
 }

@@ -5,7 +5,6 @@ use super::connection::{Awaited, UntilReply};
 use super::link::{Link, Route};
 use super::message::{ChangeOp, OpenedDrive, ReadOp, Reply, Request, ShardOp};
 use super::mirror::RemoteMirror;
-use crate::lock;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -98,7 +97,7 @@ impl NodeDrive {
             (Arc::new(session.host.drive(handle)?), None)
         } else {
             let mirror = Arc::new(RemoteMirror::new(slot, opened));
-            lock(&link.mirrors).push(Arc::downgrade(&mirror));
+            link.mirrors.lock().push(Arc::downgrade(&mirror));
             (mirror.clone(), Some(mirror))
         };
         let (is_closed, calls, reads, shards) = Default::default();

@@ -3,11 +3,10 @@
 //! All frames that are ready leave in one write, so a busy store needs far fewer system calls than it sends requests.
 use super::codec::Wire;
 use super::output::Output;
-use crate::lock;
 use bytes::{Buf, BytesMut};
 use std::io::{self, IoSlice};
-use std::sync::Mutex;
 use storage_engine::listen::Stream;
+use storage_engine::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 
@@ -26,7 +25,7 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub fn push(&self, number: u64, message: &impl Wire) {
-        let mut bytes = lock(&self.bytes);
+        let mut bytes = self.bytes.lock();
         let (start, header) = (bytes.len(), bytes.copied.len());
         bytes.copied.extend_from_slice(&[0; LENGTH_BYTES]);
         number.put(&mut bytes);
@@ -47,7 +46,7 @@ impl Outbox {
             self.filled.notified().await;
             // The tasks that are ready to run add their frames first.
             tokio::task::yield_now().await;
-            std::mem::swap(&mut batch, &mut *lock(&self.bytes));
+            std::mem::swap(&mut batch, &mut *self.bytes.lock());
             let mut slices: Vec<_> = batch.slices().filter(|slice| !slice.is_empty()).map(IoSlice::new).collect();
             let mut unwritten = &mut slices[..];
             while !unwritten.is_empty() {

@@ -1,9 +1,8 @@
 //! [`DriveHost`]: runs the drives of one node, whoever the primary is, and remembers the highest fence that it has seen.
 use super::message::{Fence, Greeting, MemberList, Reply, Vacancy};
 use super::session::{Session, SessionState};
-use crate::lock;
 use futures::future::join_all;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::drive::interface::{DriveMaintenance, DriveMirror, LocalSource};
 use storage_engine::drive::local::LocalDrive;
@@ -11,6 +10,7 @@ use storage_engine::drive::membership::merge_members;
 use storage_engine::drive::slot::JoinPlan;
 use storage_engine::drive::{Members, OpenError, planted};
 use storage_engine::entropy;
+use storage_engine::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -59,7 +59,7 @@ const OPENING: &str = "the drive is being opened; if that lasts, check its disk"
 
 impl HostedSlot {
     pub fn content(&self) -> Result<(u64, LocalDrive), Vacancy> {
-        lock(&self.content).clone()
+        self.content.lock().clone()
     }
 
     /// Runs `work` on a thread that may block, after all earlier work on the slot. Once started, it runs to its end.
@@ -85,12 +85,12 @@ impl HostedSlot {
 
     fn fill(&self, opened: Result<LocalDrive, OpenError>) {
         let handle = u64::from_le_bytes(entropy::secret());
-        *lock(&self.content) = opened.map(|drive| (handle, drive)).map_err(Vacancy::from);
+        *self.content.lock() = opened.map(|drive| (handle, drive)).map_err(Vacancy::from);
     }
 
     async fn close(&self) {
         let vacancy = Vacancy { why: OPENING.into(), can_be_filled: false };
-        let content = std::mem::replace(&mut *lock(&self.content), Err(vacancy));
+        let content = std::mem::replace(&mut *self.content.lock(), Err(vacancy));
         if let Ok((_, drive)) = content {
             drop(timeout(DISK_WAIT_MAX, drive.close()).await);
         }
@@ -141,7 +141,7 @@ impl DriveHost {
             }
             Handle::current().block_on(slot.close());
         }
-        if !lock(&self.state).is_closed {
+        if !self.state.lock().is_closed {
             slot.fill(self.read_superblock(slot).and_then(|()| slot.source.open_local()));
         }
     }
@@ -150,7 +150,7 @@ impl DriveHost {
     fn read_superblock(&self, slot: &HostedSlot) -> Result<(), OpenError> {
         let block = slot.source.superblock()?;
         self.learn(&MemberList { epoch: block.epoch, places: block.members });
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if Fence::of_epoch(block.epoch) > state.fence {
             state.fence = Fence::of_epoch(block.epoch);
             state.leading.iter().for_each(|session| session.end());
@@ -159,7 +159,7 @@ impl DriveHost {
     }
 
     pub(super) fn learn(&self, list: &MemberList) {
-        let known = &mut lock(&self.state).members;
+        let known = &mut self.state.lock().members;
         known.places = merge_members(vec![(known.epoch, &known.places), (list.epoch, &list.places)]);
         known.epoch = known.epoch.max(list.epoch);
         self.saved_members.learn(&known.places);
@@ -172,12 +172,12 @@ impl DriveHost {
             Err(refusal) => return (*refusal, None),
         };
         state.outwait_predecessors().await;
-        let reply = Reply::Begun { session: state.id, members: lock(&self.state).members.clone() };
+        let reply = Reply::Begun { session: state.id, members: self.state.lock().members.clone() };
         (reply, Some(Session { host: self.clone(), state }))
     }
 
     fn admit(&self, greeting: Greeting) -> Result<Arc<SessionState>, Box<Reply>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match greeting {
             _ if state.is_closed => Err(Reply::Gone("it is stopping".into()).into()),
             Greeting::Read => Ok(SessionState::new(None, None)),
@@ -197,7 +197,7 @@ impl DriveHost {
 
     /// Returns the fence of the latest primary that this node knows of.
     pub fn fence(&self) -> Fence {
-        lock(&self.state).fence
+        self.state.lock().fence
     }
 
     pub(super) fn slot(&self, slot: usize) -> Option<&Arc<HostedSlot>> {
@@ -205,7 +205,7 @@ impl DriveHost {
     }
 
     pub(super) fn drive(&self, handle: u64) -> Option<LocalDrive> {
-        self.slots.iter().find_map(|slot| match &*lock(&slot.content) {
+        self.slots.iter().find_map(|slot| match &*slot.content.lock() {
             Ok((own, drive)) if *own == handle => Some(drive.clone()),
             _ => None,
         })
@@ -231,7 +231,7 @@ impl DriveHost {
     /// Ends the primary's session and closes the drives.
     pub async fn close(&self) {
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.is_closed = true;
             state.leading.iter().for_each(|session| session.end());
         }

@@ -8,14 +8,14 @@ use super::mirror::RemoteMirror;
 use super::session::Session;
 use super::speed::SpeedTest;
 use super::takeover::Placement;
-use crate::lock;
 use async_trait::async_trait;
 use futures::FutureExt;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use storage_engine::drive::DriveSlot;
 use storage_engine::listen::Stream;
+use storage_engine::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -216,8 +216,8 @@ impl Links {
     async fn send_heartbeats(&self, link: &Link) -> String {
         let mut known_drives = None;
         loop {
-            lock(&link.mirrors).retain(|mirror| mirror.strong_count() > 0);
-            let mirrors = lock(&link.mirrors).clone();
+            link.mirrors.lock().retain(|mirror| mirror.strong_count() > 0);
+            let mirrors = link.mirrors.lock().clone();
             let reports = match link.ask(link.heartbeat()).await {
                 Reply::Reports(reports) => reports,
                 refusal => return self.note_refusal(refusal),

@@ -2,11 +2,10 @@
 //!
 //! Heartbeats take this list to all superblocks. The next primary can then recognise a drive that was restored from a copy.
 use super::message::MemberList;
-use crate::lock;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use storage_engine::drive::Lsn;
 use storage_engine::drive::membership::merge_members;
+use storage_engine::sync::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -29,7 +28,7 @@ struct Admitted {
 impl TermMembers {
     /// Adds the list of a node. A node that comes late may know later positions, but no longer decides about drives.
     pub fn receive(&self, node: usize, list: MemberList) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         match &mut state.settled {
             Some(own) => own.places = merge_members(vec![(1, &own.places), (0, &list.places)]),
             None => drop(state.received.insert(node, list)),
@@ -38,12 +37,12 @@ impl TermMembers {
 
     /// Returns the number of nodes that have sent a list with any drive in it.
     pub fn informed_nodes(&self) -> usize {
-        lock(&self.0).received.values().filter(|list| !list.places.is_empty()).count()
+        self.0.lock().received.values().filter(|list| !list.places.is_empty()).count()
     }
 
     /// Combines the received lists into that of the term.
     pub fn settle(&self, epoch: u64, drives: usize) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let mut places = merge_members(state.received.values().map(|list| (list.epoch, &list.places)).collect());
         places.resize(drives, (Uuid::nil(), 0));
         state.settled = Some(MemberList { epoch, places });
@@ -51,7 +50,7 @@ impl TermMembers {
 
     /// Returns the list with the current positions, once it is settled.
     pub fn list(&self) -> Option<MemberList> {
-        let State { settled, admitted, .. } = &mut *lock(&self.0);
+        let State { settled, admitted, .. } = &mut *self.0.lock();
         let list = settled.as_mut()?;
         for (slot, drive) in admitted {
             list.places[*slot].1 = list.places[*slot].1.max(*drive.head.borrow());
@@ -62,7 +61,7 @@ impl TermMembers {
     /// Follows the log of a drive that has passed the check against the list. Returns `false` if another drive has been
     /// announced for the slot since.
     pub fn admit(&self, slot: usize, incarnation: Uuid, handle: u64, head: watch::Receiver<Lsn>) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let expected = state.settled.as_mut().map(|list| &mut list.places[slot].0);
         let Some(expected) = expected.filter(|id| id.is_nil() || **id == incarnation) else { return false };
         *expected = incarnation;
@@ -72,7 +71,7 @@ impl TermMembers {
 
     /// Expects a new drive in the slot, from the next epoch on (commit protocol rule 27).
     pub fn announce(&self, slot: usize, incarnation: Uuid) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.admitted.remove(&slot);
         if let Some(list) = &mut state.settled {
             list.places[slot] = (incarnation, 0);
@@ -82,6 +81,6 @@ impl TermMembers {
 
     /// Returns the handle of the drive that was last admitted to the slot.
     pub fn handle(&self, slot: usize) -> Option<u64> {
-        lock(&self.0).admitted.get(&slot).map(|drive| drive.handle)
+        self.0.lock().admitted.get(&slot).map(|drive| drive.handle)
     }
 }

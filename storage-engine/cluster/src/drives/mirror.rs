@@ -1,12 +1,11 @@
 //! [`RemoteMirror`]: the last known state of a drive on another node, which replies and heartbeats update.
 use super::message::{DriveReport, OpenedDrive};
-use crate::lock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::listeners::Listeners;
 use storage_engine::drive::{Count, DriveStatus, Lsn, Membership};
 use storage_engine::record::BucketId;
+use storage_engine::sync::Mutex;
 use storage_engine::version::Hlc;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -39,7 +38,7 @@ impl RemoteMirror {
     }
 
     pub fn note_call(&self, bucket: BucketId, head: Lsn, ceiling: Hlc, count: Count) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.drive.ceiling = known.drive.ceiling.max(ceiling);
         known.counts.insert(bucket, count);
         let has_advanced = self.advance(head);
@@ -55,7 +54,7 @@ impl RemoteMirror {
 
     /// Applies the reports on a node's drives. They must be from after this drive was opened.
     pub fn note_heartbeat(&self, reports: &[DriveReport]) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let Some(report) = reports.iter().find(|report| report.handle == known.drive.report.handle) else {
             known.drive.report.offline.get_or_insert_with(|| "its node has closed the drive".into());
             known.is_gone = true;
@@ -68,7 +67,7 @@ impl RemoteMirror {
     }
 
     pub fn note_membership(&self, membership: Membership) {
-        lock(&self.known).drive.membership = membership;
+        self.known.lock().drive.membership = membership;
     }
 }
 
@@ -77,19 +76,19 @@ impl DriveMirror for RemoteMirror {
         self.slot
     }
     fn incarnation(&self) -> Option<Uuid> {
-        Some(lock(&self.known).drive.incarnation)
+        Some(self.known.lock().drive.incarnation)
     }
     fn ceiling(&self) -> Hlc {
-        lock(&self.known).drive.ceiling
+        self.known.lock().drive.ceiling
     }
     fn epoch(&self) -> u64 {
-        lock(&self.known).drive.epoch
+        self.known.lock().drive.epoch
     }
     fn standing(&self) -> Membership {
-        lock(&self.known).drive.membership.clone()
+        self.known.lock().drive.membership.clone()
     }
     fn count(&self, bucket: BucketId) -> Count {
-        lock(&self.known).counts.get(&bucket).copied().unwrap_or_default()
+        self.known.lock().counts.get(&bucket).copied().unwrap_or_default()
     }
     fn head(&self) -> watch::Receiver<Lsn> {
         self.head.subscribe()
@@ -98,7 +97,7 @@ impl DriveMirror for RemoteMirror {
         self.listeners.listen(bucket)
     }
     fn health(&self) -> DriveStatus {
-        let known = lock(&self.known);
+        let known = self.known.lock();
         let DriveReport { offline, device, dead_log_bytes, fsync_seconds, group_commit_records, .. } =
             known.drive.report.clone();
         let status =
@@ -106,12 +105,12 @@ impl DriveMirror for RemoteMirror {
         DriveStatus { fsync_seconds, group_commit_records, ..status }
     }
     fn takes_writes(&self) -> bool {
-        lock(&self.known).drive.report.offline.is_none()
+        self.known.lock().drive.report.offline.is_none()
     }
     fn is_avoided(&self) -> bool {
         false
     }
     fn space(&self) -> (u64, u64) {
-        lock(&self.known).drive.report.space
+        self.known.lock().drive.report.space
     }
 }

@@ -4,9 +4,8 @@
 //! checksums, so that downloads survive a takeover.
 use super::host::{DriveHost, HostedSlot};
 use super::message::{ChangeOp, DriveReport, Fence, OpenedDrive, ReadOp, Reply, Request, ShardOp, SourceOp, Vacancy};
-use crate::lock;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use storage_engine::drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, RequestError, ShardStream};
 use storage_engine::drive::local::LocalDrive;
 use storage_engine::drive::planted::{self, Planted};
@@ -14,6 +13,7 @@ use storage_engine::drive::{DriveStatus, Lsn};
 use storage_engine::entropy;
 use storage_engine::quorum::participant::{DriveOp, DriveRequest};
 use storage_engine::record::BucketId;
+use storage_engine::sync::Mutex;
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -41,7 +41,7 @@ impl SessionState {
     /// Cancels the running changes, refuses further requests, and discards the unfinished shard files.
     pub fn end(&self) {
         self.ended.cancel();
-        lock(&self.shards).clear();
+        self.shards.lock().clear();
     }
 
     /// Waits until the changes of the earlier sessions have been queued or cancelled.
@@ -126,9 +126,9 @@ impl Session {
 
     async fn write_shard(&self, stream: u64, op: ShardOp) -> Result<Reply, RequestError> {
         let shard = match op {
-            ShardOp::Create { .. } => Some(lock(&self.state.shards).entry(stream).or_default().clone()),
-            ShardOp::Write { .. } => lock(&self.state.shards).get(&stream).cloned(),
-            ShardOp::Seal | ShardOp::Discard => lock(&self.state.shards).remove(&stream),
+            ShardOp::Create { .. } => Some(self.state.shards.lock().entry(stream).or_default().clone()),
+            ShardOp::Write { .. } => self.state.shards.lock().get(&stream).cloned(),
+            ShardOp::Seal | ShardOp::Discard => self.state.shards.lock().remove(&stream),
         };
         let shard = shard.unwrap_or_default();
         let mut shard = shard.lock().await;

@@ -8,7 +8,6 @@ mod upload;
 use super::Front;
 use super::forward::{Forwarded, Origin};
 use crate::drives::{ClusterDrives, pool_terms};
-use crate::lock;
 use crate::net::{self, HELLO_MAX, Socket};
 use delegate::{LENGTH, Order, Outcome};
 use futures::future::join_all;
@@ -17,13 +16,14 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, EXPECT};
 use hyper::{Method, Request, Version};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use storage_engine::entropy;
 use storage_engine::object::Objects;
 use storage_engine::object::direct::DIRECT_BYTES_MIN;
 use storage_engine::object::pools::SetId;
 use storage_engine::s3::direct;
+use storage_engine::sync::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::timeout;
 
@@ -45,13 +45,13 @@ impl Transfers {
     fn offer(&self) -> (Offer<'_>, oneshot::Receiver<Socket>) {
         let offer = Offer(self, self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (deliver, delivered) = oneshot::channel();
-        lock(&self.offered).insert(offer.1, deliver);
+        self.offered.lock().insert(offer.1, deliver);
         (offer, delivered)
     }
 
     /// Passes the primary's connection to the request with this ticket, if that is still waiting.
     pub fn deliver(&self, ticket: u64, socket: Socket) {
-        drop(lock(&self.offered).remove(&ticket).map(|request| request.send(socket)));
+        drop(self.offered.lock().remove(&ticket).map(|request| request.send(socket)));
     }
 }
 
@@ -60,7 +60,7 @@ struct Offer<'a>(&'a Transfers, u64);
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        lock(&self.0.offered).remove(&self.1);
+        self.0.offered.lock().remove(&self.1);
     }
 }
 
@@ -110,7 +110,7 @@ impl Front {
         let hosts = self.readers.hosts.get()?;
         let sets = self.shared.nodes.borrow().attached_sets().ok()?;
         let cells: Vec<_> =
-            sets.iter().map(|set| lock(&self.transfers.drives).entry(set.id).or_default().clone()).collect();
+            sets.iter().map(|set| self.transfers.drives.lock().entry(set.id).or_default().clone()).collect();
         let mut attaching = Vec::new();
         for (set, drives) in sets.into_iter().zip(&cells) {
             attaching.push(async move {

@@ -1,7 +1,6 @@
 //! [`Forwarder`]: passes S3 requests to the primary unchanged, so that their signatures stay valid.
 //!
 //! Each request has an HTTP/1.1 connection to itself, so the primary's memory budget and timeouts apply as they do to a client.
-use crate::lock;
 use crate::net::Purpose;
 use crate::shared::Shared;
 use bytes::Bytes;
@@ -16,10 +15,11 @@ use s3s::HttpResponse;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use storage_engine::s3::{Connection, forwarded_body, poll_client_ready};
+use storage_engine::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -128,7 +128,7 @@ impl Forwarder {
             let (allow, go_ahead) = oneshot::channel();
             let allow = Mutex::new(Some(allow));
             request.body_mut().go_ahead = Some(go_ahead);
-            hyper::ext::on_informational(&mut request, move |_| _ = lock(&allow).take().map(|allow| allow.send(())));
+            hyper::ext::on_informational(&mut request, move |_| _ = allow.lock().take().map(|allow| allow.send(())));
         }
         let response = upstream.sender.send_request(request).await;
         let response = response.inspect_err(|error| tracing::debug!(?error, "A forwarded request has failed.")).ok()?;
@@ -138,7 +138,7 @@ impl Forwarder {
 
     pub async fn upstream(&self, node: usize) -> io::Result<Upstream> {
         loop {
-            let Some((since, mut upstream)) = lock(&self.idle).pop_front() else { break };
+            let Some((since, mut upstream)) = self.idle.lock().pop_front() else { break };
             let sender = &mut upstream.sender;
             if upstream.node == node
                 && since.elapsed() < IDLE_MAX
@@ -182,11 +182,11 @@ impl Body for SharedBody {
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        Pin::new(&mut *lock(&self.0)).poll_frame(context)
+        Pin::new(&mut *self.0.lock()).poll_frame(context)
     }
 
     fn size_hint(&self) -> hyper::body::SizeHint {
-        lock(&self.0).size_hint()
+        self.0.lock().size_hint()
     }
 }
 
@@ -241,6 +241,6 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        lock(&self.idle).extend(self.upstream.take().map(|upstream| (Instant::now(), upstream)));
+        self.idle.lock().extend(self.upstream.take().map(|upstream| (Instant::now(), upstream)));
     }
 }

@@ -1,8 +1,7 @@
 //! [`LinkQuality`]: remembers the signs that the link to another node is slow or loses packets.
-use crate::lock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
+use storage_engine::sync::Mutex;
 use tokio::time::Instant;
 
 /// A link is bad while it has shown one sign this often within [`WINDOW`].
@@ -21,16 +20,16 @@ pub struct LinkQuality(Mutex<BTreeMap<(usize, Sign), Vec<Instant>>>);
 
 impl LinkQuality {
     pub fn note(&self, node: usize, sign: Sign) {
-        lock(&self.0).entry((node, sign)).or_default().push(Instant::now());
+        self.0.lock().entry((node, sign)).or_default().push(Instant::now());
     }
 
     pub fn clear(&self, node: usize, sign: Sign) {
-        lock(&self.0).remove(&(node, sign));
+        self.0.lock().remove(&(node, sign));
     }
 
     /// Returns the nodes to which the link is bad.
     pub fn bad_links(&self) -> BTreeSet<usize> {
-        let mut signs = lock(&self.0);
+        let mut signs = self.0.lock();
         signs.values_mut().for_each(|times| times.retain(|at| at.elapsed() < WINDOW));
         signs.iter().filter(|(_, times)| times.len() >= SIGNS_MIN).map(|((node, _), _)| *node).collect()
     }

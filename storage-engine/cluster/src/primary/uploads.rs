@@ -2,12 +2,11 @@
 //!
 //! An upload whose body passes through the primary cannot be committed in a later term, so a planned end waits until none runs.
 //! A busy store has no such moment by itself, so new uploads are paused at intervals. All other requests are served meanwhile.
-use crate::lock;
 use hyper::body::Body;
 use hyper::{Method, Request};
-use std::sync::Mutex;
 use std::time::Duration;
 use storage_engine::s3::admin::RESERVED_PREFIX;
+use storage_engine::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -52,7 +51,7 @@ impl Uploads {
         {
             return Ok(None);
         }
-        match &*lock(&self.ending) {
+        match &*self.ending.lock() {
             None => Ok(Some(self.earlier.token())),
             Some(_) if !is_long(request) => Ok(None),
             Some(Ending { pauses_since: Some(since), .. })
@@ -66,7 +65,7 @@ impl Uploads {
 
     /// Notes that the term should end, and returns whether it may do so now.
     pub fn try_end(&self, wait_max: Duration) -> bool {
-        let mut ending = lock(&self.ending);
+        let mut ending = self.ending.lock();
         let ending = ending.get_or_insert_with(|| Ending { since: Instant::now(), pauses_since: None });
         let may_end = (self.earlier.is_empty() && self.later.is_empty()) || ending.since.elapsed() >= wait_max;
         // A new pause keeps uploads out until the route has changed.
@@ -78,6 +77,6 @@ impl Uploads {
 
     /// Notes that the term need not end, and admits all uploads.
     pub fn resume(&self) {
-        *lock(&self.ending) = None;
+        *self.ending.lock() = None;
     }
 }

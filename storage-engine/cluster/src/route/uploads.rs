@@ -1,11 +1,10 @@
 //! [`ClientUploads`]: finds the nodes that started too late to get their shards of an upload that is still running.
 //!
 //! Such an upload would fail if one more node stopped, so those nodes are not ready until it has ended.
-use crate::lock;
 use crate::state::Nodes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
+use storage_engine::sync::Mutex;
 use tokio::time::Instant;
 
 /// How long after a node has opened its drives new uploads may still leave it out.
@@ -27,13 +26,13 @@ pub struct Running<'a>(&'a ClientUploads, u64);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        lock(&self.0.running).remove(&self.1);
+        self.0.running.lock().remove(&self.1);
     }
 }
 
 impl ClientUploads {
     pub fn begin(&self) -> Running<'_> {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         let number = running.last_key_value().map_or(0, |(last, _)| last + 1);
         running.insert(number, Instant::now());
         Running(self, number)
@@ -41,8 +40,8 @@ impl ClientUploads {
 
     /// Returns the nodes that have not caught up, and that a running upload leaves out.
     pub(super) fn missing(&self, nodes: &Nodes) -> BTreeSet<usize> {
-        let oldest = lock(&self.running).values().next().copied();
-        let mut open_since = lock(&self.open_since);
+        let oldest = self.running.lock().values().next().copied();
+        let mut open_since = self.open_since.lock();
         open_since.retain(|node, _| nodes.state(*node).is_some_and(|state| state.fenced_term > 0));
         let mut missing = BTreeSet::new();
         for (node, state) in nodes.up() {

@@ -166,7 +166,7 @@ impl DriveMirror for WatchedDrive {
     }
     fn health(&self) -> DriveStatus {
         let status = self.drive.health();
-        let responsiveness = self.monitor.responsiveness();
+        let responsiveness = self.monitor.responsiveness.lock();
         let offline = status.offline.or_else(|| responsiveness.hung.clone());
         let slow = responsiveness.slow.clone().filter(|_| offline.is_none());
         DriveStatus { offline, slow, ..status }

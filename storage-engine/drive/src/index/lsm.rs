@@ -25,11 +25,12 @@ pub use sstable::FOLDER;
 use super::table::{RowChanges, RowTable, SeeRow};
 use super::{Error, rows};
 use crate::disk::Disk;
+use crate::sync::Mutex;
 use filter::StemHash;
 use memtable::{Memtable, MemtablePage};
 use run::{Merged, Run, Wanted};
 use sstable::SsTables;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use writer::IndexWriter;
@@ -144,7 +145,7 @@ impl LsmTree {
         // Only those memtables and runs are read that may have the stem, if all the names have the same.
         let stem = rows::stem_of_range(from, to).map(|stem| (stem, StemHash::of(stem)));
         let (memtable, runs) = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let [newer, older] = state.memtables(stem.map(|(_, hash)| hash));
             (MemtablePage::copy(newer, older, from, to, most), state.runs.clone())
         };
@@ -181,10 +182,6 @@ impl LsmTree {
 }
 
 impl SharedRows {
-    fn state(&self) -> MutexGuard<'_, RowState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for a change, or for a moment only.
     fn wait<'a>(&self, state: MutexGuard<'a, RowState>, for_a_moment: bool) -> MutexGuard<'a, RowState> {
         match for_a_moment {
@@ -194,7 +191,7 @@ impl SharedRows {
     }
 
     fn fail(&self, error: Error) {
-        self.state().failed.get_or_insert(error);
+        self.state.lock().failed.get_or_insert(error);
         self.changed.notify_all();
     }
 }
@@ -223,7 +220,7 @@ impl RowState {
 impl RowTable for LsmTree {
     fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let stem = rows::stem(name).map(StemHash::of);
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         if let Some(row) = state.memtables(stem).into_iter().flatten().find_map(|memtable| memtable.get(name)) {
             return Ok(row.clone());
         }
@@ -236,7 +233,7 @@ impl RowTable for LsmTree {
         let mut wanted: Vec<_> = names.iter().enumerate().map(|(at, name)| Wanted::new(at, name)).collect();
         wanted.sort_unstable_by_key(|row| row.name);
         let mut values = vec![None; names.len()];
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         wanted.retain(|row| {
             let found = state.memtables(row.stem).into_iter().flatten().find_map(|memtable| memtable.get(row.name));
             values[row.at] = found.cloned().flatten();
@@ -267,12 +264,12 @@ impl RowTable for LsmTree {
     }
 
     fn commit(&self, rows: RowChanges) -> Result<(), Error> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.check_open()?;
         if state.memtable.bytes >= self.shared.sizes.layer_bytes {
             state = match self.freeze(state) {
                 // Freeing space changes rows too, so they are taken for a while longer.
-                Err(Error::Full) => self.shared.state(),
+                Err(Error::Full) => self.shared.state.lock(),
                 frozen => frozen?,
             };
             if state.memtable.bytes >= OVERFULL * self.shared.sizes.layer_bytes && state.is_full {
@@ -284,18 +281,18 @@ impl RowTable for LsmTree {
     }
 
     fn get_saved(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        let runs = self.shared.state().runs.clone();
+        let runs = self.shared.state.lock().runs.clone();
         self.in_files(&runs, name, rows::stem(name).map(StemHash::of))
     }
 
     fn save_soon(&self) -> bool {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         // The next commit tells an error.
         state.frozen.is_none() && self.freeze(state).is_ok()
     }
 
     fn save(&self) -> Result<(), Error> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.memtable.is_empty() && state.frozen.is_none() {
             return Ok(());
         }
@@ -312,8 +309,8 @@ impl RowTable for LsmTree {
 
     /// Finishes the memtable that is being written; the other rows are replayed from the log.
     fn close(&self) {
-        let Some(writer) = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
-        self.shared.state().is_closed = true;
+        let Some(writer) = self.writer.lock().take() else { return };
+        self.shared.state.lock().is_closed = true;
         self.shared.changed.notify_all();
         // The writer only fails by a panic, which has been reported.
         drop(writer.join());

@@ -2,9 +2,10 @@
 //! most space.
 use super::Lsn;
 use super::segment::LogEntry;
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use storage_model::quorum::participant::Effect;
 
 /// Tracks the segments of one commit log and the dead bytes in each. Cheap to clone.
@@ -28,36 +29,32 @@ impl SegmentUsage {
         SegmentUsage(Arc::new(Mutex::new(Segments { dead, ..Segments::default() })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Segments> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the range of LSNs that a segment contains.
     pub fn set(&self, segment: u64, records: Range<Lsn>) {
-        let mut segments = self.lock();
+        let mut segments = self.0.lock();
         segments.beginning.insert(records.start, segment);
         segments.records.insert(segment, records);
     }
 
     /// Whether this is the oldest segment that still exists.
     pub fn is_oldest(&self, segment: u64) -> bool {
-        self.lock().records.keys().next().is_none_or(|oldest| *oldest >= segment)
+        self.0.lock().records.keys().next().is_none_or(|oldest| *oldest >= segment)
     }
 
     /// Adds dead bytes to the segment that contains `lsn`.
     pub fn add_at(&self, lsn: Lsn, bytes: u64) {
-        let segment = self.lock().beginning.range(..=lsn).next_back().map(|(_, segment)| *segment);
+        let segment = self.0.lock().beginning.range(..=lsn).next_back().map(|(_, segment)| *segment);
         segment.into_iter().for_each(|segment| self.add(segment, bytes));
     }
 
     /// Returns the range of LSNs that a segment contains.
     pub fn records(&self, segment: u64) -> Option<Range<Lsn>> {
-        self.lock().records.get(&segment).cloned()
+        self.0.lock().records.get(&segment).cloned()
     }
 
     /// Adds dead bytes to a segment.
     pub fn add(&self, segment: u64, bytes: u64) {
-        let mut segments = self.lock();
+        let mut segments = self.0.lock();
         *segments.dead.entry(segment).or_default() += bytes;
         segments.news.insert(segment);
     }
@@ -83,7 +80,7 @@ impl SegmentUsage {
     /// Returns `(segment number, dead bytes)` for each log segment whose count of dead (obsolete) bytes has changed since
     /// the last call.
     pub fn news(&self) -> Vec<(u64, u64)> {
-        let mut segments = self.lock();
+        let mut segments = self.0.lock();
         let news = std::mem::take(&mut segments.news);
         news.into_iter().filter_map(|segment| Some((segment, *segments.dead.get(&segment)?))).collect()
     }
@@ -91,7 +88,7 @@ impl SegmentUsage {
     /// Returns the segment with the most obsolete (dead) bytes, together with that byte count, if the count is at least
     /// `least`. The segment that is being appended to is never returned.
     pub fn most_dead(&self, least: u64) -> Option<(u64, u64)> {
-        let segments = self.lock();
+        let segments = self.0.lock();
         let newest = segments.records.keys().next_back().copied();
         let dead = segments
             .dead
@@ -104,13 +101,13 @@ impl SegmentUsage {
 
     /// Returns the total dead bytes in all log segments.
     pub fn dead(&self) -> u64 {
-        let segments = self.lock();
+        let segments = self.0.lock();
         segments.dead.iter().filter(|(segment, _)| segments.records.contains_key(segment)).map(|(_, bytes)| bytes).sum()
     }
 
     /// Stops tracking a segment that has been freed.
     pub fn remove(&self, segment: u64) {
-        let mut segments = self.lock();
+        let mut segments = self.0.lock();
         segments.records.remove(&segment);
         if let Some(newest) = segments.records.keys().next_back().copied() {
             segments.beginning.values_mut().filter(|has| **has == segment).for_each(|has| *has = newest);

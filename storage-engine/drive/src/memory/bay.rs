@@ -8,9 +8,10 @@ use crate::local::{LocalDrive, SharedByDrives};
 use crate::open::members;
 use crate::slot::{DriveSlot, JoinPlan};
 use crate::superblock::{Superblock, Unreadable};
+use crate::sync::Mutex;
 use crate::{Members, OpenError};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -67,7 +68,7 @@ impl MemoryBay {
 
     /// Returns the disk that is currently in the bay.
     pub fn disk(&self) -> Arc<MemoryDisk> {
-        self.plugged().disk.clone()
+        self.plugged.lock().disk.clone()
     }
 
     /// Makes the disk in the bay block every read and write until it is [released](Self::release).
@@ -92,15 +93,11 @@ impl MemoryBay {
 
     /// Replaces the disk in the bay. The running drive goes offline immediately.
     pub fn replace(&self, disk: MemoryDisk) {
-        let mut plugged = self.plugged();
+        let mut plugged = self.plugged.lock();
         plugged.disk = Arc::new(disk);
         if let Some(drive) = plugged.running.take() {
             drive.lose_folder("its disk was pulled");
         }
-    }
-
-    fn plugged(&self) -> MutexGuard<'_, Plugged> {
-        self.plugged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn dir(&self) -> PathBuf {
@@ -125,7 +122,7 @@ impl MemoryBay {
         let table = |fresh| place.open(&disk, fresh);
         let started = LocalDrive::start(&dir, disk.clone(), block, &table, &self.shared, None);
         let drive = started.map_err(|error| OpenError::at(&dir, error))?;
-        let mut plugged = self.plugged();
+        let mut plugged = self.plugged.lock();
         if Arc::ptr_eq(&plugged.disk, &disk) {
             plugged.running = Some(drive.clone());
         } else {
@@ -150,7 +147,7 @@ impl LocalSource for MemoryBay {
     fn make_local(&self, plan: JoinPlan) -> Result<LocalDrive, OpenError> {
         self.check_vacancy()?;
         let disk = Arc::<MemoryDisk>::default();
-        self.plugged().disk = disk.clone();
+        self.plugged.lock().disk = disk.clone();
         let mut block = self.layout.joining(self.slot, plan, &self.shared.members);
         block.store(&*disk).map_err(|source| OpenError::Io { dir: self.dir(), source })?;
         self.run(disk, block)

@@ -1,10 +1,11 @@
 //! [`MemoryDisk`]: an in-memory file system for one drive. It can lose unsynced data, tear writes, flip bits, return
 //! errors, add latency and hang.
 use crate::disk::Disk;
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// One operation on the disk.
@@ -89,17 +90,17 @@ impl MemoryDisk {
     pub fn after(steps: &[DiskStep], loss: Loss) -> Self {
         let disk = MemoryDisk::default();
         for step in steps {
-            disk.files().take(step);
+            disk.files.lock().take(step);
         }
         disk.power_cut(loss)
     }
     /// Returns the operations recorded so far.
     pub fn steps(&self) -> Vec<DiskStep> {
-        self.files().steps.clone().unwrap_or_default()
+        self.files.lock().steps.clone().unwrap_or_default()
     }
     /// Returns a copy of the disk as it would be after a power loss now.
     pub fn power_cut(&self, loss: Loss) -> Self {
-        let before = self.files();
+        let before = self.files.lock();
         let files = before.files.iter().filter(|(_, f)| f.named || matches!(loss, Loss::None)).map(|(name, file)| {
             let durable = file.after(loss);
             let taken = durable.len() as u64;
@@ -109,33 +110,33 @@ impl MemoryDisk {
     }
     /// Makes every write, allocation and sync fail with this error. `None` clears the fault.
     pub fn set_fault(&self, fault: Option<io::ErrorKind>) {
-        self.files().fault = fault;
+        self.files.lock().fault = fault;
     }
     /// Sets the duration of every sync.
     pub fn set_delay(&self, delay: Duration) {
-        self.files().delay = delay;
+        self.files.lock().delay = delay;
     }
     /// Sets how the disk responds. Blocked operations continue once it is [`Response::Prompt`] again, which a test must
     /// ensure before its runtime shuts down.
     pub fn set_response(&self, response: Response) {
-        self.files().response = response;
+        self.files.lock().response = response;
         self.response_changed.notify_all();
     }
     /// Sets the free space, which later writes reduce. `None` means unlimited.
     pub fn set_free(&self, free: Option<u64>) {
-        self.files().free = free;
+        self.files.lock().free = free;
     }
     /// While `true`, simulates an empty page cache, so that every read would block.
     pub fn set_cold(&self, is_cold: bool) {
-        self.files().is_cold = is_cold;
+        self.files.lock().is_cold = is_cold;
     }
     /// Returns the total size of all files.
     pub fn used(&self) -> u64 {
-        self.files().files.values().map(|file| file.now.len() as u64).sum()
+        self.files.lock().files.values().map(|file| file.now.len() as u64).sum()
     }
     /// Flips one bit of a file, in both its synced and its current contents, to simulate bit rot.
     pub fn flip(&self, name: &str, offset: u64) {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         if let Some(file) = files.files.get_mut(name) {
             let at = offset as usize;
             for byte in [file.now.get_mut(at), file.durable.get_mut(at)].into_iter().flatten() {
@@ -143,12 +144,9 @@ impl MemoryDisk {
             }
         }
     }
-    fn files(&self) -> MutexGuard<'_, MemoryFiles> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
     /// Returns the files once the disk responds to a read or a write.
     fn respond(&self, is_write: bool) -> MutexGuard<'_, MemoryFiles> {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         if let slow @ Response::Slow(latency) = files.response {
             let waited = self.response_changed.wait_timeout_while(files, latency, |files| files.response == slow);
             files = waited.unwrap_or_else(PoisonError::into_inner).0;
@@ -256,20 +254,20 @@ fn put(file: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 impl Disk for MemoryDisk {
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let start = if folder.is_empty() { String::new() } else { format!("{folder}/") };
-        let files = self.files();
+        let files = self.files.lock();
         let inside = files.files.keys().filter_map(|name| name.strip_prefix(&start)?.split('/').next());
         let mut names: Vec<String> = inside.map(str::to_owned).collect();
         names.dedup();
         Ok(names)
     }
     fn len(&self, name: &str) -> io::Result<Option<u64>> {
-        Ok(self.files().files.get(name).map(|f| f.now.len() as u64))
+        Ok(self.files.lock().files.get(name).map(|f| f.now.len() as u64))
     }
     fn read_at(&self, name: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         self.respond(false).read(name, offset, len)
     }
     fn read_cached(&self, name: &str, offset: u64, len: usize) -> Option<Vec<u8>> {
-        let files = self.files();
+        let files = self.files.lock();
         let is_cached = !files.is_cold && matches!(files.response, Response::Prompt | Response::Frozen);
         files.read(name, offset, len).ok().filter(|bytes| is_cached && bytes.len() == len)
     }
@@ -278,14 +276,14 @@ impl Disk for MemoryDisk {
     }
     fn reserve(&self, name: &str, spare: Range<u64>) -> io::Result<()> {
         // The zeros are not stored: with eight drives they would take 32 MiB.
-        self.files().grow(name, spare.end)?;
+        self.files.lock().grow(name, spare.end)?;
         self.do_step(DiskStep::Write { name: name.into(), offset: 0, bytes: Vec::new() })
     }
     fn truncate(&self, name: &str, len: u64) -> io::Result<()> {
         self.do_step(DiskStep::Length { name: name.into(), len })
     }
     fn sync(&self, name: &str) -> io::Result<()> {
-        let delay = self.files().delay;
+        let delay = self.files.lock().delay;
         if !delay.is_zero() {
             #[allow(clippy::disallowed_methods)] // the fault is a slow drive
             std::thread::sleep(delay);
@@ -299,6 +297,6 @@ impl Disk for MemoryDisk {
         self.do_step(DiskStep::Remove { name: name.into() })
     }
     fn space(&self) -> io::Result<(u64, u64)> {
-        Ok((self.files().free.unwrap_or(SPACE), SPACE))
+        Ok((self.files.lock().free.unwrap_or(SPACE), SPACE))
     }
 }

@@ -75,7 +75,7 @@ async fn a_session_holds_on_every_node_until_it_ends_or_its_key_does() {
     let objects = set.start();
     let (here, there) = (accounts(&objects).await, accounts(&objects).await);
     let keys = here.begin_session("ann", 3_600, None).await.unwrap();
-    there.parts().made = None;
+    there.parts.lock().made = None;
     there.read_made().await.unwrap();
     let now = objects.now_millis();
     for accounts in [&here, &there] {
@@ -160,12 +160,12 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
     let objects = Set::new().start();
     let accounts = accounts(&objects).await;
     let ((first, first_public), (second, second_public)) = (signing_key("1"), signing_key("2"));
-    let published = Arc::new(std::sync::Mutex::new(vec![first_public]));
+    let published = Arc::new(crate::sync::Mutex::new(vec![first_public]));
     let readings = Arc::new(AtomicUsize::new(0));
     let (shown, count) = (published.clone(), readings.clone());
     let read: ReadUrl = Arc::new(move |_| {
         count.fetch_add(1, Ordering::Relaxed);
-        let keys = shown.lock().unwrap().clone();
+        let keys = shown.lock().clone();
         Box::pin(async move { Ok(json!({"keys": keys}).to_string().into_bytes()) })
     });
     accounts.read_urls_by(read);
@@ -201,7 +201,7 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
     assert!(begin("no token".into()).await.is_err());
 
     // A key that is not known yet is looked for, but not for everybody who asks.
-    published.lock().unwrap().push(second_public);
+    published.lock().push(second_public);
     for _ in 0..3 {
         begin(token(&second, "2", &claims("system:serviceaccount:ml:mlflow"))).await.unwrap_err();
     }

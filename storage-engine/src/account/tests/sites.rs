@@ -42,7 +42,7 @@ async fn transfer(fra: &Accounts, ams: &Accounts, by_file: bool) {
 }
 
 fn configure(accounts: &Accounts, policy: &str, action: &str) {
-    let mut declared = accounts.parts().declared.clone();
+    let mut declared = accounts.parts.lock().declared.clone();
     declared.policies.push(PolicySettings { name: policy.into(), document: document(action) });
     declared.groups[0].policies = vec![policy.into()];
     accounts.declare(declared).unwrap();
@@ -237,7 +237,7 @@ async fn a_user_whom_the_configuration_blocks_at_home_is_blocked_at_the_peer() {
     let (fra, ams) = two().await;
     create(&fra, many("app", 2)).await;
     refresh(&fra, &ams).await;
-    let mut declared = fra.parts().declared.clone();
+    let mut declared = fra.parts.lock().declared.clone();
     declared.users.push(User { disabled: true, ..User::with_key("app-0", PathBuf::new()) });
     fra.declare(declared).unwrap();
     refresh(&fra, &ams).await;

@@ -161,7 +161,7 @@ async fn cleaning_up_with_an_outdated_head_keeps_the_pages_of_later_changes() {
     let set = Set::new();
     let store = accounts(&set.start()).await;
     store.carry_out(set_policy("first", padded(40_000))).await.unwrap();
-    let outdated = store.parts().made.clone().unwrap();
+    let outdated = store.parts.lock().made.clone().unwrap();
     store.carry_out(set_policy("second", padded(9_000))).await.unwrap();
     outdated.delete_unused_pages(&store.objects).await.unwrap();
     assert!(whole(&accounts(&set.start()).await) == whole(&store));

@@ -2,6 +2,7 @@
 use super::*;
 use crate::version::Version;
 use futures::TryStreamExt;
+use tokio::time::Instant;
 
 /// How long the replicator waits for a read.
 const SOON: Duration = Duration::from_secs(60);
@@ -96,13 +97,12 @@ async fn a_read_is_dropped_with_its_reader_and_their_number_is_limited() {
     for _ in 0..READS_MAX {
         tokio::task::yield_now().await;
     }
-    assert_eq!(reads.0.state().waiting.len(), READS_MAX);
+    assert_eq!(reads.queue.counts().0, READS_MAX);
     for reader in readers {
         reader.abort();
         let _ = reader.await;
     }
-    let state = reads.0.state();
-    assert!(state.waiting.is_empty() && state.readers.is_empty());
+    assert_eq!(reads.queue.counts(), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,10 +16,11 @@ use crate::object::metadata::system::SystemObjects;
 use crate::object::pool::{SetId, Sets};
 use crate::object::request::replica::pieces::{clean_applied, clean_pieces};
 use crate::object::set::ErasureSet;
+use crate::sync::Mutex;
 use crate::worker::{self, Worker};
 use shards::ShardCollector;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -107,14 +108,14 @@ impl Collector {
                 worker::fail(CLEANUP_FAILED, err);
             }
         }
-        let searched = *self.searched.lock().unwrap_or_else(PoisonError::into_inner);
+        let searched = *self.searched.lock();
         if searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
             let buckets = self.buckets.list().await?.into_iter().map(|bucket| bucket.id).collect();
             self.uploads().clean_uploads(&buckets).await?;
             clean_pieces(&self.system, &buckets).await?;
             clean_passes(&self.system, &buckets).await?;
             self.feed.clean_consumers().await?;
-            *self.searched.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.searched.lock() = Some(Instant::now());
         }
         Ok(())
     }
@@ -147,7 +148,7 @@ impl Collector {
     }
 
     fn of_set(&self, set: Arc<ErasureSet>) -> Arc<ShardCollector> {
-        let mut sets = self.by_set.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sets = self.by_set.lock();
         sets.entry(set.id)
             .or_insert_with(|| Arc::new(ShardCollector::new(self.buckets.clone(), set, self.grace)))
             .clone()

@@ -29,6 +29,7 @@ use crate::object::pool::Sets;
 use crate::object::set::ErasureSet;
 use crate::quorum::participant::{DriveOp, DriveRequest};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::version::{Ballot, Hlc};
 use crate::worker::{self, Worker};
 use copy::Copier;
@@ -39,7 +40,7 @@ use futures::stream::{self, StreamExt};
 use repair::Repairer;
 use round::Retry;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -125,7 +126,7 @@ impl Healer {
     }
 
     fn vacant_above(&self, slot: usize) -> Ballot {
-        let mut vacant = self.vacant_above.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut vacant = self.vacant_above.lock();
         *vacant.entry(slot).or_insert_with(|| self.set.clock.tick(Hlc::ZERO))
     }
 
@@ -203,7 +204,7 @@ impl Healer {
                     if retire(slot, &*drive).await {
                         // It may have gone seconds ago. Writes that failed since must not be adopted for its sake (rule 24).
                         let highest = drive.ceiling().max(drive.standing().joins_above.unwrap_or_default());
-                        self.vacant_above.lock().unwrap_or_else(PoisonError::into_inner).insert(slot.slot(), highest);
+                        self.vacant_above.lock().insert(slot.slot(), highest);
                     }
                     self.occupy(slot).await;
                 }
@@ -285,7 +286,7 @@ impl Healer {
             }
         }
         if !matches!(state, SlotState::Nobody { .. }) {
-            self.vacant_above.lock().unwrap_or_else(PoisonError::into_inner).remove(&slot.slot());
+            self.vacant_above.lock().remove(&slot.slot());
         }
         self.set.misses.reset(slot.slot());
         slot.set_state(state);

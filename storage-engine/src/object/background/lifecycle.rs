@@ -29,12 +29,13 @@ use crate::object::pool::Sets;
 use crate::object::request::operation::Operations;
 use crate::object::request::writer::VersionWriter;
 use crate::object::{Bucket, DocumentKind, Error};
+use crate::sync::Mutex;
 use crate::version::Stamp;
 use crate::worker::{self, Worker};
 use futures::StreamExt;
 use removal::Remover;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -155,7 +156,7 @@ impl Expirer {
             return Ok(false);
         }
         let Some(set) = SetRules::read(&self.buckets, &self.tiers, bucket).await? else { return Ok(false) };
-        let held = self.passes.lock().unwrap_or_else(PoisonError::into_inner).get(&bucket.name).cloned();
+        let held = self.passes.lock().get(&bucket.name).cloned();
         let mut held = match held.filter(|pass| pass.bucket == Some(bucket.id)) {
             Some(held) => held,
             None => LifecyclePass::read(&self.system, bucket.id).await?,
@@ -179,7 +180,7 @@ impl Expirer {
     }
 
     fn remember(&self, bucket: &str, pass: LifecyclePass) {
-        self.passes.lock().unwrap_or_else(PoisonError::into_inner).insert(bucket.to_owned(), pass);
+        self.passes.lock().insert(bucket.to_owned(), pass);
     }
 
     async fn go_on(

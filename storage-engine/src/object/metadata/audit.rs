@@ -1,8 +1,9 @@
 //! Passes changes to the audit log from code that does not know which request, if any, has caused them.
 use crate::clock::HlcClock;
 use crate::entropy;
+use crate::sync::Mutex;
 use serde::{Deserialize, Serialize};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 tokio::task_local! {
     static CHANGES: RequestChanges;
@@ -68,7 +69,7 @@ impl RequestChanges {
 
     /// Removes and returns the changes collected so far.
     pub fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
@@ -90,7 +91,7 @@ impl Auditor {
             return;
         }
         match CHANGES.try_with(RequestChanges::clone) {
-            Ok(request) => request.0.lock().unwrap_or_else(PoisonError::into_inner).extend(changes),
+            Ok(request) => request.0.lock().extend(changes),
             Err(_) => {
                 self.audit(&AuditEntry { changes, ..AuditEntry::new(source, "ApplyChanges", self.clock.now_millis()) })
             }

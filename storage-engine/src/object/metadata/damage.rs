@@ -10,10 +10,11 @@ use crate::object::Error;
 use crate::object::pool::SetId;
 use crate::object::set::faults::FaultyBlob;
 use crate::record::{Blob, BucketId};
+use crate::sync::Mutex;
 use crate::version::VersionId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// The prefix of the entries' system objects.
@@ -125,19 +126,15 @@ impl DamageList {
         DamageList { system, buckets, state, changing: Default::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns how many versions of a set are listed, or `None` before [`load`](Self::load) has succeeded.
     pub(crate) fn counts(&self, set: SetId) -> Option<DamageCounts> {
-        let state = self.state();
+        let state = self.state.lock();
         let own = state.counts.iter().filter(|((of, _), _)| *of == set);
         state.is_loaded.then(|| own.map(|((_, damage), count)| (*damage, *count)).collect())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.state().counts.is_empty()
+        self.state.lock().counts.is_empty()
     }
 
     /// Whether the healer of `set` reviews the entry. Any healer removes the entries of a pool that was drained.
@@ -148,7 +145,7 @@ impl DamageList {
 
     /// Returns the listed damage of a version.
     pub(crate) fn damage_of(&self, at: &FaultyBlob) -> Option<Damage> {
-        self.state().known.get(&hash(&key_of(at))).map(|(_, damage)| *damage)
+        self.state.lock().known.get(&hash(&key_of(at))).map(|(_, damage)| *damage)
     }
 
     /// Returns the name of each bucket by its ID. The store's own bucket has the empty name.
@@ -160,10 +157,10 @@ impl DamageList {
     /// Counts the entries that are on the drives, unless that has been done.
     pub(crate) async fn load(&self) -> Result<(), Error> {
         let mut after = None;
-        while !self.state().is_loaded {
+        while !self.state.lock().is_loaded {
             let _changing = self.changing.lock().await;
             let (entries, next) = self.page(after.as_deref(), PAGE).await?;
-            let mut state = self.state();
+            let mut state = self.state.lock();
             entries.iter().for_each(|entry| state.set(&key_of(&entry.at), Some(entry)));
             state.is_loaded |= next.is_none();
             after = next;
@@ -180,7 +177,7 @@ impl DamageList {
         // The unsaved entries are taken first, so that one that is saved meanwhile is in one of the two.
         let from = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let pair = |(key, entry): (&String, &DamagedVersion)| (key.clone(), entry.clone());
-        let unsaved: Vec<_> = self.state().unsaved.range::<str, _>(from).take(limit + 1).map(pair).collect();
+        let unsaved: Vec<_> = self.state.lock().unsaved.range::<str, _>(from).take(limit + 1).map(pair).collect();
         let (documents, mut next) = self.system.documents_page(PREFIX, after, limit).await?;
         let mut entries = BTreeMap::new();
         for document in documents {
@@ -204,7 +201,7 @@ impl DamageList {
         self.load().await?;
         let key = key_of(&found.at);
         let _changing = self.changing.lock().await;
-        let unsaved = self.state().unsaved.get(&key).cloned();
+        let unsaved = self.state.lock().unsaved.get(&key).cloned();
         let saved = match unsaved {
             None if self.damage_of(&found.at).is_some() => self.saved(&key).await?.map(|(_, entry)| entry),
             _ => None,
@@ -225,7 +222,7 @@ impl DamageList {
     /// since it was read, because the review has not covered that finding.
     pub(crate) async fn replace(&self, entry: &DamagedVersion, now: Option<DamagedVersion>) -> Result<(), Error> {
         let key = key_of(&entry.at);
-        let unsaved = || self.state().unsaved.get(&key).cloned();
+        let unsaved = || self.state.lock().unsaved.get(&key).cloned();
         if now.as_ref() == Some(entry) && unsaved().is_none() {
             return Ok(());
         }
@@ -239,10 +236,10 @@ impl DamageList {
         }
         // The entry stays in memory until the delete is known to be durable, so that the next review tries again.
         if let Some((document, _)) = saved {
-            self.state().unsaved.insert(key.clone(), entry.clone());
+            self.state.lock().unsaved.insert(key.clone(), entry.clone());
             self.system.swap_document(&key, Some(&document.order), None).await?;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.unsaved.remove(&key);
         state.set(&key, None);
         Ok(())
@@ -257,7 +254,7 @@ impl DamageList {
     async fn save(&self, key: String, entry: DamagedVersion) -> Result<(), Error> {
         let content = DocumentContent { fields: entry.encode(), ..DocumentContent::default() };
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if state.unsaved.len() >= UNSAVED_MAX && !state.unsaved.contains_key(&key) {
                 return Err(Error::Unavailable("too many damaged versions are waiting to be recorded".into()));
             }
@@ -265,7 +262,7 @@ impl DamageList {
             state.unsaved.insert(key.clone(), entry);
         }
         self.system.put_document(&key, &content).await?;
-        self.state().unsaved.remove(&key);
+        self.state.lock().unsaved.remove(&key);
         Ok(())
     }
 

@@ -8,8 +8,9 @@ use super::system::document::{DocumentContent, SystemDocument, is_race};
 use super::system::secret::{fields_of, text_of};
 use crate::object::Error;
 use crate::record::JOURNAL;
+use crate::sync::Mutex;
 use serde::{Deserialize, Serialize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -123,7 +124,7 @@ impl Journal {
                 JournalRequest::List { after } => return self.journal_segments(&after).await,
                 JournalRequest::Lease { owner } => return Ok(vec![self.lease_journal(owner).await?]),
                 JournalRequest::Release { owner } => {
-                    let mut lease = self.lease.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut lease = self.lease.lock();
                     lease.iter_mut().filter(|(holder, _)| *holder == owner).for_each(|(holder, _)| holder.clear());
                 }
             }
@@ -159,7 +160,7 @@ impl Journal {
     }
 
     async fn lease_journal(&self, owner: String) -> Result<String, Error> {
-        let lease = || self.lease.lock().unwrap_or_else(PoisonError::into_inner);
+        let lease = || self.lease.lock();
         // After a change of the primary, the owner of the journal gets time to reconnect.
         let is_first = lease().is_none();
         let head = if is_first { self.system.document(&head_key()).await? } else { None };

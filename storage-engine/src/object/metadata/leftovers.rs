@@ -1,8 +1,8 @@
 //! [`Leftovers`]: the queue through which requests pass finished uploads and transfers to the garbage collector.
 use super::upload::Upload;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::version::VersionId;
-use std::sync::{Mutex, PoisonError};
 
 /// System objects that are no longer needed and are waiting for garbage collection.
 #[derive(Debug)]
@@ -20,10 +20,10 @@ pub(crate) struct Leftovers(Mutex<Vec<Leftover>>);
 
 impl Leftovers {
     pub(crate) fn push(&self, leftover: Leftover) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(leftover);
+        self.0.lock().push(leftover);
     }
 
     pub(crate) fn take(&self) -> Vec<Leftover> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }

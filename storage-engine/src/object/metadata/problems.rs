@@ -4,8 +4,9 @@ mod last_errors;
 pub(crate) use last_errors::LastErrors;
 
 use crate::metrics::Metrics;
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 const LOG_TARGET: &str = "storage_engine::object::problems";
 
@@ -25,16 +26,16 @@ impl Problems {
     }
 
     pub(crate) fn accounts(&self) -> Option<String> {
-        self.accounts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.accounts.lock().clone()
     }
 
     pub(crate) fn set_accounts(&self, problem: Option<String>) {
-        *self.accounts.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.accounts.lock() = problem;
     }
 
     /// Returns one error message for each notification target that is not accepting events.
     pub(crate) fn events(&self) -> Vec<String> {
-        let held = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = self.events.lock();
         let mut by_target: BTreeMap<&str, (&str, Vec<&str>)> = BTreeMap::new();
         for ((receiver, bucket), why) in &*held {
             by_target.entry(receiver).or_insert((why, Vec::new())).1.push(bucket);
@@ -51,7 +52,7 @@ impl Problems {
     /// Records whether a notification target rejects a bucket's events (`why`), and logs when the target fails or
     /// recovers.
     pub(crate) fn note_events(&self, receiver: &str, bucket: &str, why: Option<&str>) {
-        let mut held = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.events.lock();
         let refuses = |held: &BTreeMap<(String, String), String>| held.keys().any(|(name, _)| name == receiver);
         let name = (receiver.to_owned(), bucket.to_owned());
         let before = refuses(&held);

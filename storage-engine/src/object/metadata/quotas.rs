@@ -17,12 +17,13 @@ use super::system::SystemObjects;
 use crate::object::pool::Sets;
 use crate::object::{Body, Bucket, Error, Versioning};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::version::{VersionId, VersionKind};
 use futures::{StreamExt, stream};
 use open_uploads::OpenUploads;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 /// How many bytes of a body of unknown size arrive between two checks.
@@ -92,7 +93,7 @@ impl Quotas {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BucketId, Arc<Ledger>>> {
-        self.ledgers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledgers.lock()
     }
 
     fn of(&self, bucket: BucketId) -> Arc<Ledger> {
@@ -147,7 +148,7 @@ impl Quotas {
         let exclusive = ledger.commits.clone().write_owned().await;
         self.sets.settle_bucket(bucket.id).await;
         let parts = Usage { objects: 0, bytes: ledger.uploads.bytes(&self.system, bucket.id).await? };
-        *ledger.uncounted() = Some(parts);
+        *ledger.uncounted.lock() = Some(parts);
         if ledger.try_admit(bucket.quota, Usage::from(self.sets.count(bucket.id)), adds, charge) {
             return Ok(QuotaPermit::Shared { _lock: exclusive.downgrade() });
         }
@@ -155,7 +156,7 @@ impl Quotas {
         let used = Usage::from(self.sets.count(bucket.id)).plus(parts);
         let growth = adds.minus(self.replaced_by(bucket, write).await?);
         bucket.quota.check(used, growth).map_err(|why| Error::QuotaReached(format!("{} {why}", bucket.name)))?;
-        *ledger.uncounted() = Some(parts.plus(charge));
+        *ledger.uncounted.lock() = Some(parts.plus(charge));
         Ok(QuotaPermit::Exclusive { _lock: exclusive })
     }
 
@@ -221,13 +222,9 @@ impl Drop for UploadChange<'_> {
 }
 
 impl Ledger {
-    fn uncounted(&self) -> MutexGuard<'_, Option<Usage>> {
-        self.uncounted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns whether `adds` fits under the upper bound, and if so raises the bound by `charge`.
     fn try_admit(&self, quota: Quota, stored: Usage, adds: Usage, charge: Usage) -> bool {
-        match &mut *self.uncounted() {
+        match &mut *self.uncounted.lock() {
             Some(uncounted) if quota.check(stored.plus(*uncounted), adds).is_ok() => {
                 *uncounted = uncounted.plus(charge);
                 true

@@ -14,7 +14,7 @@ use crate::object::set::misses::Lag;
 use crate::quorum::SetQuorum;
 use futures::future::join_all;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -166,20 +166,20 @@ fn worst(sets: &[Redundancy]) -> Redundancy {
 
 /// Checks on demand that the slots' directories still hold their drives. A drive notices by itself only after seconds.
 #[derive(Default)]
-pub(crate) struct Directories(std::sync::Mutex<BTreeMap<SetId, Vec<CheckedSlot>>>);
+pub(crate) struct Directories(crate::sync::Mutex<BTreeMap<SetId, Vec<CheckedSlot>>>);
 
 type CheckedSlot = (Arc<DriveSlot>, Arc<Mutex<()>>);
 
 impl Directories {
     /// Sets the slots of an erasure set. Only the first call has an effect.
     pub(crate) fn set(&self, set: SetId, slots: &[Arc<DriveSlot>]) {
-        let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sets = self.0.lock();
         sets.entry(set).or_insert_with(|| slots.iter().map(|slot| (slot.clone(), Arc::default())).collect());
     }
 
     /// Returns the slots of a set whose online drives are not known to be in place.
     async fn check(&self, set: SetId) -> Vec<(usize, Content)> {
-        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&set).cloned().unwrap_or_default();
+        let slots = self.0.lock().get(&set).cloned().unwrap_or_default();
         let checks = slots.iter().map(async |(slot, checking)| {
             let incarnation = slot.incarnation().filter(|_| slot.health().offline.is_none())?;
             let holds = async {

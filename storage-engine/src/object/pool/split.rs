@@ -3,9 +3,10 @@ use super::Sets;
 use super::relocate::VersionAt;
 use crate::object::Error;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::version::VersionId;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 /// The most versions that are remembered. The scrub finds the others.
 const QUEUED_MAX: usize = 100_000;
@@ -17,7 +18,7 @@ pub(super) struct SplitVersions(Mutex<BTreeSet<VersionName>>);
 
 impl SplitVersions {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<VersionName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn push(&self, version: VersionName) {

@@ -35,11 +35,12 @@ use crate::object::metadata::encryption::Encryptor;
 use crate::object::metadata::system::SystemObjects;
 use crate::object::pool::Sets;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use compatibility::Compatibility;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
-use traffic::{Traffic, lock};
+use traffic::Traffic;
 
 /// The in-memory state of a store's migrations.
 pub(crate) struct Migrations {
@@ -83,7 +84,7 @@ impl Migrations {
 
     /// Returns the traffic of a bucket. Nothing is kept for a completed migration.
     fn traffic(&self, bucket: BucketId, migration: &Migration) -> Arc<Traffic> {
-        let mut buckets = lock(&self.traffic);
+        let mut buckets = self.traffic.lock();
         if migration.is_active() {
             buckets.entry(bucket).or_insert_with(Traffic::start).clone()
         } else {

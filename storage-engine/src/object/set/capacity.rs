@@ -2,7 +2,8 @@
 use super::ErasureSet;
 use crate::drive::Space;
 use crate::quorum::SetQuorum;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use crate::sync::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ pub(super) struct LastCapacity {
 impl ErasureSet {
     pub(in crate::object) fn share_machine_with<'a>(&self, sets: impl Iterator<Item = &'a Arc<ErasureSet>>) {
         let others = sets.filter(|set| set.id != self.id).map(Arc::downgrade).collect();
-        *self.last_capacity.neighbours.lock().unwrap_or_else(PoisonError::into_inner) = others;
+        *self.last_capacity.neighbours.lock() = others;
     }
 
     fn devices(&self) -> Vec<Option<u64>> {
@@ -36,7 +37,7 @@ impl ErasureSet {
     /// Measures the capacity. The drives on one file system get equal parts of it.
     pub(crate) fn capacity(&self) -> Capacity {
         let own = self.devices();
-        let neighbours = self.last_capacity.neighbours.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let neighbours = self.last_capacity.neighbours.lock().clone();
         let others: Vec<_> = neighbours.iter().filter_map(Weak::upgrade).flat_map(|set| set.devices()).collect();
         let spaces = self.drives.iter().map(|drive| drive.space()).zip(&own).filter(|((_, total), _)| *total > 0);
         let room = |((free, total), device): (_, &Option<u64>)| {
@@ -47,13 +48,13 @@ impl ErasureSet {
         let (usable, free): (Vec<u64>, Vec<u64>) = spaces.map(room).unzip();
         let capacity =
             Capacity { usable_bytes: data_bytes(self.quorum, usable), free_bytes: data_bytes(self.quorum, free) };
-        *self.last_capacity.measured.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), capacity));
+        *self.last_capacity.measured.lock() = Some((Instant::now(), capacity));
         capacity
     }
 
     /// Returns the capacity of a moment ago.
     pub(crate) fn recent_capacity(&self) -> Capacity {
-        let last = *self.last_capacity.measured.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last_capacity.measured.lock();
         last.filter(|(at, _)| at.elapsed() < RECENT).map_or_else(|| self.capacity(), |(_, capacity)| capacity)
     }
 }

@@ -4,9 +4,10 @@
 //! fixed position, so it would skip a version that changes before the healer reaches it. The same holds for a new record that
 //! takes over the data of another one, such as a completed upload.
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::version::VersionId;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The most versions that are remembered. Beyond that, the healer reads the rest of the logs instead.
 const VERSIONS_MAX: usize = 4_096;
@@ -24,7 +25,7 @@ impl ChangedVersions {
     /// Starts a collection.
     pub(in crate::object) fn collect(&self) -> Collection {
         let versions = Arc::default();
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.0.lock();
         open.retain(|collection| collection.strong_count() > 0);
         open.push(Arc::downgrade(&versions));
         Collection(versions)
@@ -32,8 +33,8 @@ impl ChangedVersions {
 
     /// Adds a version to all open collections. Call it before the change is sent to the drives.
     pub(super) fn note(&self, bucket: BucketId, key: &str, version: VersionId) {
-        for collection in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade) {
-            let mut versions = collection.lock().unwrap_or_else(PoisonError::into_inner);
+        for collection in self.0.lock().iter().filter_map(Weak::upgrade) {
+            let mut versions = collection.lock();
             if versions.len() <= VERSIONS_MAX {
                 versions.insert((bucket, key.to_owned(), version));
             }
@@ -44,7 +45,7 @@ impl ChangedVersions {
 impl Collection {
     /// Returns the versions, or `None` if there were too many.
     pub(in crate::object) fn finish(self) -> Option<Versions> {
-        let versions = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let versions = std::mem::take(&mut *self.0.lock());
         (versions.len() <= VERSIONS_MAX).then_some(versions)
     }
 }

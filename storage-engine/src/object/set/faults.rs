@@ -1,9 +1,10 @@
 //! [`Faults`]: the queue through which reads report missing and corrupt shards to the healer.
 use crate::record::{BucketId, Record};
+use crate::sync::Mutex;
 use crate::version::VersionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -55,10 +56,6 @@ pub(super) struct FaultReporter {
 }
 
 impl Faults {
-    fn queue(&self) -> MutexGuard<'_, BTreeMap<FaultyBlob, Fault>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn reporter(self: &Arc<Self>, record: &Record, blob: Uuid) -> FaultReporter {
         FaultReporter { faults: self.clone(), blob: FaultyBlob::of(record, blob) }
     }
@@ -75,7 +72,7 @@ impl Faults {
 
     /// Removes and returns all reports.
     pub(in crate::object) fn take(&self) -> BTreeMap<FaultyBlob, Fault> {
-        std::mem::take(&mut self.queue())
+        std::mem::take(&mut self.queue.lock())
     }
 
     /// Waits until a report has been made since the last wait.
@@ -96,7 +93,7 @@ impl FaultReporter {
     }
 
     fn report(&self, change: impl FnOnce(&mut Fault)) {
-        let mut queue = self.faults.queue();
+        let mut queue = self.faults.queue.lock();
         if queue.len() < QUEUE_MAX || queue.contains_key(&self.blob) {
             change(queue.entry(self.blob.clone()).or_default());
         }

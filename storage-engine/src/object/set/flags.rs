@@ -8,9 +8,10 @@
 //! healed, the delete would be in doubt, and listings would show the deleted object (commit protocol rule 34).
 use crate::quorum::participant::KeyView;
 use crate::record::{BucketId, EncodedRecord};
+use crate::sync::Mutex;
 use crate::version::Ballot;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 /// The most deletes with a missed flag that are remembered. A failing drive only misses the flags of the writes in flight.
 const MISSED_MAX: usize = 4_096;
@@ -41,7 +42,7 @@ pub(crate) struct PendingFlag {
 
 impl PendingFlags {
     fn lock(&self) -> MutexGuard<'_, Committed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Registers a record that a write quorum has stored.

@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 /// Attempts resolved at the same time.
 const RESOLVES_AT_ONCE: usize = 16;
@@ -24,11 +24,11 @@ const READS_MAX: usize = 8;
 
 impl ErasureSet {
     pub(in crate::object) fn sightings(&self) -> MutexGuard<'_, Sightings> {
-        self.sightings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sightings.lock()
     }
 
     pub(in crate::object) fn quiet(&self) -> MutexGuard<'_, QuietSpans> {
-        self.quiet.lock().unwrap_or_else(PoisonError::into_inner)
+        self.quiet.lock()
     }
 
     /// Returns the currently readable log of each drive, indexed by slot.

@@ -5,8 +5,9 @@
 use crate::drive::HealingStage;
 use crate::drive::interface::StoreDrive;
 use crate::drive::planted::{self, Planted};
+use crate::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -61,10 +62,6 @@ pub(crate) struct WriteWatch {
     period: Arc<Period>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Misses {
     /// Creates a tracker for writes to these drives. `is_new` tells that none of them has stored anything yet.
     pub(in crate::object) fn new(drives: &[Arc<dyn StoreDrive>], is_new: bool) -> Self {
@@ -80,7 +77,7 @@ impl Misses {
 
     /// Starts tracking a write.
     pub(in crate::object) fn watch(&self) -> WriteWatch {
-        WriteWatch { drives: self.drives.clone(), has_ended: false, period: lock(&self.period).clone() }
+        WriteWatch { drives: self.drives.clone(), has_ended: false, period: self.period.lock().clone() }
     }
 
     /// Waits for all writes that have started so far to finish, so that every drive that missed one is recorded.
@@ -91,7 +88,7 @@ impl Misses {
             if begun.elapsed() > WRITE_TIMEOUT {
                 // The misses come first, so that these writes are always counted in one of the two ways.
                 self.drives.note(u64::MAX, HealingStage::Compared, begun);
-                lock(&self.closed).retain(|(closed, _)| *closed > begun);
+                self.closed.lock().retain(|(closed, _)| *closed > begun);
                 break;
             }
             sleep(PAUSE).await;
@@ -106,28 +103,28 @@ impl Misses {
     }
 
     fn close_period(&self) -> Instant {
-        let mut closed = lock(&self.closed);
+        let mut closed = self.closed.lock();
         let now = Instant::now();
-        let period = std::mem::replace(&mut *lock(&self.period), Arc::new(Period { opened: now }));
+        let period = std::mem::replace(&mut *self.period.lock(), Arc::new(Period { opened: now }));
         closed.push((now, Arc::downgrade(&period)));
         now
     }
 
     /// Returns a time by which the oldest in-flight write of a closed period had begun.
     fn oldest_write(&self) -> Option<Instant> {
-        let mut closed = lock(&self.closed);
+        let mut closed = self.closed.lock();
         closed.retain(|(_, period)| period.strong_count() > 0);
         closed.first().map(|(closed, _)| *closed)
     }
 
     /// Returns the lag of the drive in `slot`.
     pub(in crate::object) fn lag(&self, slot: usize) -> DriveLag {
-        lock(&self.drives.lags)[slot]
+        self.drives.lags.lock()[slot]
     }
 
     /// Records that nothing is known about the content of the drive in `slot`.
     pub(in crate::object) fn reset(&self, slot: usize) {
-        let drive = &mut lock(&self.drives.lags)[slot];
+        let drive = &mut self.drives.lags.lock()[slot];
         *drive = DriveLag { lag: Lag::Unknown, resets: self.resets.fetch_add(1, Ordering::AcqRel) + 1, ..*drive };
     }
 
@@ -138,14 +135,14 @@ impl Misses {
 
     /// Returns a bitmask of the drives that were reset after [`resets`](Self::resets) returned `before`.
     pub(super) fn reset_since(&self, before: u64) -> u32 {
-        let lags = lock(&self.drives.lags);
+        let lags = self.drives.lags.lock();
         lags.iter().enumerate().fold(0, |slots, (slot, lag)| slots | u32::from(lag.resets > before) << slot)
     }
 
     /// Records that a catch-up has given a drive every write that began before `settled`, a time that
     /// [`settle`](Self::settle) returned. `before` is the drive's lag when the catch-up began.
     pub(in crate::object) fn caught_up(&self, slot: usize, before: DriveLag, settled: Instant) {
-        let drive = &mut lock(&self.drives.lags)[slot];
+        let drive = &mut self.drives.lags.lock()[slot];
         if drive.resets == before.resets {
             drive.lag = if drive.misses == before.misses { Lag::None } else { Lag::Since(settled) };
         }
@@ -157,7 +154,7 @@ impl LaggingDrives {
     fn note(&self, slots: u64, stage: HealingStage, since: Instant) {
         for drive in self.drives.iter().filter(|drive| slots & (1 << drive.slot()) != 0) {
             if !planted::has(Planted::MissNotCounted) {
-                let known = &mut lock(&self.lags)[drive.slot()];
+                let known = &mut self.lags.lock()[drive.slot()];
                 known.misses += 1;
                 known.lag = match known.lag {
                     Lag::None => Lag::Since(since),

@@ -4,9 +4,10 @@ use super::staging::Staging;
 use crate::drive::interface::StoreDrive;
 use crate::quorum::SetQuorum;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use tokio::sync::RwLock;
 
 /// The number of locks that the keys share for sending their requests in order.
@@ -36,7 +37,7 @@ fn hash(key: &str) -> usize {
 impl AcrossNodes {
     /// Returns the lock under which a request is queued for all drives, so that they see the requests of a key in one order.
     pub(super) fn lock_sending(&self, key: &str) -> MutexGuard<'_, ()> {
-        self.sending[hash(key) % SEND_LOCKS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.sending[hash(key) % SEND_LOCKS].lock()
     }
 }
 

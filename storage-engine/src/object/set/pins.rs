@@ -1,7 +1,8 @@
 //! [`Pins`]: the blobs that are being read or written, which garbage collection must not free.
 use crate::record::Blob;
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use uuid::Uuid;
 
 /// The number of active readers and writers of each blob. Cheap to clone.
@@ -17,7 +18,7 @@ pub(crate) struct Pin {
 
 impl Pins {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Protects one blob from garbage collection until the returned guard is dropped.

@@ -12,10 +12,11 @@ use crate::quorum::participant::DriveOp;
 use crate::quorum::staging::{AfterStaging, STAGED};
 use crate::quorum::writer::TallyState;
 use crate::record::{BucketId, EncodedRecord, Record};
+use crate::sync::Mutex;
 use crate::version::Ballot;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -60,32 +61,28 @@ pub(super) struct Recoded {
     times: u32,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Staging {
     fn begin(&self, record: &EncodedRecord) -> Running<'_> {
-        lock(&self.running).insert(record.ballot, (record.clone(), CancellationToken::new()));
+        self.running.lock().insert(record.ballot, (record.clone(), CancellationToken::new()));
         Running(self, record.ballot)
     }
 
     /// Returns the tokens of the attempts that are being staged for this key.
     fn running_for(&self, bucket: BucketId, key: &str) -> Vec<CancellationToken> {
-        let running = lock(&self.running);
+        let running = self.running.lock();
         let of_key = running.values().filter(|(record, _)| record.bucket == bucket && record.key() == key);
         of_key.map(|(_, end)| end.clone()).collect()
     }
 
     fn can_rely_on(&self, drive: &dyn StoreDrive) -> bool {
-        let is_suspect = lock(&self.failed_at).get(&drive.slot()).is_some_and(|at| at.elapsed() < SUSPECT_FOR);
+        let is_suspect = self.failed_at.lock().get(&drive.slot()).is_some_and(|at| at.elapsed() < SUSPECT_FOR);
         !is_suspect && drive.takes_writes() && !drive.is_avoided() && !Space::from(drive.space()).is_full()
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        if let Some((_, end)) = lock(&self.0.running).remove(&self.1) {
+        if let Some((_, end)) = self.0.running.lock().remove(&self.1) {
             end.cancel();
         }
     }
@@ -196,7 +193,7 @@ impl ErasureSet {
         let (data, times) = last.map_or((original, 0), |last| (&last.data, last.times));
         let staging = self.staging().filter(|_| times < RECODINGS_MAX).ok_or_else(failed)?;
         let slots = (0..self.quorum.n).filter(|slot| lacking & (1 << slot) != 0);
-        lock(&staging.failed_at).extend(slots.map(|slot| (slot, Instant::now())));
+        staging.failed_at.lock().extend(slots.map(|slot| (slot, Instant::now())));
         match self.copy_blobs(self, data).await {
             Ok(data) => Ok(Box::new(Recoded { data, times: times + 1 })),
             // Nothing that was acknowledged is damaged: drives have restarted, and deleted the new files.

@@ -6,8 +6,9 @@ use crate::object::Error;
 use crate::quorum::participant::{DriveOp, DriveVerdict};
 use crate::quorum::withdrawal::{MARK, Outcomes};
 use crate::record::{BucketId, Record};
+use crate::sync::Mutex;
 use crate::version::{Ballot, VersionId};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 /// The [`Outcomes`] that all coordinators of a store share. Cheap to clone.
 #[derive(Clone, Default)]
@@ -22,7 +23,7 @@ pub(super) struct OpenAttempt<'a> {
 
 impl SharedOutcomes {
     pub(super) fn lock(&self) -> MutexGuard<'_, Outcomes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the guard for an attempt that is about to be sent. An attempt that gets decided takes no lock.

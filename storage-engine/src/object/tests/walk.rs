@@ -17,6 +17,7 @@ use crate::quorum::participant::{
 };
 use crate::quorum::withdrawal::MARK;
 use crate::record::{Blob, BucketId, Record};
+use crate::sync::Mutex;
 use crate::version::{Ballot, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
 use crate::wire::Fields;
 use async_trait::async_trait;
@@ -25,8 +26,8 @@ use futures::future::BoxFuture;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
@@ -105,7 +106,7 @@ struct World {
 
 impl World {
     fn deliver(&self, slot: usize, ask: DriveMessage, keep_reply: bool) {
-        let mut drives = self.drives.lock().unwrap();
+        let mut drives = self.drives.lock();
         let drive = &mut drives[slot];
         match ask {
             DriveMessage::Read(answer) => {
@@ -123,7 +124,7 @@ impl World {
     fn lingers(&self, ask: &DriveMessage) -> bool {
         let DriveMessage::Call(DriveRequest { op: DriveOp::Accept { record, .. }, .. }, _) = ask else { return false };
         let is_held = |drive: &DriveModel| drive.view.held(record.id(), record.ballot).is_some();
-        self.accepts_linger.load(Ordering::Relaxed) && self.drives.lock().unwrap().iter().any(is_held)
+        self.accepts_linger.load(Ordering::Relaxed) && self.drives.lock().iter().any(is_held)
     }
 
     fn judge(&self, drive: &mut DriveModel, request: &DriveRequest) -> DriveReply {
@@ -162,7 +163,7 @@ impl World {
     }
 
     fn restart(&self, slot: usize) {
-        let mut drives = self.drives.lock().unwrap();
+        let mut drives = self.drives.lock();
         let drive = &mut drives[slot];
         let ceiling = if self.bug == Bug::CeilingLost { Ballot::ZERO } else { drive.ceiling };
         drive.context = DriveContext { epoch: 1, ceiling_at_start: ceiling, ..DriveContext::default() };
@@ -192,12 +193,12 @@ impl Drive for ModelDrive {
     }
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, drive::Error> {
         let (tx, rx) = oneshot::channel();
-        self.1.bag.lock().unwrap().push((self.0, DriveMessage::Call(request, Some(tx))));
+        self.1.bag.lock().push((self.0, DriveMessage::Call(request, Some(tx))));
         rx.await.map_err(|_| silent(self.0))
     }
     async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, drive::Error> {
         let (tx, rx) = oneshot::channel();
-        self.1.bag.lock().unwrap().push((self.0, DriveMessage::Read(tx)));
+        self.1.bag.lock().push((self.0, DriveMessage::Read(tx)));
         rx.await.map_err(|_| silent(self.0))
     }
     async fn create_shard(&self, _: Uuid) -> Result<Box<dyn ShardSink>, drive::Error> {
@@ -266,7 +267,7 @@ async fn act(
             Learned::Saw { live, null: records.iter().find(|r| r.id().is_null()).and_then(order) }
         }
         Plan::Purge(id) => {
-            begun.lock().unwrap().insert(id);
+            begun.lock().insert(id);
             let mut version = Version::blank(KEY, id);
             version.purges = Stamp::new(store.clock.tick(Hlc::ZERO), store.origin.clone()).into();
             store.sets.first().join_components(BUCKET, version, |_| 0).await?;
@@ -304,7 +305,7 @@ async fn act(
             Learned::Wrote { order, ballot: record.ballot, create }
         }
     };
-    log.lock().unwrap().push((start, world.now(), learned));
+    log.lock().push((start, world.now(), learned));
     Ok(())
 }
 
@@ -372,7 +373,7 @@ fn walk(seed: u64, setup: Setup, bug: Bug) -> Result<(), String> {
         if dice.roll(2) == 0 {
             let task = start(Plan::NewObject);
             run(&world, &mut dice, &mut [task], false).await;
-            first = log.lock().unwrap().iter().find_map(|(_, _, l)| match l {
+            first = log.lock().iter().find_map(|(_, _, l)| match l {
                 Learned::Wrote { order, .. } => Some(order.version_id),
                 _ => None,
             });
@@ -395,15 +396,15 @@ fn walk(seed: u64, setup: Setup, bug: Bug) -> Result<(), String> {
                 run(&world, &mut dice, &mut [start(Plan::Read)], true).await;
             }
         }
-        world.drives.lock().unwrap().iter_mut().for_each(|drive| drive.is_voting = true);
+        world.drives.lock().iter_mut().for_each(|drive| drive.is_voting = true);
         for _ in 0..2 {
-            let seen = log.lock().unwrap().len();
+            let seen = log.lock().len();
             run(&world, &mut dice, &mut [start(Plan::Read)], false).await;
-            if log.lock().unwrap().len() == seen {
+            if log.lock().len() == seen {
                 return Err("a read fails though every drive answers".to_owned());
             }
         }
-        check(&log.lock().unwrap(), &begun.lock().unwrap(), &world.drives.lock().unwrap())
+        check(&log.lock(), &begun.lock(), &world.drives.lock())
     })
 }
 
@@ -418,7 +419,7 @@ async fn run(world: &World, dice: &mut Dice, tasks: &mut [Task], rough: bool) {
         }
         world.step.fetch_add(1, Ordering::Relaxed);
         let picked = {
-            let mut bag = world.bag.lock().unwrap();
+            let mut bag = world.bag.lock();
             let len = bag.len();
             let at = (len > 0).then(|| dice.roll(len));
             // After so many in a row no other message is left.
@@ -436,13 +437,13 @@ async fn run(world: &World, dice: &mut Dice, tasks: &mut [Task], rough: bool) {
         idle = 0;
         match (rough.then(|| dice.roll(100)), ask) {
             (Some(0..8), DriveMessage::Call(request, answer)) => {
-                world.bag.lock().unwrap().push((slot, DriveMessage::Call(request.clone(), None)));
+                world.bag.lock().push((slot, DriveMessage::Call(request.clone(), None)));
                 world.deliver(slot, DriveMessage::Call(request, answer), true);
             }
             (Some(8..14), ask) => world.deliver(slot, ask, false),
             (Some(14..20), DriveMessage::Call(request, answer)) => {
                 drop(answer);
-                world.bag.lock().unwrap().push((slot, DriveMessage::Call(request, None)));
+                world.bag.lock().push((slot, DriveMessage::Call(request, None)));
             }
             (Some(20..24), _) => {}
             // Many deletes reach only a few drives: only such a delete can be visible to some readers and not to
@@ -456,7 +457,7 @@ async fn run(world: &World, dice: &mut Dice, tasks: &mut [Task], rough: bool) {
             (Some(50..), DriveMessage::Call(DriveRequest { op: DriveOp::Abort { version, .. }, .. }, _))
                 if world.withdraws && version != MARK => {}
             (Some(24..28), ask) => {
-                let drives = world.drives.lock().unwrap().len();
+                let drives = world.drives.lock().len();
                 world.restart(dice.roll(drives));
                 world.deliver(slot, ask, true);
             }

@@ -4,11 +4,13 @@
 //! several replicators, the one with the lowest name gets all commands, because a drill or a comparison is known only to the
 //! process that started it.
 use crate::entropy;
+use crate::object::long_poll::{OnDrop, Presence, poll};
+use crate::sync::Mutex;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
@@ -88,17 +90,6 @@ struct Pending {
     reply: oneshot::Sender<Reply>,
 }
 
-struct Presence {
-    open_polls: usize,
-    last_seen: Instant,
-}
-
-impl Presence {
-    fn is_within(&self, time: Duration) -> bool {
-        self.open_polls > 0 || self.last_seen.elapsed() < time
-    }
-}
-
 impl State {
     fn chosen(&self) -> Option<&str> {
         self.replicators.iter().find(|(_, seen)| seen.is_within(GRACE)).map(|(name, _)| name.as_str())
@@ -133,15 +124,6 @@ impl State {
     }
 }
 
-/// Runs a function when a future ends or is dropped.
-struct OnDrop<F: FnMut()>(F);
-
-impl<F: FnMut()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        (self.0)();
-    }
-}
-
 impl Relay {
     /// Queues a command and waits for the reply. Dropping the future withdraws the command, unless it was already taken.
     ///
@@ -152,16 +134,16 @@ impl Relay {
         let sent = Instant::now();
         let (reply, mut replied) = oneshot::channel();
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if state.commands.len() >= COMMANDS_MAX {
                 return Err(RelayError::Busy);
             }
             let command = Command { id: id.clone(), method, path_and_query, body };
             state.commands.push(Pending { command, taken_by: None, reply });
         }
-        let _withdraw = OnDrop(|| drop(self.state().remove(&id)));
+        let _withdraw = OnDrop(|| drop(self.state.lock().remove(&id)));
         loop {
-            if let Some(error) = self.state().give_up(&id, sent) {
+            if let Some(error) = self.state.lock().give_up(&id, sent) {
                 return Err(error);
             }
             // This is repeated because another replicator may have become the chosen one.
@@ -175,43 +157,28 @@ impl Relay {
     /// Waits for the next command for this replicator, which must poll again at once. `None` after a timeout. Cancel-safe.
     pub async fn next(&self, replicator: &str) -> Option<Command> {
         {
-            let mut state = self.state();
-            let last_seen = Instant::now();
-            state.first_used.get_or_insert(last_seen);
+            let mut state = self.state.lock();
+            state.first_used.get_or_insert_with(Instant::now);
             state.replicators.retain(|_, seen| seen.is_within(SILENCE_MAX));
-            state.replicators.entry(replicator.into()).or_insert(Presence { open_polls: 0, last_seen }).open_polls += 1;
+            state.replicators.entry(replicator.into()).or_default().begin_poll();
         }
         let _end_poll = OnDrop(|| {
-            if let Some(seen) = self.state().replicators.get_mut(replicator) {
-                *seen = Presence { open_polls: seen.open_polls - 1, last_seen: Instant::now() };
+            if let Some(seen) = self.state.lock().replicators.get_mut(replicator) {
+                seen.end_poll();
             }
         });
-        let taking = async {
-            loop {
-                let changed = self.changed.notified();
-                if let Some(command) = self.state().take(replicator) {
-                    return command;
-                }
-                changed.await;
-            }
-        };
-        timeout(POLL_MAX, taking).await.ok()
+        poll(&self.changed, POLL_MAX, || self.state.lock().take(replicator)).await
     }
 
     /// Passes a reply to the sender of the command, if that still waits.
     pub fn reply(&self, id: &str, reply: Reply) {
-        if let Some(pending) = self.state().remove(id) {
+        if let Some(pending) = self.state.lock().remove(id) {
             _ = pending.reply.send(reply);
         }
     }
 
     /// Fails all present and future commands, so that none delays the store's shutdown.
     pub fn close(&self) {
-        self.state().is_closed = true;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while the lock is held.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().is_closed = true;
     }
 }

@@ -10,6 +10,7 @@ use crate::object::Error;
 use crate::s3::handler::S3Handler;
 use crate::s3::request::text::{has_parameter, query_pairs};
 use crate::s3::security::access::ongoing::{self, RequestContext};
+use crate::sync::Mutex;
 use crate::version::Version;
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
@@ -19,7 +20,7 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
 use s3s::{Body, HttpResponse, S3Request, S3Response, S3Result, s3_error};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The event stream for a listening client. It travels in the response's extensions until `gate.rs` makes it the body.
@@ -162,7 +163,7 @@ fn wanted(uri: &Uri) -> S3Result<Wanted> {
 /// Replaces the response body with the event stream, if the response carries one.
 pub fn tell(response: &mut HttpResponse) {
     let Some(Heard(heard)) = response.extensions_mut().remove::<Heard>() else { return };
-    let Some(heard) = heard.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+    let Some(heard) = heard.lock().take() else { return };
     let frames = heard.map(|line| Ok::<_, io::Error>(Frame::data(line)));
     *response.body_mut() = Body::http_body_unsync(StreamBody::new(frames));
     response.headers_mut().remove(CONTENT_LENGTH);

@@ -1,12 +1,13 @@
 //! Verifies a body on its way to the old store, and frames it as aws-chunked if its checksum is known only at its end.
 use crate::object::digest::{Checksums, verify};
 use crate::object::{Body, BodyClaims, Error};
+use crate::sync::Mutex;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use s3s::crypto::{Checksum as _, Md5};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The size of an aws-chunked chunk, as in the AWS SDKs.
 const CHUNK_BYTES: u64 = 64 << 10;
@@ -21,7 +22,7 @@ pub struct Outcome {
 
 impl Outcome {
     pub fn take_error(&self) -> Option<io::Error> {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.error.lock().take()
     }
 }
 
@@ -45,7 +46,7 @@ pub fn verified(body: Body, claims: BodyClaims) -> Result<(Body, Arc<Outcome>), 
     let shared = outcome.clone();
     let body = stream::try_unfold(Some(verifier), next_verified).map_err(move |error: io::Error| {
         let kind = error.kind();
-        *shared.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *shared.error.lock() = Some(error);
         io::Error::from(kind)
     });
     Ok((body.fuse().boxed(), outcome))

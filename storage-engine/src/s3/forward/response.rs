@@ -2,6 +2,7 @@
 use super::allow::{self, Names, is_listed};
 use crate::object::migration::{ForwardError, OldRequest, Payload, Reply, Upstream};
 use crate::s3::error::{header, with_headers};
+use crate::sync::Mutex;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, StatusCode};
 use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The response headers that describe a version, even in an error.
 const OF_VERSION: Names =
@@ -107,6 +108,6 @@ fn fill(reply: Reply, headers: &mut HeaderMap, extensions: &mut Extensions) {
 /// Gives a forwarded response its body, and leaves any other response as it is.
 pub fn insert_body(response: &mut HttpResponse) {
     if let Some(ForwardedBody(body)) = response.extensions_mut().remove() {
-        std::mem::swap(response.body_mut(), &mut *body.lock().unwrap_or_else(PoisonError::into_inner));
+        std::mem::swap(response.body_mut(), &mut *body.lock());
     }
 }

@@ -9,6 +9,7 @@ use super::withheld::UnsizedBody;
 use crate::object::Body as Bytestream;
 use crate::s3::error;
 use crate::s3::minio::unsupported;
+use crate::sync::Mutex;
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use http_body_util::BodyExt;
@@ -18,7 +19,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Uri, header};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, HttpRequest, S3Error, S3Request, S3Result, s3_error};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The maximum size of an XML request body, in bytes. It is enough for a DeleteObjects request with 1,000 keys of 1,024
 /// bytes.
@@ -93,7 +94,7 @@ enum XmlBody {
 pub fn xml_body(extensions: &Extensions) -> Bytes {
     match extensions.get() {
         Some(XmlBody::Read(body)) => body.clone(),
-        Some(XmlBody::Copied(copy)) => Bytes::copy_from_slice(&copy.lock().expect("no panic while held")),
+        Some(XmlBody::Copied(copy)) => Bytes::copy_from_slice(&copy.lock()),
         None => Bytes::new(),
     }
 }
@@ -111,7 +112,7 @@ pub fn copy_while_read(parts: &mut Parts, path: &str, body: Body) -> Body {
     let copy = Arc::<Mutex<Vec<u8>>>::default();
     parts.extensions.insert(XmlBody::Copied(copy.clone()));
     Body::http_body_unsync(body.inspect_frame(move |frame: &Frame<Bytes>| {
-        let mut copy = copy.lock().expect("no panic while held");
+        let mut copy = copy.lock();
         let free_bytes = COPY_BYTES_MAX - copy.len();
         copy.extend(frame.data_ref().into_iter().flat_map(|data| data.iter()).take(free_bytes));
     }))

@@ -8,6 +8,7 @@ use super::checksum::UPLOAD_BYTES_MAX;
 use super::document::{carries_document, is_chunked};
 use super::text::has_key;
 use crate::object::Body as Bytestream;
+use crate::sync::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyStream;
 use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -17,7 +18,7 @@ use hyper::{HeaderMap, Method};
 use s3s::{Body, S3Error, s3_error};
 use sha2::{Digest, Sha256};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A request body whose size is known only at its end. It is stored in the request's extensions and can be taken once.
 #[derive(Clone)]
@@ -30,7 +31,7 @@ impl UnsizedBody {
 
     /// Takes the body out of a request, if it has one of this kind.
     pub fn take(extensions: &Extensions) -> Option<Bytestream> {
-        extensions.get::<UnsizedBody>()?.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        extensions.get::<UnsizedBody>()?.0.lock().take()
     }
 }
 

@@ -13,6 +13,7 @@ use crate::account::Accounts;
 use crate::object::audit::{AuditEntry, AuditSink, RequestChanges};
 use crate::percent;
 use crate::s3::request::text::{date, query_pairs};
+use crate::sync::Mutex;
 use hyper::Uri;
 use s3s::HttpResponse;
 use serde::Serialize;
@@ -20,7 +21,6 @@ use sha2::{Digest, Sha256};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use file::{AuditFile, FileName};
@@ -199,12 +199,12 @@ impl AuditLog {
     /// # Errors
     /// The directory cannot be read, or a new file cannot be created.
     fn finished(&self, now_millis: u64) -> io::Result<Vec<FileName>> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if current.size_bytes > 0 && now_millis.saturating_sub(current.begun_millis) >= FILE_MILLIS_MAX {
             current.file.sync_data()?;
             *current = AuditFile::begin(&self.folder, now_millis)?;
         }
-        let needed = self.needed_from.lock().unwrap_or_else(PoisonError::into_inner);
+        let needed = self.needed_from.lock();
         let end = needed.as_ref().unwrap_or(&current.name).min(&current.name);
         let mut files = file::files(&self.folder)?;
         files.retain(|name| name < end);
@@ -212,16 +212,16 @@ impl AuditLog {
     }
 
     fn current_file(&self) -> FileName {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).name.clone()
+        self.current.lock().name.clone()
     }
     /// Keeps this file and later ones where they are.
     fn needs_from(&self, file: &FileName) {
-        *self.needed_from.lock().unwrap_or_else(PoisonError::into_inner) = Some(file.clone());
+        *self.needed_from.lock() = Some(file.clone());
     }
 
     fn append(&self, mut line: Vec<u8>, now_millis: u64) -> io::Result<()> {
         line.push(b'\n');
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if current.size_bytes >= FILE_BYTES_MAX {
             current.file.sync_data()?;
             *current = AuditFile::begin(&self.folder, now_millis)?;
@@ -302,7 +302,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = AuditLog::open(dir.path(), 0).unwrap();
         log.append(b"one".to_vec(), 0).unwrap();
-        log.current.lock().unwrap().size_bytes = FILE_BYTES_MAX;
+        log.current.lock().size_bytes = FILE_BYTES_MAX;
         log.append(b"two".to_vec(), 0).unwrap();
         AuditLog::open(dir.path(), 0).unwrap().append(b"three".to_vec(), 0).unwrap();
         let name = |suffix: &str| dir.path().join(format!("audit-19700101T000000{suffix}.jsonl"));

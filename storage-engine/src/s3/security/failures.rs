@@ -3,9 +3,9 @@
 //! After too many failures, further invalid signatures from that pair are answered with a delay until the window ends.
 //! Valid signatures are never delayed, so one client with an outdated secret cannot lock out others at the same
 //! address. The counts are kept in memory and reset by a restart.
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ impl Failures {
 
     /// Returns how much longer this client and access key are throttled, or `None` if they are not.
     pub fn wait(&self, client: IpAddr, access_key: &str, now: Instant) -> Option<Duration> {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.counts.lock();
         let count = counts.get(&(client, short(access_key)))?;
         let left = WINDOW.checked_sub(now.saturating_duration_since(count.since))?;
         (count.failures >= self.most && !left.is_zero()).then_some(left)
@@ -45,7 +45,7 @@ impl Failures {
 
     /// Counts an invalid signature.
     pub fn failed(&self, client: IpAddr, access_key: &str, now: Instant) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let pair = (client, short(access_key));
         if counts.len() >= PAIRS_MAX && !counts.contains_key(&pair) {
             counts.retain(|_, c| now.saturating_duration_since(c.since) < WINDOW);
@@ -94,7 +94,7 @@ mod tests {
         for i in 0..=PAIRS_MAX {
             failures.failed(A, &format!("key{i}"), start + Duration::from_millis(i as u64));
         }
-        assert_eq!(failures.counts.lock().unwrap().len(), PAIRS_MAX);
+        assert_eq!(failures.counts.lock().len(), PAIRS_MAX);
         assert_eq!(failures.wait(A, "key0", start), None, "the oldest gave way");
         assert!(failures.wait(A, &format!("key{PAIRS_MAX}"), start).is_some());
     }

@@ -9,11 +9,12 @@ use crate::object::{DocumentKind, Error, Objects};
 use crate::record::BucketId;
 use crate::s3::bucket::named;
 use crate::s3::request::text::from_xml;
+use crate::sync::Mutex;
 use s3s::dto::PublicAccessBlockConfiguration;
 use s3s::{S3Result, s3_error};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The access settings of a bucket: policy, owner, object ownership, ACL and public access block.
 pub struct BucketRules {
@@ -106,7 +107,7 @@ impl KnownRules {
         let bucket = objects.bucket(name).await?;
         let roster = self.1.now();
         let generation = {
-            let known = self.lock();
+            let known = self.0.lock();
             if let Some(rules) =
                 known.rules.get(&bucket.id).filter(|rules| Arc::ptr_eq(&rules.recreated, &roster.recreated))
                 && Upstream::is_current(rules.upstream.as_ref(), &bucket)
@@ -139,7 +140,7 @@ impl KnownRules {
             block: block.unwrap_or_default(),
             counted: named::read(text(DocumentKind::RequestMetrics).await?.as_deref()),
         });
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if known.generation == generation && !known.doubtful.contains(&bucket.id) {
             if known.rules.len() >= CACHED_BUCKETS_MAX {
                 known.rules.pop_first();
@@ -162,9 +163,9 @@ impl KnownRules {
         edit: EditText<'_>,
     ) -> Result<(), Error> {
         let id = objects.bucket(name).await?.id;
-        self.lock().forget(id, true);
+        self.0.lock().forget(id, true);
         objects.edit_bucket_document(name, kind, edit).await?;
-        self.lock().forget(id, false);
+        self.0.lock().forget(id, false);
         Ok(())
     }
 
@@ -174,7 +175,7 @@ impl KnownRules {
             HeldPolicy::Policy(policy) => policy.warnings(),
             HeldPolicy::None | HeldPolicy::Unusable(_) => Vec::new(),
         };
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         let before = known.warned.remove(&id);
         if !warnings.is_empty() {
             if known.warned.len() >= CACHED_BUCKETS_MAX {
@@ -188,11 +189,6 @@ impl KnownRules {
                 tracing::warn!(bucket, warning, "A bucket policy may not work as intended.");
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        // Nothing panics while the lock is held, and every state is valid.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

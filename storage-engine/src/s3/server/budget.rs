@@ -20,15 +20,16 @@ use super::rates::Throttle;
 use crate::config::Limits;
 use crate::listen::Activity;
 use crate::object::{Body, with_upload_memory};
+use crate::sync::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 use ledger::Class;
 use output::PendingOutput;
 use s3s::{S3Error, s3_error};
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 const MIB: u64 = 1 << 20;
@@ -218,12 +219,12 @@ impl Account {
     }
 
     pub(super) fn set_throttle(&self, throttle: Arc<Throttle>) {
-        *self.throttle.lock().unwrap_or_else(PoisonError::into_inner) = Some(throttle);
+        *self.throttle.lock() = Some(throttle);
         self.is_throttled.store(true, Relaxed);
     }
 
     pub(in crate::s3) fn throttle(&self) -> Option<Arc<Throttle>> {
-        self.is_throttled.load(Relaxed).then(|| self.throttle.lock().unwrap_or_else(PoisonError::into_inner).clone())?
+        self.is_throttled.load(Relaxed).then(|| self.throttle.lock().clone())?
     }
 
     /// Notes that the request of this task must run to its end, even if its client disconnects.

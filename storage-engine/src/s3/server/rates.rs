@@ -9,13 +9,14 @@ use crate::config::{RateLimits, ReadRateLimits};
 use crate::metrics::Metrics;
 use crate::object::{self, Body};
 use crate::s3::error;
+use crate::sync::Mutex;
 use crate::worker;
 use futures::{StreamExt, TryStreamExt};
 use meters::{Exceeded, Meters};
 use s3s::{S3Error, S3Result, s3_error};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +39,7 @@ impl RateLimiter {
     }
 
     fn lock(&self) -> MutexGuard<'_, Meters> {
-        self.meters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.meters.lock()
     }
 
     /// Sets where [`reload`](Self::reload) finds the limits. Only the first call has an effect.

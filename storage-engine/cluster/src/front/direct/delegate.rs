@@ -1,7 +1,6 @@
 //! The primary's side of a direct transfer, and the messages of both sides.
 use crate::front::Front;
 use crate::front::forward::Origin;
-use crate::lock;
 use crate::net::{self, Purpose, Socket};
 use crate::primary::Primary;
 use crate::shared::Shared;
@@ -12,12 +11,13 @@ use hyper::{Method, Request};
 use s3s::{HttpError, HttpResponse};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::api::message::{error_from_bytes, error_to_bytes};
 use storage_engine::object::Error;
 use storage_engine::object::direct::{BodyDelegate, ReadLease, ReadOrder, WriteOrder, WrittenBody, with_delegate};
+use storage_engine::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -137,7 +137,7 @@ impl BodyDelegate for Delegate {
 
     async fn write(&self, order: WriteOrder) -> Option<Result<WrittenBody, Error>> {
         let mut socket = self.connect().await?;
-        lock(&self.admission).take_if(|_| self.closing.is_some());
+        self.admission.lock().take_if(|_| self.closing.is_some());
         let ordered = self.order(&mut socket, Order::Write { order, secret: self.secret.clone() });
         let Some(outcome) = self.closing.clone().unwrap_or_default().run_until_cancelled(ordered).await else {
             self.is_interrupted.store(true, Ordering::Relaxed);

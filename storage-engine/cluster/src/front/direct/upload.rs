@@ -6,7 +6,6 @@
 use super::delegate::{Failure, Order, Outcome, REPEAT};
 use crate::front::Front;
 use crate::front::forward::{Forwarded, Origin, SharedBody, Upstream};
-use crate::lock;
 use crate::net::{self, Socket};
 use crate::route::Route;
 use futures::future::FusedFuture;
@@ -18,10 +17,10 @@ use hyper::header::{CONNECTION, EXPECT, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use std::io;
-use std::sync::Mutex;
 use storage_engine::object::Objects;
 use storage_engine::object::direct::{WriteOrder, WrittenBody};
 use storage_engine::s3::direct;
+use storage_engine::sync::Mutex;
 use tokio::time::Instant;
 
 /// How many primaries one upload is sent to.
@@ -100,9 +99,9 @@ impl Front {
         let mut sending = self.forwarder.send(upstream, head, body, origin).boxed();
         let response = tokio::select! {
             response = &mut sending => response,
-            _ = &mut transfer => if *lock(&phase) == Phase::Withdrawn { return None } else { sending.await },
+            _ = &mut transfer => if *phase.lock() == Phase::Withdrawn { return None } else { sending.await },
         };
-        let reached = std::mem::replace(&mut *lock(&phase), Phase::Withdrawn);
+        let reached = std::mem::replace(&mut *phase.lock(), Phase::Withdrawn);
         match response {
             Some(mut response) if !response.headers().contains_key(&REPEAT) => {
                 drop(transfer);
@@ -127,7 +126,7 @@ impl Front {
         let Order::Write { order, secret } = net::receive(&mut socket).await.ok()? else { return None };
         let term = || self.shared.nodes.borrow().primary().map(|(_, primacy)| primacy.term);
         let ordered_in = term();
-        *lock(phase) = Phase::Writing;
+        *phase.lock() = Phase::Writing;
         let written = match (self.objects_for_shards().await, &upload.received) {
             (_, Some(Err(failure))) => Some(Err(failure.clone())),
             (None, _) => None,
@@ -143,8 +142,8 @@ impl Front {
                 written
             }
         };
-        let is_withdrawn = *lock(phase) == Phase::Withdrawn || (ordered_in.is_some() && term() != ordered_in);
-        *lock(phase) = if is_withdrawn { Phase::Withdrawn } else { Phase::Reported };
+        let is_withdrawn = *phase.lock() == Phase::Withdrawn || (ordered_in.is_some() && term() != ordered_in);
+        *phase.lock() = if is_withdrawn { Phase::Withdrawn } else { Phase::Reported };
         let outcome = match written {
             _ if is_withdrawn => return None,
             None => Outcome::Declined,

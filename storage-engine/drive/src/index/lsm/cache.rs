@@ -1,6 +1,7 @@
 //! [`Cache`]: a set-associative cache of SSTable blocks and index pages. Each entry belongs to one small set, so no
 //! global LRU list is needed.
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::sync::Mutex;
+use std::sync::{Arc, MutexGuard};
 
 /// A cache key: the file number of an SSTable, and the number of a block or index page in that file.
 pub type PieceId = (u64, u64);
@@ -64,7 +65,7 @@ impl<T> Cache<T> {
     /// Drops the entries of a file that has been deleted.
     pub fn evict(&self, file: u64) {
         for set in &self.sets {
-            for way in &mut set.lock().unwrap_or_else(PoisonError::into_inner).held {
+            for way in &mut set.lock().held {
                 way.take_if(|((of, _), _)| *of == file);
             }
         }
@@ -73,7 +74,7 @@ impl<T> Cache<T> {
     fn set(&self, (file, piece): PieceId) -> MutexGuard<'_, Set<T>> {
         // The pages of one file get consecutive sets, so that they do not evict each other.
         let at = (file.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) + piece;
-        self.sets[at as usize % self.sets.len()].lock().unwrap_or_else(PoisonError::into_inner)
+        self.sets[at as usize % self.sets.len()].lock()
     }
 }
 

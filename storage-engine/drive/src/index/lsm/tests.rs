@@ -40,7 +40,7 @@ fn keys(numbers: std::ops::Range<u32>, len: Option<usize>) -> RowChanges {
 
 /// Waits until the writer has merged the runs into so few.
 fn merged_into(lsm: &LsmTree, runs: usize) {
-    let (mut state, begun) = (lsm.shared.state(), std::time::Instant::now());
+    let (mut state, begun) = (lsm.shared.state.lock(), std::time::Instant::now());
     while state.runs.len() > runs {
         assert!(begun.elapsed() < Duration::from_secs(60), "{} runs stay", state.runs.len());
         state = lsm.shared.wait(state, true);
@@ -134,7 +134,7 @@ fn a_batched_lookup_does_not_find_rows_that_a_merge_has_moved_out_of_a_run() {
     let lsm = open(&Arc::default()).unwrap();
     lsm.commit(keys(0..4, Some(1))).and_then(|()| lsm.save()).unwrap();
     let names: Vec<_> = keys(0..5, None).into_iter().map(|(name, _)| name).collect();
-    let mut run = lsm.shared.state().runs[0].clone();
+    let mut run = lsm.shared.state.lock().runs[0].clone();
     run.cut(&names[2]);
     let wanted: Vec<_> = names.iter().enumerate().map(|(at, name)| Wanted::new(at, name)).collect();
     let mut values = vec![None; 5];
@@ -198,7 +198,7 @@ fn a_merge_that_finds_the_disk_full_waits_and_loses_nothing() {
     // Room for small memtables, but not for a copy of the first.
     disk.set_free(Some(90_000));
     (0..6).for_each(|n| write(n * 100..n * 100 + 100));
-    assert_eq!((all(&lsm).len(), lsm.shared.state().runs.len() > 1), (1_000, true));
+    assert_eq!((all(&lsm).len(), lsm.shared.state.lock().runs.len() > 1), (1_000, true));
     disk.set_free(None);
     write(1_000..2_000);
     merged_into(&lsm, 1);
@@ -219,7 +219,7 @@ fn a_disk_without_room_takes_rows_and_saves_them_once_it_has_some() {
         assert!(matches!(lsm.save(), Err(Error::Full)));
         (3..60).for_each(|n| lsm.commit(keys(n..n + 1, Some(9))).unwrap());
         disk.set_free(None);
-        let mut state = lsm.shared.state();
+        let mut state = lsm.shared.state.lock();
         while state.is_full {
             state = lsm.shared.wait(state, true);
         }

@@ -82,7 +82,7 @@ impl IndexWriter {
             let first_free = self.merges.last().map_or(0, Merge::end);
             self.merges.extend(Merge::begin(&mut self.runs, first_free));
             let can_merge = !self.merges.is_empty() && !self.is_stuck;
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             let is_idle = state.frozen.is_none() && !can_merge && self.unpublished.is_none();
             if (is_idle || state.is_full) && !state.is_closed && state.failed.is_none() {
                 let for_a_moment = state.is_full || !self.replaced.is_empty();
@@ -103,7 +103,7 @@ impl IndexWriter {
             match done {
                 // The drive must keep running, because only it can free space.
                 Err(Error::Full) if !is_closed => {
-                    self.shared.state().is_full = true;
+                    self.shared.state.lock().is_full = true;
                     self.shared.changed.notify_all();
                 }
                 done => done?,
@@ -152,7 +152,7 @@ impl IndexWriter {
         self.files.disk.remove(&manifest::name(std::mem::replace(&mut self.manifest, number)))?;
         let runs = self.runs.iter().rev().filter(|run| !run.files.is_empty()).cloned().collect();
         let is_flush = change == RunChange::Flush;
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         (self.unpublished, state.is_full) = (None, false);
         let before = std::mem::replace(&mut state.runs, runs);
         state.frozen.take_if(|_| is_flush);

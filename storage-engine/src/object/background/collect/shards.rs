@@ -7,10 +7,11 @@ use crate::object::metadata::bucket::Buckets;
 use crate::object::set::ErasureSet;
 use crate::object::{Bucket, Error};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::worker::{self, Worker};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -185,7 +186,7 @@ impl ShardCollector {
     }
 
     fn place(&self, drive: &Arc<dyn StoreDrive>) -> MutexGuard<'_, DrivePlace> {
-        self.places[drive.slot()].lock().unwrap_or_else(PoisonError::into_inner)
+        self.places[drive.slot()].lock()
     }
 }
 

@@ -3,8 +3,9 @@ use super::{CapacityForecast, History, Sample};
 use crate::object::background::pools::PoolAdmin;
 use crate::object::background::pools::report::{PoolStatus, SetStatus};
 use crate::object::pool::PoolState;
+use crate::sync::Mutex;
 use crate::worker::{self, Worker};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time between two samples. The longest history then has 2,880 points.
@@ -66,7 +67,7 @@ impl Forecaster {
     /// Returns when the store's `pools` will be full, or `None` if their space is unknown.
     pub(crate) fn capacity_forecast(&self, pools: &[PoolStatus]) -> Option<CapacityForecast> {
         let now = Sample::of(pools, self.uptime())?;
-        Some(self.history.lock().unwrap_or_else(PoisonError::into_inner).forecast(&now))
+        Some(self.history.lock().forecast(&now))
     }
 
     /// Records the store's growth until the future is dropped.
@@ -74,7 +75,7 @@ impl Forecaster {
         let worker = Worker::start("forecast");
         loop {
             worker.sync_pass(|| match Sample::of(&self.pools.pools(), self.uptime()) {
-                Some(sample) => self.history.lock().unwrap_or_else(PoisonError::into_inner).record(sample),
+                Some(sample) => self.history.lock().record(sample),
                 None => worker::postpone("until the drives report their space"),
             });
             tokio::time::sleep(SAMPLE_INTERVAL).await;

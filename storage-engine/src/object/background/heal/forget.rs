@@ -14,11 +14,12 @@ use crate::object::{Bucket, Error};
 use crate::quorum::forget::{DeletedVersion, is_deleted};
 use crate::quorum::participant::KeyView;
 use crate::record::{BucketId, COLD_COPIES, JOURNAL, PACKS};
+use crate::sync::Mutex;
 use crate::version::{Ballot, Hlc, Version, VersionKind};
 use crate::worker;
 use futures::future::{join_all, try_join_all};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -69,7 +70,7 @@ struct Refused {
 
 impl Forgetting {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
     /// Records the start of a healing round and returns its number.
     pub(super) fn begin_heal(&self) -> u64 {

@@ -12,11 +12,12 @@ use crate::feed::cursor::Position;
 use crate::object::Error;
 use crate::object::set::misses::Lag;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use crate::version::Ballot;
 use crate::worker;
 use futures::future::{join_all, try_join_all};
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout};
@@ -287,11 +288,11 @@ struct Progress(Mutex<(Option<LogPlaces>, f64)>);
 impl Progress {
     /// `places`: up to here the drives have everything.
     fn set(&self, places: Option<LogPlaces>, part: f64) {
-        let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = self.0.lock();
         *progress = (places.or(progress.0.take()), part);
     }
     fn read(&self) -> (Option<LogPlaces>, f64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

@@ -15,9 +15,9 @@ use crate::object::set::blob::BlobSet;
 use crate::object::set::resolve::newest;
 use crate::object::{Bucket, Error, Versioning};
 use crate::record::{BucketId, Record};
+use crate::sync::Mutex;
 use crate::version::{Guards, Hlc, MadeBy, Order, Origin, Purges, Stamp, Version, VersionId};
 use crate::worker;
-use std::sync::{Mutex, PoisonError};
 
 /// How often a version whose time has changed meanwhile is tried again.
 const RACES_MAX: usize = 4;
@@ -113,7 +113,7 @@ impl Remover<'_> {
             let due_now = Mutex::new(None);
             let test = |records: &[Record]| {
                 let now = latest_due(rules, records).filter(|now| now.order == due.order).map(|now| now.at);
-                *due_now.lock().unwrap_or_else(PoisonError::into_inner) = now;
+                *due_now.lock() = now;
                 if now == Some(at) { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
             };
             match self.sets.write(draft(bucket, key, NewId::Given(marker.id), &make, &test)).await {
@@ -128,7 +128,7 @@ impl Remover<'_> {
                 }
                 // Somebody had removed this marker, so it is due at another time.
                 Err(Error::PreconditionFailed(RACE)) => {
-                    let now = due_now.into_inner().unwrap_or_else(PoisonError::into_inner);
+                    let now = due_now.into_inner();
                     match now.filter(|now| *now != at && now.millis() <= self.sets.clock.now_millis()) {
                         Some(now) => at = now,
                         None => return Ok(Removed::Changed),

@@ -13,10 +13,11 @@ use crate::object::set::scan::Depth;
 use crate::object::{Bucket, Error};
 use crate::quorum::doubt::InDoubt;
 use crate::record::{BucketId, Record};
+use crate::sync::Mutex;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -56,7 +57,7 @@ fn work((versions, bytes): (u64, u64)) -> u64 {
 
 impl Drains {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PoolId, Observed>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn begin(&self, pool: &Pool<Arc<ErasureSet>>, start: DrainStart, buckets: Vec<BucketId>) {
@@ -132,7 +133,7 @@ impl<'a> Pass<'a> {
                 self.drain_bucket(set, bucket).await?;
             }
         }
-        Ok(self.obstacle.into_inner().unwrap_or_else(PoisonError::into_inner))
+        Ok(self.obstacle.into_inner())
     }
 
     fn is_cancelled(&self) -> bool {
@@ -179,7 +180,7 @@ impl<'a> Pass<'a> {
                 Err(error) => format!("cannot move key {:?}: {error}", record.key()),
             };
             let place = source.bucket.map_or("system objects".to_owned(), |bucket| format!("bucket {}", bucket.name));
-            self.obstacle.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(format!("{place}: {why}"));
+            self.obstacle.lock().get_or_insert(format!("{place}: {why}"));
         }
         Ok(())
     }

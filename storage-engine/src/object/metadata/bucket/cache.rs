@@ -4,8 +4,9 @@
 //! change. Updates are always checked against the drives, never against the cache.
 use super::state::StoredBucket;
 use crate::object::Bucket;
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use tokio::sync::watch;
 
 /// The maximum number of buckets in the bucket metadata cache and in each cache of bucket configurations. Further
@@ -134,7 +135,7 @@ impl BucketCache {
 
     fn lock(&self) -> MutexGuard<'_, CachedBuckets> {
         // Nothing panics while the lock is held, and every state is valid.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -3,8 +3,8 @@ use super::{Buckets, CACHED_BUCKETS_MAX};
 use crate::object::metadata::system::SystemObjects;
 use crate::object::{Bucket, DocumentKind, Error};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;
 
 /// The start of a configuration's key. The bucket's ID and the type of configuration follow.
@@ -20,12 +20,12 @@ pub(super) struct Unconfigured(Mutex<BTreeMap<BucketId, bool>>);
 
 impl Unconfigured {
     pub fn contains(&self, bucket: BucketId) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&bucket) == Some(&true)
+        self.0.lock().get(&bucket) == Some(&true)
     }
 
     /// Records what a read has found, or with `false` that a write begins. That is final, so a slow read cannot undo it.
     pub fn set(&self, bucket: BucketId, is_unconfigured: bool) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.len() < CACHED_BUCKETS_MAX || known.contains_key(&bucket) {
             *known.entry(bucket).or_insert(true) &= is_unconfigured;
         }

@@ -2,8 +2,9 @@
 //!
 //! The S3 API checks for a fence before it handles a request. Replicators use the private API and are not affected.
 //! Fences exist only in memory and have an expiry time, so a restart or a timeout lifts one that a drill leaves behind.
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -102,7 +103,7 @@ impl Fences {
     }
 
     fn state(&self) -> MutexGuard<'_, FenceState> {
-        self.0.lock().expect("no thread panics while it holds this lock")
+        self.0.lock()
     }
 }
 

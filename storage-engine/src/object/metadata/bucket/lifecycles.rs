@@ -3,8 +3,9 @@
 use super::CACHED_BUCKETS_MAX;
 use crate::lifecycle::Lifecycle;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A cache of the buckets' lifecycle rules. Every change of the rules in this process invalidates it.
 #[derive(Default)]
@@ -20,14 +21,14 @@ struct Known {
 impl KnownLifecycles {
     /// Returns the cached rules of a bucket, or the generation to pass to [`Self::learn`].
     pub(crate) fn get(&self, bucket: BucketId) -> Result<Arc<Lifecycle>, u64> {
-        let known = self.lock();
+        let known = self.0.lock();
         known.rules.get(&bucket).cloned().ok_or(known.generation)
     }
 
     /// Caches the rules of a bucket, unless any rules have changed since `generation`.
     pub(crate) fn learn(&self, generation: u64, bucket: BucketId, rules: Lifecycle) -> Arc<Lifecycle> {
         let rules = Arc::new(rules);
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if known.generation == generation {
             if known.rules.len() >= CACHED_BUCKETS_MAX {
                 known.rules.pop_first();
@@ -39,13 +40,8 @@ impl KnownLifecycles {
 
     /// Invalidates the cached rules of a bucket, after they were or may have been changed.
     pub(crate) fn forget(&self, bucket: BucketId) {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         known.generation += 1;
         known.rules.remove(&bucket);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        // Nothing panics while the lock is held, and every state is valid.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

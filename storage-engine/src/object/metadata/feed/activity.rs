@@ -4,8 +4,9 @@ use crate::entropy;
 use crate::feed::activity::Activity;
 use crate::object::Error;
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
@@ -42,7 +43,7 @@ impl Feed {
     /// Checks that enough drives answer, and returns a text that changes with the set of logs that make up the change feed.
     async fn check_logs(&self) -> Result<String, Error> {
         let served = &self.activity;
-        let answered_at = || served.answered_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let answered_at = || served.answered_at.lock();
         let sets: Vec<_> = self.sets.ready().await?.with_data().cloned().collect();
         let is_due = answered_at().is_none_or(|at| at.elapsed() >= RECHECK);
         if is_due {

@@ -15,10 +15,11 @@ use crate::object::metadata::bucket::CACHED_BUCKETS_MAX;
 use crate::object::metadata::system::document::DocumentContent;
 use crate::object::set::ErasureSet;
 use crate::record::{BucketId, Record};
+use crate::sync::Mutex;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -60,7 +61,7 @@ impl DeliveryCache {
 
     /// Caches new lists, and returns the buckets whose list has changed.
     fn replace_destinations(&self, all: &Destinations) -> Vec<String> {
-        let mut known = lock(&self.destinations);
+        let mut known = self.destinations.lock();
         let known = known.get_or_insert_default();
         let buckets = differences(known, all);
         for bucket in &buckets {
@@ -72,11 +73,11 @@ impl DeliveryCache {
 
     /// The destinations of a bucket. The outer `None` means that they were not read yet.
     fn destinations(&self, bucket: &str) -> Option<Option<Arc<[Destination]>>> {
-        lock(&self.destinations).as_ref().map(|all| all.get(bucket).cloned())
+        self.destinations.lock().as_ref().map(|all| all.get(bucket).cloned())
     }
 
     fn with_bucket<T>(&self, bucket: BucketId, action: impl FnOnce(&mut BucketProgress) -> T) -> T {
-        let mut known = lock(&self.progress);
+        let mut known = self.progress.lock();
         if known.len() >= CACHED_BUCKETS_MAX && !known.contains_key(&bucket) {
             known.pop_first();
         }
@@ -98,11 +99,6 @@ fn differences(old: &BTreeMap<String, Arc<[Destination]>>, new: &Destinations) -
     let removed = old.keys().filter(|bucket| !new.contains_key(*bucket));
     let changed = new.iter().filter(|(bucket, list)| old.get(*bucket).is_none_or(|old| old[..] != list[..]));
     removed.chain(changed.map(|(bucket, _)| bucket)).cloned().collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while the lock is held, and every state is valid.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Feed {
@@ -138,14 +134,14 @@ impl Feed {
     /// Returns the replication destinations of all buckets, by bucket name.
     pub(crate) async fn all_destinations(&self) -> Result<BTreeMap<String, Arc<[Destination]>>, Error> {
         self.load_destinations("").await?;
-        Ok(lock(&self.deliveries.destinations).clone().unwrap_or_default())
+        Ok(self.deliveries.destinations.lock().clone().unwrap_or_default())
     }
 
     async fn load_destinations(&self, bucket: &str) -> Result<Option<Arc<[Destination]>>, Error> {
         let _loading = self.deliveries.loading.lock().await;
         if self.deliveries.destinations(bucket).is_none() {
             let stored = self.read_destinations().await?;
-            lock(&self.deliveries.destinations).get_or_insert_with(|| shared(stored));
+            self.deliveries.destinations.lock().get_or_insert_with(|| shared(stored));
         }
         Ok(self.deliveries.destinations(bucket).flatten())
     }

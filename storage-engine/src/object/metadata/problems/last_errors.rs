@@ -1,6 +1,6 @@
 //! [`LastErrors`]: the last error of each tier or inventory report that is currently failing, for the store's health report.
+use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const LOG_TARGET: &str = "storage_engine::object::problems::last_errors";
 
@@ -12,8 +12,8 @@ impl LastErrors {
     /// Records a task's error, or its success for `None`. It logs when a task starts or stops failing.
     pub(crate) fn note(&self, name: &str, why: Option<String>) {
         let before = match &why {
-            Some(why) => self.lock().insert(name.to_owned(), why.clone()),
-            None => self.lock().remove(name),
+            Some(why) => self.0.lock().insert(name.to_owned(), why.clone()),
+            None => self.0.lock().remove(name),
         };
         match (before, why) {
             (None, Some(why)) => {
@@ -25,18 +25,14 @@ impl LastErrors {
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.lock().contains_key(name)
+        self.0.lock().contains_key(name)
     }
 
     pub(crate) fn retain(&self, stays: impl Fn(&str) -> bool) {
-        self.lock().retain(|name, _| stays(name));
+        self.0.lock().retain(|name, _| stays(name));
     }
 
     pub(crate) fn sentences(&self) -> Vec<String> {
-        self.lock().values().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().values().cloned().collect()
     }
 }

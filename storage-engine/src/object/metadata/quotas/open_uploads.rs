@@ -6,8 +6,8 @@ use crate::object::Error;
 use crate::object::metadata::system::SystemObjects;
 use crate::object::metadata::upload::size::{open_upload_size, open_upload_sizes};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -34,12 +34,8 @@ pub(super) enum NotCounted {
 }
 
 impl OpenUploads {
-    fn changed(&self) -> MutexGuard<'_, BTreeSet<(String, String)>> {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn mark_changed(&self, key: &str, upload: &str) {
-        let mut changed = self.changed();
+        let mut changed = self.changed.lock();
         if changed.len() < CHANGED_MAX {
             changed.insert((key.to_owned(), upload.to_owned()));
         }
@@ -55,7 +51,7 @@ impl OpenUploads {
 
     /// Whether the last count is missing or outdated, and no other count is running.
     pub(super) fn needs_count(&self) -> bool {
-        self.sizes.try_lock().is_ok_and(|sizes| sizes.is_none() || !self.changed().is_empty())
+        self.sizes.try_lock().is_ok_and(|sizes| sizes.is_none() || !self.changed.lock().is_empty())
     }
 
     /// Returns the total size of the parts in the bucket's incomplete multipart uploads.
@@ -64,7 +60,7 @@ impl OpenUploads {
     /// [`Error::Unavailable`].
     pub(super) async fn bytes(&self, system: &SystemObjects, bucket: BucketId) -> Result<u64, Error> {
         let mut cached = self.sizes.lock().await;
-        let changed = std::mem::take(&mut *self.changed());
+        let changed = std::mem::take(&mut *self.changed.lock());
         // The cache stays empty if this call fails or is cancelled.
         let sizes = match cached.take().filter(|_| changed.len() < CHANGED_MAX) {
             None => open_upload_sizes(system, bucket).await.inspect_err(|error| self.note_failure(error))?,

@@ -2,7 +2,7 @@
 use super::{Ledger, Quotas};
 use crate::object::metadata::bucket::quota::{BucketUsage, Quota, Usage};
 use crate::object::{Bucket, Error};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -85,12 +85,12 @@ impl Quotas {
 
     /// Records the names of the buckets that have a quota in the configuration.
     pub(crate) fn declare_quotas(&self, buckets: Vec<String>) {
-        *self.declared.lock().unwrap_or_else(PoisonError::into_inner) = buckets;
+        *self.declared.lock() = buckets;
     }
 
     /// Whether the configuration declares a quota for the bucket, and would therefore undo any other.
     pub fn is_quota_declared(&self, bucket: &str) -> bool {
-        self.declared.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|name| name == bucket)
+        self.declared.lock().iter().any(|name| name == bucket)
     }
 
     async fn write_quota(&self, bucket: &str, write: impl Fn(&mut Bucket) + Sync) -> Result<(), Error> {
@@ -99,15 +99,15 @@ impl Quotas {
             self.forget(before.id);
         }
         // The write is repeated after a conflict, and only its last attempt counts.
-        let changed = std::sync::Mutex::new(None);
+        let changed = crate::sync::Mutex::new(None);
         let set = |bucket: &mut Bucket| {
             let held = bucket.quota;
             write(bucket);
-            *changed.lock().unwrap_or_else(PoisonError::into_inner) = (bucket.quota != held).then_some(bucket.quota);
+            *changed.lock() = (bucket.quota != held).then_some(bucket.quota);
             Ok(())
         };
         self.buckets.change_bucket(bucket, set).await?;
-        if let Some(Quota { bytes, objects }) = changed.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(Quota { bytes, objects }) = changed.into_inner() {
             let [bytes, objects] = [bytes, objects].map(|limit| limit.map_or("unlimited".into(), |it| it.to_string()));
             let change = format!("set the quota of bucket {bucket} to {bytes} bytes and {objects} objects");
             self.audit.audit_changes("bucket settings", vec![change]);

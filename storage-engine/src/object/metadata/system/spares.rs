@@ -8,11 +8,12 @@ use crate::object::Error;
 use crate::object::set::ErasureSet;
 use crate::object::set::ballot::{NewId, RecordDraft};
 use crate::record::{BucketId, SPARES};
+use crate::sync::Mutex;
 use crate::version::{Order, Version};
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The prefixes of the system objects that are copied. Each comes after those that it refers to.
 const ESSENTIAL: [&str; 7] = [
@@ -56,7 +57,7 @@ impl SystemObjects {
     pub(crate) async fn update_spares(&self) -> Result<(), Error> {
         let sets = self.first_sets().await?;
         let state = (self.spares.writes.load(Ordering::Relaxed), sets.iter().map(|set| set.id.pool).collect());
-        let copied = || self.spares.copied.lock().unwrap_or_else(PoisonError::into_inner);
+        let copied = || self.spares.copied.lock();
         if *copied() == state {
             return Ok(());
         }

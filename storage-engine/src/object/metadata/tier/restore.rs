@@ -6,8 +6,9 @@ use crate::lifecycle::midnight_after;
 use crate::object::metadata::system::document::{RACES_MAX, is_race};
 use crate::object::{BodyClaims, Error};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The restores that are waiting to run. After a restart, they are found again in their system objects.
@@ -19,12 +20,12 @@ pub(crate) struct RestoreQueue {
 
 impl RestoreQueue {
     pub(crate) fn add(&self, id: ColdId) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        self.waiting.lock().insert(id);
         self.asked.notify_one();
     }
 
     pub(crate) fn take(&self) -> BTreeSet<ColdId> {
-        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.waiting.lock())
     }
 }
 

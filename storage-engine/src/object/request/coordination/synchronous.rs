@@ -10,9 +10,10 @@ use super::planted::{self, Planted};
 use super::policy::{Change, Policy, Requirement, Target};
 use crate::feed::delivery::Destinations;
 use crate::object::Error;
+use crate::sync::Mutex;
 use crate::version::{Version, VersionId, merge};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -52,25 +53,21 @@ struct Degraded {
     last: Option<Mark>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Waiters {
     pub(super) fn deliver(&self, receipt: &Receipt) {
         let name = (receipt.bucket.clone(), receipt.version.key.clone());
-        for waiter in lock(&self.by_key).get(&name).into_iter().flatten() {
+        for waiter in self.by_key.lock().get(&name).into_iter().flatten() {
             let _ = waiter.try_send(receipt.clone());
         }
     }
 
     pub(super) fn unacknowledged(&self) -> BTreeSet<String> {
-        lock(&self.unacknowledged).iter().map(VersionId::to_string).collect()
+        self.unacknowledged.lock().iter().map(VersionId::to_string).collect()
     }
 
     fn set_acknowledged(&self, expected: &Expected, is_acknowledged: bool) {
         let Expected::Birth(id) = expected else { return };
-        let mut all = lock(&self.unacknowledged);
+        let mut all = self.unacknowledged.lock();
         if is_acknowledged {
             all.remove(id);
         } else if all.insert(*id) && all.len() > UNACKNOWLEDGED_MAX {
@@ -79,7 +76,7 @@ impl Waiters {
     }
 
     fn is_bypassed(&self, bucket: &str, rule: &str) -> bool {
-        lock(&self.degraded).get(&(bucket.into(), rule.into())).is_some_and(|state| state.is_bypassed)
+        self.degraded.lock().get(&(bucket.into(), rule.into())).is_some_and(|state| state.is_bypassed)
     }
 }
 
@@ -162,7 +159,7 @@ impl Coordinator {
         }
         let name = (policy.bucket.clone(), version.key.clone());
         let (sender, receipts) = mpsc::channel(RECEIPTS_MAX);
-        lock(&waiters.by_key).entry(name.clone()).or_default().push(sender);
+        waiters.by_key.lock().entry(name.clone()).or_default().push(sender);
         let holders = holder.map(str::to_owned).into_iter().collect();
         Ok(Some(Box::new(Admitted { coordinator: self.clone(), name, requirements, receipts, holders })))
     }
@@ -180,12 +177,12 @@ impl Coordinator {
         if !settings.continues {
             let mut what = "too few peers are reachable; nothing was written";
             if committed.is_some() {
-                lock(&waiters.timed_out).insert(name, Instant::now());
+                waiters.timed_out.lock().insert(name, Instant::now());
                 what = "too few peers confirmed the write in time; it is stored here and will be replicated";
             }
             return Err(Error::Replication(format!("rule {rule} replicates synchronously, but {what}")));
         }
-        let mut degraded = lock(&waiters.degraded);
+        let mut degraded = waiters.degraded.lock();
         let state = degraded.entry(name).or_default();
         state.last = state.last.max(committed);
         if !std::mem::replace(&mut state.is_bypassed, true) {
@@ -200,7 +197,7 @@ impl Coordinator {
             let Some(policy) = Policy::of(bucket, list.as_slice().into()) else { continue };
             let before = self.policy(bucket).await?.map(|policy| policy.all_requirements()).unwrap_or_default();
             let added = policy.all_requirements().into_iter().filter(|new| before.iter().all(|it| it.rule != new.rule));
-            lock(&self.waiters.confirmed_past).extend(added.map(|it| (bucket.clone(), it.rule)));
+            self.waiters.confirmed_past.lock().extend(added.map(|it| (bucket.clone(), it.rule)));
         }
         Ok(())
     }
@@ -208,9 +205,9 @@ impl Coordinator {
     /// Ends the fallback of the rules whose links have recovered, and describes each synchronous rule of a bucket.
     pub(super) fn synchronous_status(&self, policy: &Policy) -> Vec<SynchronousStatus> {
         let links = &self.links;
-        let mut degraded = lock(&self.waiters.degraded);
-        let mut timed_out = lock(&self.waiters.timed_out);
-        let mut confirmed_past = lock(&self.waiters.confirmed_past);
+        let mut degraded = self.waiters.degraded.lock();
+        let mut timed_out = self.waiters.timed_out.lock();
+        let mut confirmed_past = self.waiters.confirmed_past.lock();
         timed_out.retain(|_, at| at.elapsed() < TIMEOUT_REPORTED);
         let mut status = |requirement: Requirement| {
             let name = (policy.bucket.clone(), requirement.rule.clone());
@@ -306,7 +303,7 @@ impl Admitted {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.receipts.close();
-        let mut by_key = lock(&self.coordinator.waiters.by_key);
+        let mut by_key = self.coordinator.waiters.by_key.lock();
         if let Some(waiters) = by_key.get_mut(&self.name) {
             waiters.retain(|waiter| !waiter.is_closed());
             if waiters.is_empty() {

@@ -3,7 +3,6 @@
 //! Unless the configuration decides, a migration from MinIO turns it on for its own buckets and for those that are created
 //! afterwards. Earlier buckets keep their behavior.
 use super::Migrations;
-use super::traffic::lock;
 use crate::object::metadata::system::document::DocumentContent;
 use crate::object::{Bucket, Error};
 use std::collections::BTreeMap;
@@ -52,13 +51,13 @@ impl Migrations {
         if let Some(is_on) = self.is_like_minio.get() {
             return Ok(Compatibility::Configured(*is_on));
         }
-        if let Some((_, cached)) = lock(&self.compatibility).as_ref().filter(|(at, _)| at.elapsed() < CACHED_FOR) {
+        if let Some((_, cached)) = self.compatibility.lock().as_ref().filter(|(at, _)| at.elapsed() < CACHED_FOR) {
             return Ok(cached.clone());
         }
         let _turn = self.system.turns.take(KEY).await;
         let stored = Box::pin(self.system.presumed_document(KEY)).await?;
         let read = Compatibility::Migrated(Arc::new(stored.map(|stored| stored.content.fields).unwrap_or_default()));
-        *lock(&self.compatibility) = Some((Instant::now(), read.clone()));
+        *self.compatibility.lock() = Some((Instant::now(), read.clone()));
         Ok(read)
     }
 }
@@ -71,7 +70,7 @@ pub(super) async fn add_server(migrations: &Arc<Migrations>, url: String) -> Res
     let count = fields.len();
     fields.entry(url).or_insert_with(|| migrations.sets.clock.now_millis().to_string());
     if fields.len() > count {
-        *lock(&migrations.compatibility) = None;
+        *migrations.compatibility.lock() = None;
         Box::pin(system.put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() })).await?;
     }
     Ok(migrations.is_like_minio.get() != Some(&false))

@@ -6,14 +6,13 @@
 use super::client::OldRequest;
 use super::message::{Receipt, ReceiptBatch};
 use super::reply::Reply;
-use super::traffic::lock;
 use super::upstream::Upstream;
 use super::xml;
 use crate::object::Error;
 use crate::object::metadata::system::document::DocumentContent;
+use crate::sync::Mutex;
 use hyper::Method;
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 /// The size from which a batch is not extended, because each commit writes all of it.
 const BATCH_BYTES: usize = 8 << 10;
@@ -72,13 +71,13 @@ impl ReceiptLog {
     /// Queues the receipts of a write. They are saved even if its request is cancelled afterwards.
     pub(super) fn add(&self, request: &OldRequest, reply: &Reply) {
         let receipts = receipts_of(request, reply);
-        let (waiting, added) = &mut *lock(&self.waiting);
+        let (waiting, added) = &mut *self.waiting.lock();
         *added += receipts.len() as u64;
         waiting.extend(receipts);
     }
 
     pub(super) fn is_full(&self) -> bool {
-        lock(&self.waiting).0.len() >= WAITING_MAX
+        self.waiting.lock().0.len() >= WAITING_MAX
     }
 }
 
@@ -89,7 +88,7 @@ impl Upstream {
 
     /// Makes the receipts durable that were queued before the call. Cancel-safe.
     pub(super) async fn save_receipts(&self) -> Result<(), Error> {
-        let added = lock(&self.traffic.receipts.waiting).1;
+        let added = self.traffic.receipts.waiting.lock().1;
         self.save_until(&mut *self.traffic.receipts.tail.lock().await, added).await
     }
 
@@ -99,7 +98,7 @@ impl Upstream {
                 tail.number = self.migrations.sets.clock.now_millis().max(tail.number + 1);
             }
             while tail.lines.len() < BATCH_BYTES {
-                let Some(receipt) = lock(&self.traffic.receipts.waiting).0.pop_front() else { break };
+                let Some(receipt) = self.traffic.receipts.waiting.lock().0.pop_front() else { break };
                 tail.lines += &format!("{}\n", serde_json::json!(receipt));
                 tail.taken += 1;
             }
@@ -119,13 +118,13 @@ impl Upstream {
         let log = &self.traffic.receipts;
         let last = {
             let mut tail = log.tail.lock().await;
-            let added = lock(&log.waiting).1;
+            let added = log.waiting.lock().1;
             self.save_until(&mut tail, added).await?;
             tail.lines.clear();
             format!("{:016x}-{}", tail.number, self.traffic.log_id)
         };
         let prefix = self.receipts_prefix();
-        let mut after = lock(&log.removed).clone();
+        let mut after = log.removed.lock().clone();
         loop {
             let page = self.migrations.system.documents_page(&prefix, after.as_deref(), BATCHES_MAX);
             let (documents, next) = Box::pin(page).await?;
@@ -150,7 +149,7 @@ impl Upstream {
             let key = self.receipts_prefix() + &id;
             Box::pin(self.migrations.system.delete_key(&key)).await?;
             if id.ends_with(&self.traffic.log_id) {
-                *lock(&self.traffic.receipts.removed) = Some(key);
+                *self.traffic.receipts.removed.lock() = Some(key);
             }
         }
         Ok(())

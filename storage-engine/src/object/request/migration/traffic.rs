@@ -4,9 +4,10 @@ use super::message::WrittenKeys;
 use super::receipts::ReceiptLog;
 use crate::entropy;
 use crate::object::metadata::bucket::migration::{Migration, WriteMark};
+use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -63,7 +64,7 @@ impl Traffic {
 
     /// Returns, as of one moment, the end of the write log, the number of writes in flight, and the keys after `since`.
     pub(super) fn writes(&self, since: Option<&WriteMark>) -> (WriteMark, u64, Option<WrittenKeys>) {
-        let log = lock(&self.log);
+        let log = self.log.lock();
         let written = since.map(|since| {
             let count = log.end.checked_sub(since.sequence).filter(|_| since.log == self.log_id);
             let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
@@ -77,7 +78,7 @@ impl Traffic {
     }
 
     pub(super) fn note_error(&self, bucket: &str, error: &str) {
-        let mut last = lock(&self.error);
+        let mut last = self.error.lock();
         let logged = last.as_ref().map(|last| last.2).filter(|logged| logged.elapsed() < ERROR_LIFETIME);
         if logged.is_none() {
             tracing::warn!(target: LOG_TARGET, bucket, error, "Cannot forward a request to the old store of a migration.");
@@ -86,7 +87,7 @@ impl Traffic {
     }
 
     pub(super) fn last_error(&self) -> Option<String> {
-        lock(&self.error).as_ref().filter(|last| last.1.elapsed() < ERROR_LIFETIME).map(|last| last.0.clone())
+        self.error.lock().as_ref().filter(|last| last.1.elapsed() < ERROR_LIFETIME).map(|last| last.0.clone())
     }
 }
 
@@ -100,7 +101,7 @@ pub(super) struct WriteInFlight {
 
 impl WriteInFlight {
     pub(super) fn begin(traffic: &Arc<Traffic>) -> WriteInFlight {
-        lock(&traffic.log).in_flight += 1;
+        traffic.log.lock().in_flight += 1;
         WriteInFlight { traffic: traffic.clone(), keys: Vec::new(), unanswered: AtomicU64::new(0) }
     }
 }
@@ -108,7 +109,7 @@ impl WriteInFlight {
 impl Drop for WriteInFlight {
     fn drop(&mut self) {
         let is_unknown = self.unanswered.load(Ordering::Relaxed) > 0;
-        let mut log = lock(&self.traffic.log);
+        let mut log = self.traffic.log.lock();
         log.in_flight -= 1;
         for key in self.keys.drain(..) {
             log.end += 1;
@@ -120,10 +121,6 @@ impl Drop for WriteInFlight {
             log.bytes -= key.len() + ENTRY_BYTES;
         }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! list cannot replace the records: MinIO lists a bucket's uploads only from the memory of one server.
 use super::client::OldRequest;
 use super::message::OpenUpload;
-use super::traffic::lock;
 use super::upstream::Upstream;
 use crate::object::Error;
 use crate::object::metadata::system::document::{DocumentContent, SystemDocument, is_race};
@@ -34,7 +33,7 @@ impl Upstream {
 
     /// Notes that an upload is in use, and returns whether this process has already recorded it.
     pub(crate) fn touch_upload(&self, id: &str) -> bool {
-        lock(&self.traffic.uploads).get_mut(id).map(|used| *used = Instant::now()).is_some()
+        self.traffic.uploads.lock().get_mut(id).map(|used| *used = Instant::now()).is_some()
     }
 
     /// Records an upload, unless it has a record.
@@ -55,7 +54,7 @@ impl Upstream {
             Err(error) if !is_race(&error) => return Err(error),
             _ => {}
         }
-        let mut uploads = lock(&self.traffic.uploads);
+        let mut uploads = self.traffic.uploads.lock();
         if uploads.len() >= REMEMBERED_MAX {
             uploads.pop_first();
         }
@@ -71,7 +70,7 @@ impl Upstream {
 
     /// Removes the record of an upload that has ended.
     pub(crate) async fn forget_upload(&self, key: &str, id: &str) -> Result<(), Error> {
-        lock(&self.traffic.uploads).remove(id);
+        self.traffic.uploads.lock().remove(id);
         let system = &self.migrations.system;
         let Some(record) = Box::pin(system.document(&self.upload_key(key, id))).await? else { return Ok(()) };
         Box::pin(system.delete_document(&record)).await
@@ -96,7 +95,7 @@ impl Upstream {
 
     fn upload_of(&self, record: &SystemDocument) -> OpenUpload {
         let field = |name: &str| record.content.fields.get(name).cloned().unwrap_or_default();
-        let used = lock(&self.traffic.uploads).get(&field(ID)).copied().unwrap_or(self.traffic.started);
+        let used = self.traffic.uploads.lock().get(&field(ID)).copied().unwrap_or(self.traffic.started);
         let idle_millis = u64::try_from(used.elapsed().as_millis()).unwrap_or(u64::MAX);
         OpenUpload { key: field(KEY), upload_id: field(ID), idle_millis }
     }

@@ -2,16 +2,17 @@
 use super::Migrations;
 use super::client::{OldClient, OldRequest, Payload};
 use super::reply::{self, ForwardError, LOOP_HEADER, Reply};
-use super::traffic::{Traffic, WriteInFlight, lock};
+use super::traffic::{Traffic, WriteInFlight};
 use crate::object::metadata::bucket::migration::{Migration, OldBucket, require};
 use crate::object::metadata::system::secret;
 use crate::object::{Body, Bucket, Error};
 use crate::record::BucketId;
+use crate::sync::Mutex;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use hyper::Method;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -175,7 +176,7 @@ impl Upstream {
             if let (Some(_), Ok(reply)) = (write, &result) {
                 self.traffic.receipts.add(&request, reply);
             }
-            unread = lock(&lent).take();
+            unread = lent.lock().take();
             let is_unknown = matches!(result, Err(ForwardError::Unknown(_))) && unread.is_none();
             if let Some(write) = write.filter(|_| !is_unknown) {
                 write.unanswered.fetch_sub(1, Ordering::Relaxed);
@@ -229,5 +230,5 @@ async fn exchange(client: &dyn OldClient, request: &OldRequest, payload: Payload
 
 /// Leaves a body in `slot` until it is read, so that it can be sent again if no connection could be made.
 fn taken_on_first_read(slot: Arc<Mutex<Option<Body>>>) -> Body {
-    stream::iter(std::iter::from_fn(move || lock(&slot).take())).flatten().boxed()
+    stream::iter(std::iter::from_fn(move || slot.lock().take())).flatten().boxed()
 }

@@ -12,12 +12,13 @@ use crate::object::{Body, BodyClaims, Error};
 use crate::record::{Blob, Record};
 use crate::seal::DataKey;
 use crate::seal::block::{SEALED_BYTES, plain_bytes};
+use crate::sync::Mutex;
 use crate::version::{Birth, VersionId};
 use bytes::Bytes;
 use fast_md5::Md5;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 impl Replicas {
     /// Gives an existing version its data again. `body` must yield the data in the form in which it is replicated, so
@@ -60,7 +61,7 @@ impl Replicas {
     async fn store_verified(&self, record: &Record, birth: &Birth, body: Body) -> Result<BlobSet, Error> {
         let digests = Arc::new(Mutex::new(PartDigests::of(birth)));
         let updated = digests.clone();
-        let body = body.inspect_ok(move |bytes| updated.lock().unwrap_or_else(PoisonError::into_inner).update(bytes));
+        let body = body.inspect_ok(move |bytes| updated.lock().update(bytes));
         let master_key = record.blobs.iter().find_map(|blob| blob.seal.as_ref()).map(|seal| seal.master_key.clone());
         let sealing = master_key.map(|name| Sealing::ByStore(Owner::Key(record.bucket, record.key()), Some(name)));
         let expect = BodyClaims { size_bytes: Some(birth.sent_bytes()), is_replica: true, ..BodyClaims::default() };
@@ -71,7 +72,7 @@ impl Replicas {
         if stored.crc64nvme != birth.sent_crc64nvme() {
             return Err(Error::BadDigest("crc64nvme".into()));
         }
-        let mismatch = digests.lock().unwrap_or_else(PoisonError::into_inner).mismatch;
+        let mismatch = digests.lock().mismatch;
         match mismatch {
             Some(number) => Err(Error::BadDigest(format!("the ETag of part {number}"))),
             None => Ok(stored.data),

@@ -6,13 +6,14 @@ use crate::object::set::ErasureSet;
 use crate::object::{Body, BodyClaims, Error};
 use crate::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use crate::record::{BucketId, Record};
+use crate::sync::Mutex;
 use crate::version::{Hlc, Version, VersionId};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -51,10 +52,10 @@ impl ShardSink for Sink {
         }
     }
     fn skip_cache(&mut self, _: u64) {
-        *self.skips_cache.lock().unwrap() = true;
+        *self.skips_cache.lock() = true;
     }
     async fn seal(self: Box<Self>) -> Result<(), drive::Error> {
-        self.held.lock().unwrap().insert(self.blob, self.bytes);
+        self.held.lock().insert(self.blob, self.bytes);
         Ok(())
     }
 }
@@ -75,20 +76,20 @@ impl Drive for Shelf {
     }
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, drive::Error> {
         let (slot, held, skips_cache) = (self.slot, self.held.clone(), self.skips_cache.clone());
-        *skips_cache.lock().unwrap() = false;
+        *skips_cache.lock() = false;
         Ok(Box::new(Sink { blob, slot, bytes: Vec::new(), breaks_after: self.breaks_after, held, skips_cache }))
     }
     async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, drive::Error> {
-        if *self.is_offline.lock().unwrap() {
+        if *self.is_offline.lock() {
             return Err(offline(self.slot));
         }
-        let held = self.held.lock().unwrap();
+        let held = self.held.lock();
         let shard = held.get(&blob).ok_or(drive::Error::NoShard { slot: self.slot, blob })?;
         let end = shard.len().min(range.end as usize);
         Ok(Bytes::copy_from_slice(&shard[end.min(range.start as usize)..end]))
     }
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, drive::Error> {
-        let held = self.held.lock().unwrap().get(&blob).map(|shard| shard.len() as u64);
+        let held = self.held.lock().get(&blob).map(|shard| shard.len() as u64);
         held.ok_or(drive::Error::NoShard { slot: self.slot, blob })
     }
     async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, drive::Error> {
@@ -130,7 +131,7 @@ impl Store {
     async fn write(&self, body: &[u8], expect: BodyClaims) -> Result<(Record, StoredBody), Error> {
         let stored = self.set.store_body(chunks(body), expect, None).await?;
         for (shelf, shards) in self.shelves.iter().zip(&stored.data.shards) {
-            shelf.held.lock().unwrap().extend(shards.iter().map(|(id, shard)| (*id, shard.to_vec())));
+            shelf.held.lock().extend(shards.iter().map(|(id, shard)| (*id, shard.to_vec())));
         }
         let mut record = Record::new(BucketId::SYSTEM, Version::blank("key", VersionId::NULL), Hlc::ZERO);
         record.blobs.extend(stored.data.blobs.clone());
@@ -151,10 +152,10 @@ impl Store {
         Ok(out)
     }
     fn held(&self) -> usize {
-        self.shelves.iter().map(|s| s.held.lock().unwrap().len()).sum()
+        self.shelves.iter().map(|s| s.held.lock().len()).sum()
     }
     fn damage(&self, slot: usize, at: usize) {
-        for shard in self.shelves[slot].held.lock().unwrap().values_mut() {
+        for shard in self.shelves[slot].held.lock().values_mut() {
             let at = at % shard.len();
             shard[at] ^= 0x20;
         }
@@ -181,7 +182,7 @@ async fn bodies_of_every_size_come_back_with_m_drives_away() {
             assert_eq!(stored.crc64nvme, crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &body));
             assert!(store.read(&record, 0..len as u64).await.unwrap() == body, "{len} bytes on {drives}");
             for lost in 0..parity {
-                *store.shelves[(lost * 3) % drives].is_offline.lock().unwrap() = true;
+                *store.shelves[(lost * 3) % drives].is_offline.lock() = true;
             }
             let range = len as u64 / 3..len as u64;
             let got = store.read(&record, range.clone()).await.unwrap();
@@ -207,7 +208,7 @@ async fn a_flip_is_read_around_and_never_given() {
 async fn drives_that_are_away_make_a_body_unavailable_not_corrupt() {
     let store = store(4, 2, &[]);
     let (record, _) = store.write(&bytes(1000), BodyClaims::default()).await.unwrap();
-    (0..3).for_each(|slot| *store.shelves[slot].is_offline.lock().unwrap() = true);
+    (0..3).for_each(|slot| *store.shelves[slot].is_offline.lock() = true);
     let err = store.read(&record, 0..1000).await.unwrap_err();
     assert!(matches!(err, Error::Unavailable(_)), "{err}");
 }
@@ -283,7 +284,7 @@ async fn data_shards_are_cached_for_as_long_as_new_ones_are_read() {
     let (store, large) = (store(3, 1, &[]), vec![7; 3 << 20]);
     let write = async |body: &[u8], is_replica| {
         let (record, _) = store.write(body, BodyClaims { is_replica, ..BodyClaims::default() }).await.unwrap();
-        (record, store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock().unwrap()).count())
+        (record, store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock()).count())
     };
     store.set.unread.note_write(252 << 20);
     assert_eq!(write(&large, true).await.1, 0, "a replica");
@@ -308,12 +309,12 @@ async fn a_shard_file_that_was_cut_off_is_rebuilt_and_a_whole_one_is_left_alone(
     let (record, _) = store.write(&bytes(3_000_000), BodyClaims::default()).await.unwrap();
     let (target, blob) = (&store.shelves[1], record.blobs[0].id);
     let rebuilt = async |shard: Vec<u8>| {
-        target.held.lock().unwrap().insert(blob, shard);
+        target.held.lock().insert(blob, shard);
         let inline = store.set.rebuild(&record, &*drive::from_drive(target.clone())).await.ok();
         assert_eq!(inline, Some(Vec::new()));
-        target.held.lock().unwrap()[&blob].clone()
+        target.held.lock()[&blob].clone()
     };
-    let whole = target.held.lock().unwrap()[&blob].clone();
+    let whole = target.held.lock()[&blob].clone();
     assert!(rebuilt(whole[..whole.len() - 1].to_vec()).await == whole);
     // Only the length is looked at; the scrub finds damage.
     assert!(rebuilt(vec![0; whole.len()]).await == vec![0; whole.len()]);
@@ -337,7 +338,7 @@ impl delegate::BodyDelegate for Follower {
     async fn write(&self, order: delegate::WriteOrder) -> Option<Result<delegate::WrittenBody, Error>> {
         let (store, body) = (store_on_node(1), chunks(&vec![7; order.size_bytes as usize]));
         let stored = store.set.store_body_as(order.blob, body, BodyClaims::default(), None, order.skips_cache).await;
-        self.0.lock().unwrap().push(store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock().unwrap()).count());
+        self.0.lock().push(store.shelves.iter().filter(|shelf| !*shelf.skips_cache.lock()).count());
         Some(stored.map(Into::into))
     }
 }
@@ -356,5 +357,5 @@ async fn direct_transfers_decide_whether_new_shards_are_cached() {
         upload().await;
     };
     delegate::with_delegate(follower.clone(), requests).await;
-    assert_eq!(*follower.0.lock().unwrap(), [8, 0, 8]);
+    assert_eq!(*follower.0.lock(), [8, 0, 8]);
 }

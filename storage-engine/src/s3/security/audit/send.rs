@@ -154,7 +154,7 @@ mod tests {
         let lines = whole_lines(dir.path(), &Place { file: log.current_file(), offset: 0 }).await.unwrap();
         assert_eq!(lines.len(), long + 1);
     }
-    use std::sync::Mutex;
+    use crate::sync::Mutex;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Takes lines unless it is told not to.
@@ -170,7 +170,7 @@ mod tests {
             if self.is_away.load(Ordering::Relaxed) {
                 return Err("away".into());
             }
-            self.lines.lock().unwrap().push_str(std::str::from_utf8(&lines).unwrap());
+            self.lines.lock().push_str(std::str::from_utf8(&lines).unwrap());
             Ok(())
         }
     }
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(waits.len(), 2, "only what nobody waits for may be moved: {waits:?}");
         receiver.is_away.store(false, Ordering::Relaxed);
         sender.send_new().await.unwrap();
-        assert_eq!(*receiver.lines.lock().unwrap(), "of a start that sent nothing\n1\n2\n3\n");
+        assert_eq!(*receiver.lines.lock(), "of a start that sent nothing\n1\n2\n3\n");
         assert_eq!(log.finished(9_000).unwrap().len(), 3);
     }
 }

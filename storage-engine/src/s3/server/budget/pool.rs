@@ -8,9 +8,10 @@ use super::{Account, Need, NoMemory};
 use crate::listen::Activity;
 use crate::metrics::Metrics;
 use crate::object::{Pressure, SpoolDirectories};
+use crate::sync::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -92,13 +93,9 @@ impl MemoryPool {
         self.next_id.fetch_add(1, Relaxed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the ledger, and then grants every claim that fits.
     fn update<T>(&self, change: impl FnOnce(&mut Ledger<Owner>) -> T) -> T {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let result = change(&mut state.ledger);
         let newest_first = state.newest_first_until.is_some_and(|until| Instant::now() < until);
         for class in [Class::Lasting, Class::Spooled, Class::Bulk, Class::Brief] {
@@ -167,7 +164,7 @@ impl MemoryPool {
             return Ok(());
         }
         // The client's retry should find room. This request cannot wait, so the holders must have stalled for that long.
-        close_stalled(&self.lock().ledger, std::iter::once((account.id, &claim())), RECLAIM_AFTER);
+        close_stalled(&self.state.lock().ledger, std::iter::once((account.id, &claim())), RECLAIM_AFTER);
         Err(self.refuse())
     }
 
@@ -192,12 +189,12 @@ impl MemoryPool {
     }
 
     fn is_short(&self) -> bool {
-        self.lock().ledger.waiting() > 0
+        self.state.lock().ledger.waiting() > 0
     }
 
     fn make_room_for_overdue(&self) {
         let now = Instant::now();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let granted_at = state.granted_at;
         // A long queue of turns that keeps moving means that the drives are busy, which closing connections would not change.
         let overdue = state.ledger.queue().filter(|(_, claim)| {

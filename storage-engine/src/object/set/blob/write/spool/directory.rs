@@ -2,10 +2,11 @@
 //!
 //! The threads take their jobs from a queue. With a semaphore, each job would first have to wait for its task to be scheduled
 //! again, which takes long among a thousand busy connections.
+use crate::sync::Mutex;
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -40,17 +41,13 @@ impl Directory {
         Arc::new(Directory { path, state: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn is_avoided(&self) -> bool {
-        self.lock().failed_at.is_some_and(|at| at.elapsed() < AVOIDED_FOR)
+        self.state.lock().failed_at.is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 
     pub(super) fn submit(self: &Arc<Self>, is_urgent: bool, job: Job) {
         let Ok(runtime) = Handle::try_current() else { return job() };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let queue = if is_urgent { &mut state.urgent } else { &mut state.others };
         queue.push_back(job);
         if state.threads < THREADS_MAX {
@@ -67,7 +64,7 @@ impl Directory {
 
     /// Returns `None` if the calling thread must end.
     fn next_job(&self) -> Option<Job> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let job = if state.urgent.is_empty() { state.others.pop_front() } else { state.urgent.pop_front() };
         if job.is_some() {
             state.started_jobs += 1;
@@ -92,11 +89,11 @@ impl Directory {
         self.submit(is_urgent, Box::new(job));
         let result = loop {
             let was_running = started.try_recv().is_ok();
-            let started_jobs = self.lock().started_jobs;
+            let started_jobs = self.state.lock().started_jobs;
             if let Ok(result) = timeout(HUNG_AFTER, &mut finished).await {
                 break result.unwrap_or_else(|error| Err(io::Error::other(error)));
             }
-            if was_running || self.lock().started_jobs == started_jobs {
+            if was_running || self.state.lock().started_jobs == started_jobs {
                 break Err(io::Error::from(io::ErrorKind::TimedOut));
             }
         };
@@ -104,7 +101,7 @@ impl Directory {
             && !self.is_avoided()
         {
             tracing::warn!(drive = %self.path.display(), %error, "Cannot spool slow uploads on a drive; avoiding it for a minute.");
-            self.lock().failed_at = Some(Instant::now());
+            self.state.lock().failed_at = Some(Instant::now());
         }
         result
     }
