@@ -1,5 +1,7 @@
 //! Injected bugs (mutants) that show that the simulations in `e2e` can detect such faults. They exist only in builds
-//! with debug assertions, and are disabled until a test enables one for its own thread.
+//! for tests, and are disabled until a test enables one for its own thread.
+use std::cell::Cell;
+use storage_engine::drive::planted::IS_COMPILED;
 
 /// An injected bug, named after its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,27 +80,17 @@ pub enum Planted {
     RacingWriteUnseen,
 }
 
-#[cfg(debug_assertions)]
-mod switch {
-    use super::Planted;
-    use std::cell::Cell;
+thread_local! { static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) }; }
 
-    thread_local! { static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) }; }
-
-    /// Enables an injected bug for this thread, or disables all of them with `None`.
-    pub fn plant(bug: Option<Planted>) {
+/// Enables an injected bug for this thread, or disables it with `None`. It has no effect unless [`IS_COMPILED`] is true.
+pub fn plant(bug: Option<Planted>) {
+    if IS_COMPILED {
         PLANTED.set(bug);
     }
-    pub(crate) fn has(bug: Planted) -> bool {
-        PLANTED.get() == Some(bug)
-    }
 }
-#[cfg(debug_assertions)]
-pub(crate) use switch::has;
-#[cfg(debug_assertions)]
-pub use switch::plant;
 
-#[cfg(not(debug_assertions))]
-pub(crate) const fn has(_: Planted) -> bool {
-    false
+/// Whether the current thread has enabled this injected bug.
+#[inline]
+pub(crate) fn has(bug: Planted) -> bool {
+    IS_COMPILED && PLANTED.get() == Some(bug)
 }

@@ -110,3 +110,12 @@ fn drive_files_are_opened_by_the_drive_alone() {
     assert_only_in(&STORE, "std::fs", &allowed);
     assert_only_in(&[CLUSTER, CONSENSUS], "std::fs", &["storage-engine/cluster/src/control/directories"]);
 }
+
+#[test]
+fn only_tests_and_simulations_turn_on_injected_bugs() {
+    for package in sources::packages().iter().filter(|package| *package != "e2e/") {
+        let manifest = sources::read(&format!("{package}Cargo.toml"));
+        let mut tables = manifest.split("\n[").filter(|table| table.contains("injected-bugs\""));
+        assert!(tables.all(|table| table.starts_with("dev-dependencies]")), "{package}Cargo.toml");
+    }
+}

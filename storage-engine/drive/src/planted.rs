@@ -1,5 +1,9 @@
 //! Deliberately injected bugs, which prove that the engine's drive simulation can detect such bugs. They
-//! are only compiled with debug assertions, and stay disabled until a test enables one for its own thread.
+//! stay disabled until a test enables one for its own thread.
+
+/// Whether this build can enable injected bugs, here and in the crates that use this one. That takes debug assertions and
+/// the feature `injected-bugs`, which only tests and the simulations turn on.
+pub const IS_COMPILED: bool = cfg!(all(debug_assertions, feature = "injected-bugs"));
 
 /// A bug that tests can inject, named after its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +86,7 @@ pub enum Planted {
     PromisesOfOneSet,
 }
 
-#[cfg(debug_assertions)]
+#[cfg(all(debug_assertions, feature = "injected-bugs"))]
 mod switch {
     use super::Planted;
     use std::cell::Cell;
@@ -106,16 +110,19 @@ mod switch {
         }
     }
 }
-#[cfg(debug_assertions)]
+#[cfg(all(debug_assertions, feature = "injected-bugs"))]
 pub use switch::{carry, has, plant};
 
+/// Does nothing, because this build has no injected bugs.
+#[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
+pub fn plant(_: Option<Planted>) {}
 /// Whether an injected bug is enabled, which it never is in this build.
-#[cfg(not(debug_assertions))]
+#[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
 pub const fn has(_: Planted) -> bool {
     false
 }
 /// Returns `work` unchanged, because this build has no injected bugs.
-#[cfg(not(debug_assertions))]
+#[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
 pub fn carry<W>(work: W) -> W {
     work
 }

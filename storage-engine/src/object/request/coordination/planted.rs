@@ -1,4 +1,5 @@
 //! Deliberate bugs that a simulation enables on its own thread, to show that its checks find them.
+use crate::drive::planted::IS_COMPILED;
 use std::cell::Cell;
 
 /// A deliberate bug in the coordination of writes.
@@ -16,15 +17,17 @@ pub enum Planted {
     AcknowledgesWithoutReceipt,
 }
 
-thread_local! {
-    static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
-}
+thread_local! { static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) }; }
 
-/// Enables a bug on the calling thread, or with `None` disables it. It has no effect without debug assertions.
+/// Enables an injected bug for this thread, or disables it with `None`. It has no effect unless [`IS_COMPILED`] is true.
 pub fn plant(bug: Option<Planted>) {
-    PLANTED.set(bug);
+    if IS_COMPILED {
+        PLANTED.set(bug);
+    }
 }
 
+/// Whether the current thread has enabled this injected bug.
+#[inline]
 pub(super) fn has(bug: Planted) -> bool {
-    cfg!(debug_assertions) && PLANTED.get() == Some(bug)
+    IS_COMPILED && PLANTED.get() == Some(bug)
 }
