@@ -410,8 +410,8 @@ pub fn subject_of(chain: Option<&[CertificateDer<'_>]>) -> Result<CertificateSub
 }
 
 /// Unix milliseconds of start and end of a certificate's validity.
-fn validity_millis(certificate: &CertificateDer<'_>) -> Result<(u64, u64), String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|err| err.to_string())?;
+fn validity_millis(certificate: &CertificateDer<'_>) -> anyhow::Result<(u64, u64)> {
+    let (_, certificate) = X509Certificate::from_der(certificate)?;
     Ok(validity_of(&certificate))
 }
 

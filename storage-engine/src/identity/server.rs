@@ -83,7 +83,8 @@ impl LoadedCertificate {
     fn of(certificate: &Path, key: &Path, bytes: [Vec<u8>; 2]) -> Result<Self, Error> {
         let [chain, secret] = &bytes;
         let chain = certificates(certificate, chain)?;
-        let valid = validity_millis(&chain[0]).map_err(|reason| Error::Pem { path: certificate.into(), reason })?;
+        let valid = validity_millis(&chain[0])
+            .map_err(|error| Error::Pem { path: certificate.into(), reason: error.to_string() })?;
         let secret = PrivateKeyDer::from_pem_slice(secret).map_err(|err| malformed(key, &err))?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider)

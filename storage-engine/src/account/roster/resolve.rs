@@ -7,6 +7,7 @@ use crate::account::managed::{ManagedKey, ManagedUser};
 use crate::account::session::Mint;
 use crate::account::source::Source;
 use crate::account::table::Table;
+use anyhow::{anyhow, bail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -39,19 +40,19 @@ impl Roster {
         roster
     }
 
-    fn record(&mut self, id: Id, result: Result<(), String>) {
+    fn record(&mut self, id: Id, result: anyhow::Result<()>) {
         match result {
             Ok(()) => _ = self.problems.remove_mut(&id),
-            Err(problem) => self.problems.insert_mut(id, problem),
+            Err(problem) => self.problems.insert_mut(id, problem.to_string()),
         }
     }
 
-    fn resolve(&mut self, table: &Table, id: &Id) -> Result<(), String> {
+    fn resolve(&mut self, table: &Table, id: &Id) -> anyhow::Result<()> {
         let name = &id.name;
         let entry = table.get(id);
         if self.configured.contains(id) || is_built_in(id) {
             let why = "exists both in the store and in the configuration, which takes precedence; remove one";
-            return entry.map_or(Ok(()), |_| Err(format!("the {id} {why}")));
+            return entry.map_or(Ok(()), |_| Err(anyhow!("the {id} {why}")));
         }
         match id.kind {
             Kind::Common => self.mint = table.common().and_then(|common| common.session_secret.clone()).map(Mint::new),
@@ -68,10 +69,10 @@ impl Roster {
         match entry {
             Some(Entry::Common(common)) => {
                 let left_out = Vec::from_iter(common.followed.values().flat_map(|peer| peer.left_out.clone()));
-                return if left_out.is_empty() { Ok(()) } else { Err(left_out.join("; ")) };
+                return if left_out.is_empty() { Ok(()) } else { Err(anyhow!(left_out.join("; "))) };
             }
             Some(Entry::Policy(held)) => {
-                let policy = Policy::parse(&held.document, Owner::Users).map_err(|why| format!("the {id}: {why}"))?;
+                let policy = Policy::parse(&held.document, Owner::Users).map_err(|why| anyhow!("the {id}: {why}"))?;
                 self.users.set_policy(name, Some(Arc::new(NamedPolicy { name: name.clone(), policy })));
             }
             Some(Entry::Group(group)) => {
@@ -103,10 +104,10 @@ impl Roster {
         }
     }
 
-    fn add_user(&mut self, table: &Table, id: &Id, user: &ManagedUser) -> Result<(), String> {
+    fn add_user(&mut self, table: &Table, id: &Id, user: &ManagedUser) -> anyhow::Result<()> {
         let mut policies = self.policies_of(table, id, &user.policies)?;
         for name in &user.groups {
-            let missing = || format!("the {id} is in the group {name}, which does not exist");
+            let missing = || anyhow!("the {id} is in the group {name}, which does not exist");
             policies.extend(self.groups.get(name).ok_or_else(missing)?.iter().cloned());
             self.check_source(table, id, &Id::new(Kind::Group, name))?;
         }
@@ -117,9 +118,9 @@ impl Roster {
         Ok(())
     }
 
-    fn policies_of(&self, table: &Table, holder: &Id, names: &[String]) -> Result<Policies, String> {
+    fn policies_of(&self, table: &Table, holder: &Id, names: &[String]) -> anyhow::Result<Policies> {
         let find = |name: &String| {
-            let missing = || format!("the {holder} has the policy {name}, which does not exist");
+            let missing = || anyhow!("the {holder} has the policy {name}, which does not exist");
             let policy = self.users.policy(name).ok_or_else(missing)?;
             self.check_source(table, holder, &Id::new(Kind::Policy, name)).map(|()| policy.clone())
         };
@@ -127,7 +128,7 @@ impl Roster {
     }
 
     /// Checks that the name of a policy or group means what the source of `holder` means by it.
-    fn check_source(&self, table: &Table, holder: &Id, target: &Id) -> Result<(), String> {
+    fn check_source(&self, table: &Table, holder: &Id, target: &Id) -> anyhow::Result<()> {
         let Some(from) = table.source(holder) else { return Ok(()) };
         let is_configured = self.configured.contains(target);
         let came_along = table.source(target) == Some(from);
@@ -139,7 +140,7 @@ impl Roster {
         let advice = "upgrade that site, or repeat the import";
         is_meant
             .then_some(())
-            .ok_or_else(|| format!("the {holder} of {from} cannot use this site's {target}; {advice}"))
+            .ok_or_else(|| anyhow!("the {holder} of {from} cannot use this site's {target}; {advice}"))
     }
 
     /// Gives an access key ID to one of the users who have it. Configured users come first, and those of other sites last.
@@ -160,16 +161,16 @@ impl Roster {
         }
     }
 
-    fn add_managed_key(&mut self, table: &Table, id: &Id, key: &ManagedKey) -> Result<(), String> {
+    fn add_managed_key(&mut self, table: &Table, id: &Id, key: &ManagedKey) -> anyhow::Result<()> {
         let is_its_user = self.configured.contains(&Id::new(Kind::User, &id.name)) == (id.kind == Kind::AddedKey);
         let user = self.users.by_name(&id.name).filter(|_| is_its_user && !key.is_disabled());
         let Some(mut user) = user.cloned() else { return Ok(()) };
         if self.users.by_key(&id.access_key).is_some() {
-            return Err(format!("the {id} is already in use; choose another access key"));
+            bail!("the {id} is already in use; choose another access key");
         }
         // Anybody could sign with an empty secret, which an export has after its secrets were removed.
         if key.secret_key.0.is_empty() {
-            return Err(format!("the {id} has no secret key"));
+            bail!("the {id} has no secret key");
         }
         if let Some(restriction) = &key.restriction {
             let session = self.policies_of(table, id, std::slice::from_ref(&restriction.policy))?.pop();

@@ -15,6 +15,7 @@ use crate::record::BucketId;
 use crate::sync::Mutex;
 use crate::version::Ballot;
 use crate::worker;
+use anyhow::Context;
 use futures::future::{join_all, try_join_all};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -144,17 +145,17 @@ impl Healer {
     }
 
     /// Rule 28: everything that was decided before the drive was there is on it.
-    async fn let_vote(&self, Claim { slot, drive, .. }: &Claim<'_>) -> Result<(), String> {
+    async fn let_vote(&self, Claim { slot, drive, .. }: &Claim<'_>) -> anyhow::Result<()> {
         // It has what the others have, so it may refuse what they refuse.
-        let floor = self.floor_of_voters().await.ok_or("no other drive responds")?;
+        let floor = self.floor_of_voters().await.context("no other drive responds")?;
         if floor > Ballot::ZERO {
-            drive.raise_floor(floor).await.map_err(|error| error.to_string())?;
+            drive.raise_floor(floor).await?;
         }
         // Its own end first: whatever is in its log is in those of the others by then, or follows there.
         let head: Lsn = *drive.head().borrow();
         let filled = Some(FilledLog { head, others: self.places_of(&self.set.heads()) });
         let votes = |membership| Membership { joins_above: None, filled, ..membership };
-        self.change_membership(&**drive, votes).await.map_err(|error| error.to_string())?;
+        self.change_membership(&**drive, votes).await?;
         slot.set_state(SlotState::Voting { drive: drive.clone(), healing: Some(Healing::default()) });
         tracing::info!(
             target: LOG_TARGET,

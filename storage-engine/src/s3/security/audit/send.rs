@@ -88,8 +88,8 @@ impl AuditSender {
     }
 
     /// Sends all lines that are there.
-    async fn send_new(&self) -> Result<(), String> {
-        let said = |e: io::Error| format!("{}: {e}", self.log.folder.display());
+    async fn send_new(&self) -> anyhow::Result<()> {
+        let said = |e: io::Error| anyhow::anyhow!("{}: {e}", self.log.folder.display());
         let mut place = self.place.lock().await;
         loop {
             // Looked up before the lines are read: a file that has a later one gets no more lines.
@@ -99,7 +99,7 @@ impl AuditSender {
                 (0, None) => return Ok(()),
                 (0, Some(file)) => Place { file, offset: 0 },
                 (bytes, _) => {
-                    self.receiver.take(lines).await?;
+                    self.receiver.take(lines).await.map_err(anyhow::Error::msg)?;
                     Place { file: place.file.clone(), offset: place.offset + bytes }
                 }
             };
