@@ -5,7 +5,6 @@
 use super::Lsn;
 use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
 use storage_model::record::BucketId;
 use tokio::sync::watch;
 
@@ -32,7 +31,7 @@ struct State {
 impl Listeners {
     /// Returns a receiver that is notified whenever a change to the bucket becomes visible in the log.
     pub fn listen(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.channels.len() >= CHANNELS_KEPT + 2 * state.in_use {
             state.channels.retain(|_, channel| channel.receiver_count() > 0);
             state.in_use = state.channels.len();
@@ -42,7 +41,7 @@ impl Listeners {
 
     /// Notifies the readers of `buckets` that the log has new changes up to `head`.
     pub fn notify(&self, buckets: &BTreeSet<BucketId>, head: Lsn) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.since.is_none() || state.recent.len() >= BUCKETS_MAX {
             (state.recent, state.since) = (BTreeMap::new(), Some(head));
         }
@@ -58,13 +57,9 @@ impl Listeners {
 
     /// Whether only a few commits after `after` are known to have changed the bucket.
     pub(crate) fn has_few_commits(&self, bucket: BucketId, after: Lsn) -> bool {
-        let state = self.lock();
+        let state = self.0.lock();
         state.since.is_some_and(|since| since <= after)
             && state.recent.get(&bucket).is_none_or(|heads| heads[0] <= after)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
     }
 }
 
@@ -83,7 +78,7 @@ mod tests {
         (1..1_000).for_each(|number| drop(listeners.listen(bucket(number))));
         listeners.notify(&[bucket(0)].into(), 7);
         assert_eq!(*reader.borrow(), 7);
-        assert!(listeners.lock().channels.len() <= CHANNELS_KEPT + 2);
+        assert!(listeners.0.lock().channels.len() <= CHANNELS_KEPT + 2);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use super::commit::CommitMessage;
 use crate::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, PoisonError};
 use std::time::Duration;
 
 /// The error for sending to a committer that has stopped.
@@ -44,7 +44,7 @@ impl Queue {
     /// Queues a message. Must be called within the async runtime.
     pub fn send(&self, message: CommitMessage) -> Result<(), Ended> {
         self.messages.as_ref().ok_or(Ended)?.send(message).map_err(|_| Ended)?;
-        if std::mem::take(&mut *self.bell.lock()) {
+        if std::mem::take(&mut *self.bell.needs_ringing.lock()) {
             let ring = Ring(self.bell.clone());
             #[allow(clippy::disallowed_methods)] // at most one for each sleep of the committer, and it ends at once
             tokio::spawn(async move {
@@ -60,7 +60,7 @@ impl Drop for Queue {
     fn drop(&mut self) {
         self.messages = None;
         // The committer is not between its look at the queue and its sleep once the lock was free.
-        drop(self.bell.lock());
+        drop(self.bell.needs_ringing.lock());
         self.bell.rung.notify_one();
     }
 }
@@ -79,18 +79,12 @@ impl Inbox {
             *needs_ringing = matches!(message, Err(TryRecvError::Empty));
             *needs_ringing
         };
-        let woken = self.bell.rung.wait_timeout_while(self.bell.lock(), patience, is_empty);
+        let woken = self.bell.rung.wait_timeout_while(self.bell.needs_ringing.lock(), patience, is_empty);
         *woken.unwrap_or_else(PoisonError::into_inner).0 = false;
         message.map_err(|error| match error {
             TryRecvError::Empty => RecvTimeoutError::Timeout,
             TryRecvError::Disconnected => RecvTimeoutError::Disconnected,
         })
-    }
-}
-
-impl Bell {
-    fn lock(&self) -> MutexGuard<'_, bool> {
-        self.needs_ringing.lock()
     }
 }
 

@@ -142,9 +142,9 @@ async fn clear_prefix(objects: &Objects, bucket: &str, prefix: String) -> Result
 /// Delete markers are removed last; one stays if it hides a version that cannot be removed.
 async fn clear_key(objects: &Objects, bucket: &str, versions: Vec<ListEntry>) -> Result<(), Error> {
     let Some(key) = versions.first().map(|entry| entry.version.key.clone()) else { return Ok(()) };
-    let (markers, objects): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());
+    let (markers, with_data): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());
     let mut is_all_gone = true;
-    for entry in objects {
+    for entry in with_data {
         match objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await {
             Ok(_) => {}
             Err(Error::Guarded(_)) => is_all_gone = false,

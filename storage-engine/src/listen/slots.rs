@@ -9,7 +9,7 @@ use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -69,12 +69,8 @@ impl ConnectionSlots {
         Arc::new(ConnectionSlots { limits, table: Mutex::default(), freed: Notify::new() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
-    }
-
     pub(super) fn exempt(&self, networks: &[IpNet]) {
-        self.lock().exempt = networks.to_vec();
+        self.table.lock().exempt = networks.to_vec();
     }
 
     /// Returns a slot for a connection from `address`, or `None` if the connection is refused.
@@ -91,7 +87,7 @@ impl ConnectionSlots {
     }
 
     fn try_take(self: &Arc<Self>, address: IpAddr) -> Admission {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let is_exempt = table.exempt.iter().any(|network| network.contains(&address.to_canonical()));
         let address = one_client(address);
         let is_address_full =
@@ -143,7 +139,7 @@ impl ConnectionSlot {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let mut table = self.slots.lock();
+        let mut table = self.slots.table.lock();
         table.open.remove(&self.id);
         if let Some(open) = table.per_address.get_mut(&self.address) {
             *open -= 1;
@@ -182,11 +178,11 @@ mod tests {
         assert!(one.is_some() && two.is_some());
         assert!(take("10.0.0.1").await.is_none());
         assert!(take("10.0.0.2").await.is_some());
-        assert_eq!(slots.lock().open.len(), 2, "a refused client holds nothing");
+        assert_eq!(slots.table.lock().open.len(), 2, "a refused client holds nothing");
         drop(one);
         assert!(take("10.0.0.1").await.is_some());
         drop(two);
-        assert!(slots.lock().per_address.is_empty(), "no address is remembered");
+        assert!(slots.table.lock().per_address.is_empty(), "no address is remembered");
         let six = (take("2001:db8::1").await, take("2001:db8::2").await, take("2001:db8::3").await);
         assert!(six.0.is_some() && six.1.is_some() && six.2.is_none(), "a prefix is one client");
     }

@@ -6,6 +6,11 @@ macro_rules! with_clones {
     ($type:ident { $($part:ident),* }) => { $type { $($part: $part.to_owned()),* } };
 }
 
+/// Creates a service like `with_clones`, in an `Arc`.
+macro_rules! shared {
+    ($($service:tt)*) => { Arc::new(with_clones!($($service)*)) };
+}
+
 /// Defines methods of [`Objects`] that call the method of the same name on a service, or the one named after `=`.
 ///
 /// An `async` method returns the service's own future, because a second future around it would copy the arguments.
@@ -37,8 +42,8 @@ pub(super) mod term;
 mod versions;
 
 use super::Fences;
-use super::background::forecast::sampler::Forecaster;
-use super::background::lifecycle::forecast::Lifecycles;
+use super::background::forecast::Forecaster;
+use super::background::lifecycle::Lifecycles;
 use super::background::pools::PoolAdmin;
 use super::metadata::audit::Auditor;
 use super::metadata::bucket::Buckets;
@@ -156,55 +161,34 @@ impl Objects {
         let sets = Arc::new(sets);
         let clock = sets.clock.clone();
         let is_new = sets.in_use().iter().all(|set| set::is_new(&set.drives));
-        let system = Arc::new(with_clones!(SystemObjects::new(sets, origin)));
-        let audit = Arc::new(with_clones!(Auditor::new(clock)));
-        let cluster = Arc::new(with_clones!(Cluster::new(sets)));
-        let encryptor = Arc::new(with_clones!(Encryptor::new(system, cluster)));
-        let journal = Arc::new(with_clones!(Journal::new(system, encryptor)));
-        let buckets = Arc::new(with_clones!(Buckets::new(system)));
+        let system = shared! { SystemObjects::new(sets, origin) };
+        let audit = shared! { Auditor::new(clock) };
+        let cluster = shared! { Cluster::new(sets) };
+        let encryptor = shared! { Encryptor::new(system, cluster) };
+        let journal = shared! { Journal::new(system, encryptor) };
+        let buckets = shared! { Buckets::new(system) };
         let fences = Arc::<Fences>::default();
-        let feed = Arc::new(with_clones!(Feed::new(sets, system, buckets)));
-        let tiers = Arc::new(with_clones!(Tiers::new(sets, system, buckets)));
-        let packs = Arc::new(with_clones!(Packs::new(sets, system, buckets)));
-        let quotas = Arc::new(with_clones!(Quotas::new(sets, system, buckets, audit)));
+        let feed = shared! { Feed::new(sets, system, buckets) };
+        let tiers = shared! { Tiers::new(sets, system, buckets) };
+        let packs = shared! { Packs::new(sets, system, buckets) };
+        let quotas = shared! { Quotas::new(sets, system, buckets, audit) };
         let leftovers = Arc::<Leftovers>::default();
-        let completeness = Arc::new(with_clones!(CompletenessState::new(system, feed)));
-        let damage = Arc::new(with_clones!(DamageList::new(system, buckets, is_new)));
-        let redundancy = Arc::new(with_clones!(RedundancyMonitor::new(sets, damage)));
-        let reader =
-            Arc::new(with_clones!(Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin)));
-        let writer = Arc::new(with_clones!(VersionWriter::new(sets, feed, origin)));
-        let direct = Arc::new(with_clones!(DirectTransfers { sets, encryptor, reader }));
-        let bucket_admin = Arc::new(with_clones!(BucketAdmin { sets, system, buckets, fences, feed, encryptor }));
-        let replicas = Arc::new(with_clones!(Replicas {
-            sets,
-            system,
-            buckets,
-            encryptor,
-            packs,
-            damage,
-            leftovers,
-            reader,
-            writer
-        }));
-        let coordinator =
-            Arc::new(with_clones!(Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas)));
-        let operations = Arc::new(with_clones!(Operations {
-            sets,
-            system,
-            buckets,
-            encryptor,
-            quotas,
-            leftovers,
-            reader,
-            writer,
-            coordinator
-        }));
-        let migrations =
-            Arc::new(with_clones!(Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin)));
-        let lifecycles = Arc::new(with_clones!(Lifecycles { sets, system, buckets, tiers, operations }));
-        let pools = Arc::new(with_clones!(PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy)));
-        let forecaster = Arc::new(with_clones!(Forecaster::new(pools)));
+        let completeness = shared! { CompletenessState::new(system, feed) };
+        let damage = shared! { DamageList::new(system, buckets, is_new) };
+        let redundancy = shared! { RedundancyMonitor::new(sets, damage) };
+        let reader = shared! { Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin) };
+        let writer = shared! { VersionWriter::new(sets, feed, origin) };
+        let direct = shared! { DirectTransfers { sets, encryptor, reader } };
+        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, fences, feed, encryptor } };
+        let replicas =
+            shared! { Replicas { sets, system, buckets, encryptor, packs, damage, leftovers, reader, writer } };
+        let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
+        let operations =
+            shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
+        let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
+        let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };
+        let pools = shared! { PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy) };
+        let forecaster = shared! { Forecaster::new(pools) };
         Objects(Arc::new(Store {
             problems: Problems::new(sets.metrics.clone()),
             workers: Workers::new(clock.wall_clock()),

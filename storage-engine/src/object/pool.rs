@@ -27,8 +27,8 @@ pub use shape::{SetShape, split_into_sets};
 pub(crate) use view::View;
 
 use super::Error;
+use super::set::ErasureSet;
 use super::set::pins::Pins;
-use super::set::{self, ErasureSet};
 use crate::clock::HlcClock;
 use crate::drive::Count;
 use crate::drive::interface::StoreDrive;

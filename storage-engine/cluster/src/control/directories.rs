@@ -1,9 +1,9 @@
 //! [`Directories`]: surveys a node's drive directories, formats those of a new pool, and keeps the Raft state in each.
 //!
 //! The state is `cluster/state.json`. Of its copies, the most advanced one counts, also if its disk is mounted late.
+use crate::NodeSet;
 use crate::shared::Shared;
 use crate::state::{Directory, Group};
-use crate::{NodeSet, lock};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;

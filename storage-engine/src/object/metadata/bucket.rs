@@ -23,7 +23,6 @@ pub(crate) use cache::CACHED_BUCKETS_MAX;
 
 use super::system::SystemObjects;
 use super::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
-use super::upload::is_made;
 use crate::entropy;
 use crate::object::{Bucket, BucketLock, Error, Versioning};
 use crate::quorum::doubt::InDoubt;

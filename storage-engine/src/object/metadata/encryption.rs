@@ -24,6 +24,7 @@ use std::sync::Arc;
 /// Holds the store's master keys, and encrypts bodies on their way to an erasure set.
 pub(crate) struct Encryptor {
     system: Arc<SystemObjects>,
+    /// The other nodes of the store, which must have a master key before it is used.
     cluster: Arc<Cluster>,
     /// Stores the fingerprints of the master keys.
     pub(crate) keys: Keyring,

@@ -80,7 +80,7 @@ fn owner_of(head: Option<&SystemDocument>) -> &str {
 pub(crate) struct Journal {
     system: Arc<SystemObjects>,
     encryptor: Arc<Encryptor>,
-    /// The holder of the lease, and when it last renewed it.
+    /// The holder of the lease and its last renewal, or `None` before the first request. Safety does not depend on it.
     lease: Mutex<Option<(String, Instant)>>,
 }
 

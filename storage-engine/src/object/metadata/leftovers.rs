@@ -1,5 +1,4 @@
 //! [`Leftovers`]: the queue through which requests pass finished uploads and transfers to the garbage collector.
-use super::upload::Upload;
 use crate::record::BucketId;
 use crate::sync::Mutex;
 use crate::version::VersionId;

@@ -23,7 +23,7 @@ use futures::{StreamExt, stream};
 use open_uploads::OpenUploads;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 /// How many bytes of a body of unknown size arrive between two checks.
@@ -92,17 +92,13 @@ impl Quotas {
         Quotas { sets, system, buckets, audit, ledgers, declared }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BucketId, Arc<Ledger>>> {
-        self.ledgers.lock()
-    }
-
     fn of(&self, bucket: BucketId) -> Arc<Ledger> {
-        self.lock().entry(bucket).or_default().clone()
+        self.ledgers.lock().entry(bucket).or_default().clone()
     }
 
     /// Discards a bucket's quota accounting state, which becomes stale while the bucket has no quota.
     fn forget(&self, bucket: BucketId) {
-        self.lock().remove(&bucket);
+        self.ledgers.lock().remove(&bucket);
     }
 
     /// Returns a guard for a change to a multipart upload. When it is dropped, the upload's size is marked for
@@ -215,7 +211,7 @@ pub(crate) struct UploadChange<'a> {
 
 impl Drop for UploadChange<'_> {
     fn drop(&mut self) {
-        if let Some(ledger) = self.quotas.lock().get(&self.bucket) {
+        if let Some(ledger) = self.quotas.ledgers.lock().get(&self.bucket) {
             ledger.uploads.mark_changed(self.key, self.upload);
         }
     }

@@ -6,7 +6,6 @@ use crate::record::BucketId;
 use crate::sync::Mutex;
 use crate::version::VersionId;
 use std::collections::BTreeSet;
-use std::sync::MutexGuard;
 
 /// The most versions that are remembered. The scrub finds the others.
 const QUEUED_MAX: usize = 100_000;
@@ -17,12 +16,8 @@ type VersionName = (BucketId, String, VersionId);
 pub(super) struct SplitVersions(Mutex<BTreeSet<VersionName>>);
 
 impl SplitVersions {
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<VersionName>> {
-        self.0.lock()
-    }
-
     pub(super) fn push(&self, version: VersionName) {
-        let mut queued = self.lock();
+        let mut queued = self.0.lock();
         if queued.len() < QUEUED_MAX {
             queued.insert(version);
         }
@@ -37,7 +32,7 @@ impl Sets {
             if view.with_data().any(|set| set.check_writable().is_err()) {
                 return Ok(());
             }
-            let Some((bucket, key, id)) = self.split.lock().pop_first() else { return Ok(()) };
+            let Some((bucket, key, id)) = self.split.0.lock().pop_first() else { return Ok(()) };
             let at = VersionAt { view: &view, bucket, key: &key, id };
             let _locked = self.locks.lock(at).await;
             Box::pin(at.consolidate()).await.inspect_err(|_| self.split.push((bucket, key.clone(), id)))?;

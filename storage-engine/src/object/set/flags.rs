@@ -11,7 +11,7 @@ use crate::record::{BucketId, EncodedRecord};
 use crate::sync::Mutex;
 use crate::version::Ballot;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 /// The most deletes with a missed flag that are remembered. A failing drive only misses the flags of the writes in flight.
 const MISSED_MAX: usize = 4_096;
@@ -41,26 +41,22 @@ pub(crate) struct PendingFlag {
 }
 
 impl PendingFlags {
-    fn lock(&self) -> MutexGuard<'_, Committed> {
-        self.0.lock()
-    }
-
     /// Registers a record that a write quorum has stored.
     pub(in crate::object) fn add(&self, record: &EncodedRecord) -> PendingFlag {
-        self.lock().in_flight.insert(record.ballot, record.clone());
+        self.0.lock().in_flight.insert(record.ballot, record.clone());
         PendingFlag { all: self.clone(), ballot: record.ballot }
     }
 
     /// Returns the ballots of a bucket's committed records that have not reached all drives yet.
     pub(super) fn ballots_in(&self, bucket: BucketId) -> BTreeSet<Ballot> {
-        self.lock().in_flight.values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
+        self.0.lock().in_flight.values().filter(|record| record.bucket == bucket).map(|record| record.ballot).collect()
     }
 
     /// Sets the `acked` (committed) flag on records in a drive's view of a key. This applies to the records that this
     /// process has committed, but whose flag has not reached the drive yet.
     pub(super) fn set_in(&self, view: &mut KeyView) {
         for record in view.records.iter_mut().filter(|record| !record.acked) {
-            let committed = self.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();
+            let committed = self.0.lock().get(&record.ballot).filter(|committed| *committed == record).cloned();
             if let Some(committed) = committed {
                 *record = committed.flagged();
             }
@@ -74,7 +70,7 @@ impl PendingFlag {
         if unflagged == 0 {
             return;
         }
-        let mut all = self.all.lock();
+        let mut all = self.all.0.lock();
         let is_delete = |record: &EncodedRecord| !record.version.is_live() || record.version.is_delete_marker();
         if let Some(record) = all.in_flight.remove(&self.ballot).filter(is_delete) {
             all.missed.insert(self.ballot, record);
@@ -87,7 +83,7 @@ impl PendingFlag {
 
 impl Drop for PendingFlag {
     fn drop(&mut self) {
-        self.all.lock().in_flight.remove(&self.ballot);
+        self.all.0.lock().in_flight.remove(&self.ballot);
     }
 }
 

@@ -2,7 +2,7 @@
 use crate::record::Blob;
 use crate::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// The number of active readers and writers of each blob. Cheap to clone.
@@ -17,10 +17,6 @@ pub(crate) struct Pin {
 }
 
 impl Pins {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, usize>> {
-        self.0.lock()
-    }
-
     /// Protects one blob from garbage collection until the returned guard is dropped.
     pub(in crate::object) fn keep(&self, blob: Uuid) -> Pin {
         self.keep_ids(vec![blob])
@@ -30,25 +26,25 @@ impl Pins {
         self.keep_ids(blobs.iter().map(|blob| blob.id).collect())
     }
     fn keep_ids(&self, blobs: Vec<Uuid>) -> Pin {
-        let mut pins = self.lock();
+        let mut pins = self.0.lock();
         blobs.iter().for_each(|blob| *pins.entry(*blob).or_default() += 1);
         Pin { pins: self.clone(), blobs }
     }
 
     /// Whether a blob that satisfies `is_meant` is being read or written.
     pub(in crate::object) fn any(&self, is_meant: impl Fn(Uuid) -> bool) -> bool {
-        self.lock().keys().copied().any(is_meant)
+        self.0.lock().keys().copied().any(is_meant)
     }
 
     /// Whether the blob is being read or written.
     pub(in crate::object) fn has(&self, blob: Uuid) -> bool {
-        self.lock().contains_key(&blob)
+        self.0.lock().contains_key(&blob)
     }
 }
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        let mut pins = self.pins.lock();
+        let mut pins = self.pins.0.lock();
         for blob in &self.blobs {
             if let Some(count) = pins.get_mut(blob) {
                 *count -= 1;

@@ -186,12 +186,12 @@ async fn sealed_bytes_in_the_place_of_others_are_no_answer() {
     let other = objects.0.sets.read_latest(bucket.id, "other").await.expect("a read quorum").expect("it was written");
     let mut forged = record(&objects).await;
     forged.blobs = other.blobs.clone();
-    let read: Result<Vec<Bytes>, _> = objects.read_record(&forged, None, 0..200).try_collect().await;
+    let read: Result<Vec<Bytes>, _> = objects.0.reader.read_record(&forged, None, 0..200).try_collect().await;
     assert!(read.expect_err("they belong to another key").to_string().contains("cannot decrypt"));
     // One byte less than was written.
     let mut cut = record(&objects).await;
     cut.blobs[0].size_bytes -= 1;
-    let read: Result<Vec<Bytes>, _> = objects.read_record(&cut, None, 0..50).try_collect().await;
+    let read: Result<Vec<Bytes>, _> = objects.0.reader.read_record(&cut, None, 0..50).try_collect().await;
     assert!(read.is_err());
 }
 

@@ -235,7 +235,7 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     }
     site.clock.set(NOON + 9 * DAY);
     let finder = DueFinder { sets: &store.sets, tiers: &store.tiers };
-    let remover = Remover { sets: &store.sets, writer: &store.writer, feed: &store.feed, origin: &store.origin };
+    let remover = Remover { sets: &store.sets, writer: &store.writer, feed: &store.feed, origin: &store.system.origin };
     let due = finder.due_page(bucket.id, &rules, None, NOON + 9 * DAY, &mut |_| {}).await.expect("R").due;
     assert_eq!(due.iter().map(|due| due.version.key.as_str()).collect::<Vec<_>>(), ["a", "b", "c", "d"]);
     let floors = store.feed.floors(bucket.id).await.expect("R");

@@ -269,16 +269,16 @@ async fn act(
         Plan::Purge(id) => {
             begun.lock().insert(id);
             let mut version = Version::blank(KEY, id);
-            version.purges = Stamp::new(store.clock.tick(Hlc::ZERO), store.origin.clone()).into();
+            version.purges = Stamp::new(store.clock.tick(Hlc::ZERO), store.system.origin.clone()).into();
             store.sets.first().join_components(BUCKET, version, |_| 0).await?;
             Learned::Purged(id)
         }
         Plan::NewObject | Plan::Create | Plan::PutNull | Plan::PurgeNull => {
             let make = |hlc: Hlc, version_id, base| {
-                let mut version = marker(KEY, Order { hlc, origin: store.origin.clone(), version_id }, base);
+                let mut version = marker(KEY, Order { hlc, origin: store.system.origin.clone(), version_id }, base);
                 version.birth.as_mut().expect("a marker is born").kind = VersionKind::Object;
                 if matches!(plan, Plan::PurgeNull) {
-                    version.purges = Stamp::new(hlc, store.origin.clone()).into();
+                    version.purges = Stamp::new(hlc, store.system.origin.clone()).into();
                 }
                 version
             };

@@ -16,7 +16,7 @@ use meters::{Exceeded, Meters};
 use s3s::{S3Error, S3Result, s3_error};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -38,10 +38,6 @@ impl RateLimiter {
         Arc::new(RateLimiter { read, has_limits, meters, started: Instant::now(), metrics })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Meters> {
-        self.meters.lock()
-    }
-
     /// Sets where [`reload`](Self::reload) finds the limits. Only the first call has an effect.
     pub(crate) fn read_from(&self, read: ReadRateLimits) {
         _ = self.read.set(read);
@@ -53,7 +49,7 @@ impl RateLimiter {
             Ok(Ok(limits)) => {
                 self.has_limits.store(limits != RateLimits::default(), Relaxed);
                 let (users, buckets) = (limits.users.len(), limits.buckets.len());
-                if self.lock().configure(limits, self.started.elapsed()) {
+                if self.meters.lock().configure(limits, self.started.elapsed()) {
                     tracing::info!(users, buckets, "Applied the rate limits.");
                 }
             }
@@ -78,7 +74,7 @@ impl RateLimiter {
         }
         let subjects = [user, bucket];
         let is_transfer = matches!(operation, "GetObject" | "PutObject" | "UploadPart");
-        let admitted = self.lock().admit(subjects, is_transfer, self.started.elapsed());
+        let admitted = self.meters.lock().admit(subjects, is_transfer, self.started.elapsed());
         let is_paced = admitted.map_err(|limit| self.refuse(&limit, subjects[limit.subject].unwrap_or_default()))?;
         if is_paced && let Some(account) = Account::current() {
             object::direct::keep_at_primary();
@@ -112,7 +108,7 @@ impl Throttle {
     /// Waits until the limits allow these bytes.
     pub(in crate::s3) async fn pass(&self, bytes: u64) {
         let subjects = [self.subjects[0].as_deref(), self.subjects[1].as_deref()];
-        let wait = self.limiter.lock().transfer(subjects, bytes, self.limiter.started.elapsed());
+        let wait = self.limiter.meters.lock().transfer(subjects, bytes, self.limiter.started.elapsed());
         if !wait.is_zero() {
             sleep(wait).await;
         }

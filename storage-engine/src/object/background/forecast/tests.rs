@@ -13,7 +13,7 @@ struct Store {
     now: Sample,
 }
 
-impl Objects {
+impl Store {
     fn new() -> Store {
         let drives = (0..4).map(|drive| (drive, 50 * RATE)).collect();
         let now = Sample { drives, usable_bytes: 100 * RATE, ..Sample::default() };

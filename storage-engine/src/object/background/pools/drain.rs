@@ -7,6 +7,7 @@ use crate::drive::planted::{self, Planted};
 use crate::object::metadata::feed::floors::Floors;
 use crate::object::pool::map::DrainStart;
 use crate::object::pool::relocate::Cargo;
+use crate::object::pool::relocate::stays_in_set;
 use crate::object::pool::{Pool, PoolId, sum};
 use crate::object::set::ErasureSet;
 use crate::object::set::scan::Depth;
@@ -16,8 +17,8 @@ use crate::record::{BucketId, Record};
 use crate::sync::Mutex;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -56,29 +57,25 @@ fn work((versions, bytes): (u64, u64)) -> u64 {
 }
 
 impl Drains {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PoolId, Observed>> {
-        self.0.lock()
-    }
-
     fn begin(&self, pool: &Pool<Arc<ErasureSet>>, start: DrainStart, buckets: Vec<BucketId>) {
         let since = (Instant::now(), work(content(pool, &buckets)));
         if !self.has_begun(pool.id, start) {
-            self.lock().insert(pool.id, Observed { start, buckets, since, waiting_for: None });
+            self.0.lock().insert(pool.id, Observed { start, buckets, since, waiting_for: None });
         }
     }
 
     pub(super) fn has_begun(&self, pool: PoolId, start: DrainStart) -> bool {
-        self.lock().get(&pool).is_some_and(|observed| observed.start == start)
+        self.0.lock().get(&pool).is_some_and(|observed| observed.start == start)
     }
 
     pub(super) fn set_waiting(&self, pool: PoolId, why: Option<String>) {
-        if let Some(observed) = self.lock().get_mut(&pool) {
+        if let Some(observed) = self.0.lock().get_mut(&pool) {
             observed.waiting_for = why;
         }
     }
 
     pub(super) fn progress(&self, pool: Option<&Pool<Arc<ErasureSet>>>, start: DrainStart) -> DrainProgress {
-        let drains = self.lock();
+        let drains = self.0.lock();
         let observed = pool.and_then(|pool| drains.get(&pool.id)).filter(|observed| observed.start == start);
         let left = pool.zip(observed).map_or((start.versions, start.bytes), |(pool, it)| content(pool, &it.buckets));
         let seconds_left = observed.filter(|observed| observed.waiting_for.is_none()).and_then(|observed| {

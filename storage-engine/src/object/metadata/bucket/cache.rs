@@ -6,7 +6,6 @@ use super::state::StoredBucket;
 use crate::object::Bucket;
 use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
 use tokio::sync::watch;
 
 /// The maximum number of buckets in the bucket metadata cache and in each cache of bucket configurations. Further
@@ -85,24 +84,24 @@ impl BucketCache {
     /// Returns the cached bucket. On a miss, returns the cache's generation (a change counter) as the error. Read the
     /// bucket from the drives, and pass it to [`learn`](BucketCache::learn) with that generation.
     pub(crate) fn get(&self, name: &str) -> Result<StoredBucket, u64> {
-        let known = self.lock();
+        let known = self.known.lock();
         known.buckets.get(name).cloned().ok_or(known.generation)
     }
 
     /// Caches a bucket that was read from the drives. Does nothing if it has changed since the cache was at `generation`,
     /// or if a change to it has an unknown outcome and may still take effect.
     pub(super) fn learn(&self, generation: u64, held: &StoredBucket) {
-        self.lock().learn(generation, &held.bucket.name, Some(held));
+        self.known.lock().learn(generation, &held.bucket.name, Some(held));
     }
 
     /// Records that a bucket does not exist, under the conditions of [`learn`](BucketCache::learn).
     pub(super) fn learn_absent(&self, generation: u64, name: &str) {
-        self.lock().learn(generation, name, None);
+        self.known.lock().learn(generation, name, None);
     }
 
     /// Returns the cache's generation, and the list of buckets if it is known.
     pub(super) fn list(&self) -> (u64, Option<CachedList>) {
-        let known = self.lock();
+        let known = self.known.lock();
         let list = known.is_complete.then(|| {
             // A bucket that is being created can already take writes, so healing and garbage collection must see it.
             let to_read: BTreeSet<String> =
@@ -115,7 +114,7 @@ impl BucketCache {
 
     /// Caches the result of a scan of all buckets, under the conditions of [`learn`](BucketCache::learn).
     pub(super) fn learn_all(&self, generation: u64, all: &[StoredBucket]) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         all.iter().for_each(|held| known.learn(generation, &held.bucket.name, Some(held)));
         known.unread.clone().iter().for_each(|name| known.learn(generation, name, None));
         known.is_complete |= generation >= known.forgotten_at && known.doubtful.len() < CACHED_BUCKETS_MAX;
@@ -123,7 +122,7 @@ impl BucketCache {
 
     /// Invalidates a bucket's entry. Call this before changing the bucket.
     pub(crate) fn change<'c>(&'c self, name: &'c str) -> PendingChange<'c> {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         *known.changing.entry(name.to_owned()).or_default() += 1;
         PendingChange { cache: self, name, began: known.generation, has_ended: false }
     }
@@ -131,11 +130,6 @@ impl BucketCache {
     /// Returns a receiver that is notified whenever a bucket is, or may have been, created, changed or deleted.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CachedBuckets> {
-        // Nothing panics while the lock is held, and every state is valid.
-        self.known.lock()
     }
 }
 
@@ -149,7 +143,7 @@ impl PendingChange<'_> {
 
 impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
-        let mut known = self.cache.lock();
+        let mut known = self.cache.known.lock();
         known.generation += 1;
         let now = known.generation;
         if let Some((name, count @ 2..)) = known.changing.remove_entry(self.name) {

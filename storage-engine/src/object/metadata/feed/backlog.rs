@@ -113,7 +113,7 @@ mod tests {
         for n in 1..=3 * ENTRIES_MAX as u128 {
             objects.apply("bucket", foreign(n), None, None).await.expect("W");
         }
-        let own = Interest { made_at: Some(objects.0.origin.clone()), ..Interest::default() };
+        let own = Interest { made_at: Some(objects.0.system.origin.clone()), ..Interest::default() };
         let count = async || objects.backlog("bucket", None, &own).await.expect("a read quorum").versions;
         assert_eq!(count().await, 0);
         let walked = objects.0.sets.first().quiet().spans().next().cloned();

@@ -1,6 +1,8 @@
 //! The messages between a store and its replicators, and between sites. They are encoded as JSON, and unknown fields are
 //! ignored.
 use crate::object::Conditions;
+use crate::version::{Order, Version};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A replicator's request to its store.

@@ -6,7 +6,7 @@ use crate::object::{Error, NewObject, Objects, Versioning};
 /// Gives a bucket a migration whose old store is never contacted.
 pub(crate) async fn begin(objects: &Objects, bucket: &str) {
     let migration = Migration::new("test".into(), &OldBucket::default(), Default::default(), objects.now_millis());
-    objects.begin_migration(bucket, false, migration).await.unwrap();
+    objects.0.bucket_admin.begin_migration(bucket, false, migration).await.unwrap();
 }
 
 pub(crate) async fn end(objects: &Objects, bucket: &str) {

@@ -40,6 +40,9 @@ impl Operations {
     /// Deletes a key, or permanently deletes one version of it. With `version: None`, a versioned bucket gets a delete
     /// marker. Deleting something that does not exist succeeds. `bypass` allows deleting versions under governance
     /// retention.
+    ///
+    /// # Source
+    /// Amazon S3 User Guide, "Deleting object versions".
     pub async fn delete(
         &self,
         bucket: &str,

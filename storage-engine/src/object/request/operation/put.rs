@@ -58,6 +58,9 @@ impl Operations {
     ///
     /// If the future is dropped, the version may still appear, once. After [`Error::Unavailable`] it is withdrawn, unless
     /// a reader has already seen it or the process ends first.
+    ///
+    /// # Source
+    /// ETag and conditions: Amazon S3 API Reference, `PutObject`.
     pub async fn put(&self, bucket: &str, key: &str, put: NewObject, body: Body) -> Result<WrittenVersion, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         bucket.check_not_migrating()?;

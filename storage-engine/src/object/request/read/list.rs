@@ -75,6 +75,9 @@ impl Reader {
     ///
     /// It reflects every write that was acknowledged before the call. `next` is set if and only if more entries follow.
     /// While drives are offline, a write can be in doubt. An object or version that exists in either outcome is then listed.
+    ///
+    /// # Source
+    /// Amazon S3 API Reference, ListObjectsV2 and ListObjectVersions.
     pub async fn list(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
         let in_doubt = if list.versions { InDoubt::ListVersions } else { InDoubt::ListObjects };
         self.list_with(&self.buckets.bucket_to_read(bucket).await?, list, in_doubt).await

@@ -58,6 +58,9 @@ impl Replicas {
     ///
     /// `body` must yield exactly the object's data, and is only read if the version is new here. On return, a write
     /// quorum has synced all new state. Replicas may be applied repeatedly and in any order.
+    ///
+    /// # Source
+    /// The merge rules are in `version/merge.rs`, and those for null versions in `version/null.rs`.
     pub async fn apply(
         &self,
         bucket: &str,

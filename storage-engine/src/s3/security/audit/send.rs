@@ -188,7 +188,7 @@ mod tests {
         sender.send_new().await.unwrap();
         log.append(b"2".to_vec(), 0).unwrap();
         receiver.is_away.store(true, Ordering::Relaxed);
-        assert_eq!(sender.send_new().await, Err("away".into()));
+        assert_eq!(sender.send_new().await.unwrap_err().to_string(), "away");
         let log = Arc::new(AuditLog::open(dir.path(), 9_000).unwrap());
         let sender = AuditSender::new(log.clone(), receiver.clone()).unwrap();
         log.append(b"3".to_vec(), 0).unwrap();

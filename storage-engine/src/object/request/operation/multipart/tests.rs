@@ -243,7 +243,7 @@ async fn an_interrupted_complete_counts_once_and_is_recorded_by_the_collector() 
             .1;
         let UploadState::Completing(whole) = &begun.state else { panic!("{begun:?}") };
         if is_created {
-            objects.make_object(&bucket, &begun, whole).await.unwrap();
+            objects.0.operations.make_object(&bucket, &begun, whole).await.unwrap();
         }
 
         let after = set.start();
