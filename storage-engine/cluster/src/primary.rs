@@ -274,7 +274,7 @@ impl Leader {
             return Err(TermError::Abandoning(*pool));
         }
         let (requests, uploads, formatting, closing, ended) = Default::default();
-        let (drained, term) = (drained_among(&stored).into(), map.term);
+        let (drained, term) = (Mutex::new(drained_among(&stored)), map.term);
         let primary = Primary {
             store,
             requests,

@@ -174,7 +174,7 @@ impl Front {
             ticket,
             secret,
             is_reading: false.into(),
-            admission: admission.into(),
+            admission: Mutex::new(admission),
             closing: origin.can_repeat.then(|| primary.closing.clone()),
             is_interrupted: false.into(),
         });
