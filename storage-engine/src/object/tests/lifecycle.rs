@@ -3,9 +3,9 @@ use super::*;
 use crate::clock::ManualClock;
 use crate::drive::memory::MemoryDrive;
 use crate::lifecycle::Lifecycle;
-use crate::object::lifecycle::LifecyclePass;
-use crate::object::lifecycle::removal::Remover;
-use crate::object::lifecycle::walk::DueFinder;
+use crate::object::background::lifecycle::LifecyclePass;
+use crate::object::background::lifecycle::removal::Remover;
+use crate::object::background::lifecycle::walk::DueFinder;
 use crate::version::guard::GuardRefusal;
 use crate::version::{Hlc, Origin, Stamp, Tags};
 use std::sync::Arc;
@@ -235,7 +235,7 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     }
     site.clock.set(NOON + 9 * DAY);
     let finder = DueFinder { sets: &store.sets, tiers: &store.tiers };
-    let remover = Remover { sets: &store.sets, writer: &store.writer, feed: &store.feed, origin: &store.origin };
+    let remover = Remover { sets: &store.sets, writer: &store.writer, feed: &store.feed, origin: &store.system.origin };
     let due = finder.due_page(bucket.id, &rules, None, NOON + 9 * DAY, &mut |_| {}).await.expect("R").due;
     assert_eq!(due.iter().map(|due| due.version.key.as_str()).collect::<Vec<_>>(), ["a", "b", "c", "d"]);
     let floors = store.feed.floors(bucket.id).await.expect("R");
@@ -328,7 +328,7 @@ async fn rules_that_were_kept_without_effect_wait_for_a_midnight() {
 
 #[tokio::test]
 async fn nothing_expires_in_a_migrating_bucket_before_its_cutover() {
-    use crate::object::migration::tests::{begin, end};
+    use crate::object::request::migration::tests::{begin, end};
     let (old, new) = (Dated::new("old", Versioning::Enabled).await, Dated::new("new", Versioning::Enabled).await);
     new.set_rules(&format!("{LOGS}{EXPIRE}")).await;
     begin(&new.objects, "bucket").await;

@@ -88,8 +88,8 @@ impl AuditSender {
     }
 
     /// Sends all lines that are there.
-    async fn send_new(&self) -> Result<(), String> {
-        let said = |e: io::Error| format!("{}: {e}", self.log.folder.display());
+    async fn send_new(&self) -> anyhow::Result<()> {
+        let said = |e: io::Error| anyhow::anyhow!("{}: {e}", self.log.folder.display());
         let mut place = self.place.lock().await;
         loop {
             // Looked up before the lines are read: a file that has a later one gets no more lines.
@@ -99,7 +99,7 @@ impl AuditSender {
                 (0, None) => return Ok(()),
                 (0, Some(file)) => Place { file, offset: 0 },
                 (bytes, _) => {
-                    self.receiver.take(lines).await?;
+                    self.receiver.take(lines).await.map_err(anyhow::Error::msg)?;
                     Place { file: place.file.clone(), offset: place.offset + bytes }
                 }
             };
@@ -154,7 +154,7 @@ mod tests {
         let lines = whole_lines(dir.path(), &Place { file: log.current_file(), offset: 0 }).await.unwrap();
         assert_eq!(lines.len(), long + 1);
     }
-    use std::sync::Mutex;
+    use crate::sync::Mutex;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Takes lines unless it is told not to.
@@ -170,7 +170,7 @@ mod tests {
             if self.is_away.load(Ordering::Relaxed) {
                 return Err("away".into());
             }
-            self.lines.lock().unwrap().push_str(std::str::from_utf8(&lines).unwrap());
+            self.lines.lock().push_str(std::str::from_utf8(&lines).unwrap());
             Ok(())
         }
     }
@@ -188,7 +188,7 @@ mod tests {
         sender.send_new().await.unwrap();
         log.append(b"2".to_vec(), 0).unwrap();
         receiver.is_away.store(true, Ordering::Relaxed);
-        assert_eq!(sender.send_new().await, Err("away".into()));
+        assert_eq!(sender.send_new().await.unwrap_err().to_string(), "away");
         let log = Arc::new(AuditLog::open(dir.path(), 9_000).unwrap());
         let sender = AuditSender::new(log.clone(), receiver.clone()).unwrap();
         log.append(b"3".to_vec(), 0).unwrap();
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(waits.len(), 2, "only what nobody waits for may be moved: {waits:?}");
         receiver.is_away.store(false, Ordering::Relaxed);
         sender.send_new().await.unwrap();
-        assert_eq!(*receiver.lines.lock().unwrap(), "of a start that sent nothing\n1\n2\n3\n");
+        assert_eq!(*receiver.lines.lock(), "of a start that sent nothing\n1\n2\n3\n");
         assert_eq!(log.finished(9_000).unwrap().len(), 3);
     }
 }
