@@ -168,7 +168,7 @@ impl Leader {
         }
         let mut report = self.replicator.report();
         LinkReport::complete_all(&mut report.links, &memory.others.1);
-        memory.lacks_others = report.links.iter().any(|l| l.state == "standby" && l.backlog_versions.is_none());
+        memory.lacks_others = report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
         report
     }
 

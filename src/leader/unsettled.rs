@@ -1,6 +1,7 @@
 //! Selects the rules whose status must be computed, so that an idle rule costs the controller only a hash of its inputs.
 //! This module uses no I/O.
 use super::status::replication::View;
+use crate::report::Kind;
 use crate::report::LinkReport;
 use crate::report::cause::Causes;
 use crate::rule::watch_kube::{Object, ObjectId, Objects};
@@ -49,7 +50,7 @@ impl Unsettled {
         let mut before = std::mem::take(&mut self.computed);
         self.computed.reserve(before.len());
         for (id, object) in
-            objects.iter().filter(|(id, o)| id.0 == "ReplicationRule" && !o.is_deleting && view.is_ours(o))
+            objects.iter().filter(|(id, o)| id.0 == Kind::Rule.word() && !o.is_deleting && view.is_ours(o))
         {
             let Inputs { links, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
             let active = view.rules.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));

@@ -58,7 +58,7 @@ impl Elsewhere {
         let Ok(checkpoints) = shared.journal.links(None).await else { return Vec::new() };
         let (checkpoints, views) = (Checkpoints::from_iter(checkpoints), status.links.views());
         lock(&self.idle).retain(|name, _| is_confirmed && views.contains_key(name));
-        let standby = status.reports().into_iter().filter(|link| link.state == "standby");
+        let standby = status.reports().into_iter().filter(|link| link.is_standby());
         let mut standby: BTreeMap<_, _> = standby.map(|link| ((link.rule.clone(), link.peer.clone()), link)).collect();
         let (mut all, mut due) = (Vec::new(), Vec::new());
         for (name, view) in &views {

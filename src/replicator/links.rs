@@ -259,7 +259,7 @@ impl Links {
 
     /// Whether any link waits because another process may own it.
     pub fn has_standby(&self) -> bool {
-        self.state().links.values().any(|link| link.watch.report.borrow().state == "standby")
+        self.state().links.values().any(|link| link.watch.report.borrow().is_standby())
     }
 
     /// Returns the report of one link, or `None` if it has not been started.

@@ -25,7 +25,7 @@ pub(super) async fn reports(status: &LinkStatus, elsewhere: &Elsewhere) -> Vec<L
     let mut links: Vec<_> = status.reports().into_iter().map(|link| link.measured_since(since)).collect();
     LinkReport::complete_all(&mut links, &others);
     if planted::has(Planted::StandbyLinksIgnored) {
-        links.retain(|link| link.state != "standby");
+        links.retain(|link| !link.is_standby());
     }
     links
 }

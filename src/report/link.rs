@@ -187,14 +187,14 @@ impl LinkReport {
 
     /// Whether this process owns the link and has measured it.
     pub fn is_pushed_here(&self) -> bool {
-        self.measured_at > 0 && !matches!(self.state.as_str(), "standby" | "blocked")
+        self.measured_at > 0 && !matches!(self.state(), LinkState::Standby | LinkState::Blocked)
     }
 
     /// Whether the link is known to send new versions to its peer, whichever process owns it.
     pub fn is_running(&self) -> bool {
-        match self.state.as_str() {
-            "standby" => self.suspended.is_none() && self.runs_at_owner == Some(true),
-            state => matches!(state, "live" | "catching_up" | "braked"),
+        match self.state() {
+            LinkState::Standby => self.suspended.is_none() && self.runs_at_owner == Some(true),
+            state => matches!(state, LinkState::Live | LinkState::CatchingUp | LinkState::Braked),
         }
     }
 
@@ -279,12 +279,12 @@ impl LinkReport {
     /// Whether the link should be replicating and have a known lag: this process owns it, the peer is up, and it is not
     /// suspended, braked or blocked by a condition.
     pub fn is_expected_to_run(&self) -> bool {
-        !self.is_held() && !matches!(self.state.as_str(), "standby" | "peer_down")
+        !self.is_held() && !matches!(self.state(), LinkState::Standby | LinkState::PeerDown)
     }
 
     /// Whether another process owns the link, and an attempt to measure it from the journal has failed.
     pub(crate) fn is_unknown_elsewhere(&self) -> bool {
-        self.state == "standby" && !self.is_held() && self.backlog_versions.is_none() && self.last_error.is_some()
+        self.is_standby() && !self.is_held() && self.backlog_versions.is_none() && self.last_error.is_some()
     }
 
     /// Whether the link needs manual action before it can continue normally.
@@ -299,9 +299,9 @@ impl LinkReport {
         }
         self.conditions.extend_from_slice(conditions);
         // A link whose S3 endpoint is unsuitable shows up as one whose peer is down.
-        let is_closed = matches!(self.state.as_str(), "suspended" | "peer_down");
+        let is_closed = matches!(self.state(), LinkState::Suspended | LinkState::PeerDown);
         if let Some(holding) = conditions.iter().find(|c| c.holds).filter(|_| is_closed) {
-            self.state = "blocked".into();
+            self.state = LinkState::Blocked.into();
             self.blocked_reason = Some(holding.reason.clone());
             self.last_error = Some(holding.message.clone());
         }
@@ -350,7 +350,7 @@ impl LinkReport {
     /// Completes the report of a link that another process owns with its entry in `others`, which were measured from the
     /// journal. The lag stays unknown if there is no entry for the rule's current generation.
     pub fn complete_from(&mut self, others: &[LinkReport]) {
-        if self.state != "standby" {
+        if !self.is_standby() {
             return;
         }
         let is_same = |other: &&LinkReport| {
@@ -381,7 +381,7 @@ impl LinkReport {
     /// Returns the report of a link that another process owns or will own. Only that process knows the details.
     pub fn standby(labels: &LinkLabels, now: u64, owner: Option<String>) -> Self {
         LinkReport {
-            state: "standby".into(),
+            state: LinkState::Standby.into(),
             last_error: None,
             owner,
             ..LinkReport::blocked(labels, now, String::new(), None)
@@ -396,7 +396,7 @@ impl LinkReport {
             rule: labels.rule.clone(),
             bucket: labels.bucket.clone(),
             peer: labels.peer.clone(),
-            state: "blocked".into(),
+            state: LinkState::Blocked.into(),
             measured_at: now,
             last_error: Some(reason),
             blocked_reason: word.map(Into::into),

@@ -411,7 +411,7 @@ impl Validity {
 
 impl SiteReport {
     fn pushed_here(&self) -> impl Iterator<Item = &LinkReport> {
-        self.links.iter().filter(|l| l.state != "standby")
+        self.links.iter().filter(|l| !l.is_standby())
     }
     /// Whether the links that this process owns have nothing left to send.
     pub fn is_drained(&self) -> bool {

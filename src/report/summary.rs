@@ -1,5 +1,5 @@
 //! Summarises the links of a large site: totals, the causes that links share, and the order from worst to best.
-use super::LinkReport;
+use super::{LinkReport, LinkState};
 use crate::words::{bytes, seconds};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ enum Urgency {
 /// Returns the main problem of a link as a reason code.
 fn problem(link: &LinkReport) -> (Urgency, &str) {
     let waiting = if link.backlog_versions == Some(0) { Urgency::Paused } else { Urgency::Behind };
-    match (link.conditions.first(), link.state.as_str()) {
+    match (link.conditions.first(), link.state()) {
         _ if link.braked_since.is_some() => (Urgency::NeedsAction, "MassDelete"),
         _ if link.parked_versions > 0 => (Urgency::NeedsAction, "VersionsParked"),
         _ if link.suspended.is_some() => (waiting, "Suspended"),
         (Some(condition), _) => (Urgency::NeedsAction, &condition.reason),
-        (_, "blocked" | "stopped") => (Urgency::NeedsAction, "Blocked"),
-        (_, "peer_down") => (waiting, "PeerDown"),
-        (_, state) if link.lag_seconds.is_none() && (state != "standby" || link.is_unknown_elsewhere()) => {
+        (_, LinkState::Blocked | LinkState::Stopped) => (Urgency::NeedsAction, "Blocked"),
+        (_, LinkState::PeerDown) => (waiting, "PeerDown"),
+        (_, state) if link.lag_seconds.is_none() && (state != LinkState::Standby || link.is_unknown_elsewhere()) => {
             (Urgency::Behind, "LagUnknown")
         }
         _ if link.is_late() => (Urgency::Behind, "Late"),
@@ -37,7 +37,7 @@ fn problem(link: &LinkReport) -> (Urgency, &str) {
 
 /// Orders links from worst to best: by the attention that they need, then by lag, then by backlog.
 pub fn worst_first(a: &LinkReport, b: &LinkReport) -> Ordering {
-    let rank = |link: &LinkReport| (problem(link).0, link.state != "standby" || link.lag_seconds.is_some());
+    let rank = |link: &LinkReport| (problem(link).0, !link.is_standby() || link.lag_seconds.is_some());
     rank(b).cmp(&rank(a)).then_with(|| b.by_lag(a)).then(b.backlog_versions.cmp(&a.backlog_versions))
 }
 

@@ -11,6 +11,7 @@ use crate::leader::lease::{Election, Terms, journal_kind};
 use crate::leader::status::Writer;
 use crate::replicator::store_users::UserStates;
 use crate::replicator::{Replicator, external_site};
+use crate::report::Kind;
 use crate::report::Leadership;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
@@ -150,8 +151,10 @@ impl Watching {
     /// survives the loss of all volumes.
     pub(super) fn has_seen_peers(&self) -> bool {
         let objects = self.objects.borrow();
-        let mut sites =
-            objects.iter().flat_map(|all| all.values()).filter(|o| o.kind == "Peer" && o.spec["type"] != "S3");
+        let mut sites = objects
+            .iter()
+            .flat_map(|all| all.values())
+            .filter(|o| o.kind == Kind::Peer.word() && o.spec["type"] != "S3");
         sites.any(|peer| peer.status.json()["lastSeenTime"].is_string())
     }
 
@@ -180,7 +183,7 @@ impl Watching {
         let writer = Writer::new(self.cluster.clone(), &me);
         let (objects, rules) = (self.objects.clone(), self.rules());
         self.duties.spawn(worker::inherit(election.announcing(self.journal).run(drained.clone())));
-        let users = self.cluster.may_write_status("StoreUser").then_some(users);
+        let users = self.cluster.may_write_status(Kind::User.word()).then_some(users);
         let leader = Leader { replicator, objects, rules, leadership, writer };
         self.duties.spawn(worker::inherit(leader.run_with_users(users, drained)));
     }

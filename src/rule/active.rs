@@ -5,6 +5,7 @@ use super::judge::{Input, StoredDocument, ValidDocument};
 use super::refs::{MISSING_REASONS, Refs};
 use super::validate::{Draft, validate_borrowed};
 use super::watch_directory::{AcceptedSpec, Snapshot};
+use crate::report::Kind;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch::Sender;
@@ -51,7 +52,7 @@ pub(super) fn snapshot(documents: &[&Active], mut problems: Vec<Problem>, previo
         // If the edit of a rule conflicts with other resources, its earlier version stays active, also after a restart.
         let (kind, name) = document.draft.value.id();
         let earlier = (rules.rules.get(name))
-            .filter(|rule| kind == "ReplicationRule" && rule.generation != document.stored.generation)
+            .filter(|rule| kind == Kind::Rule.word() && rule.generation != document.stored.generation)
             .and_then(|rule| previous.accepted.get(&document.name).filter(|it| it.generation == rule.generation));
         // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());

@@ -19,6 +19,7 @@ use super::watch_kube::Object;
 use super::{Problem, RuleSet};
 use crate::document::{self, Node, Value};
 use crate::drill::Plan;
+use crate::report::Kind;
 use serde::Serialize;
 use std::path::Path;
 
@@ -161,7 +162,7 @@ impl Source {
         let group = API_VERSION.split('/').next();
         let is_ours = api_version.split('/').next() == group;
         // Nobody else has these kinds, so a wrong apiVersion is a mistake. A Site or a Peer may be another project's.
-        let is_our_kind = kind == "ReplicationRule" || REQUEST_KINDS.contains(&kind);
+        let is_our_kind = kind == Kind::Rule.word() || REQUEST_KINDS.contains(&kind);
         let is_kustomize = Path::new(file).file_stem().is_some_and(|stem| stem == "kustomization");
         let is_resource = !api_version.is_empty() && !kind.is_empty() || is_kustomize;
         (self.is_api_server() && is_resource && !is_ours && !is_our_kind).then(|| Skipped {
@@ -262,7 +263,7 @@ impl Checked {
     /// `site_name`.
     pub fn check_one_process_site(&mut self, name: Option<&str>) {
         let Ok(site) = self.rules.own_site(name) else { return };
-        if let Some(at) = self.documents.iter().position(|d| d.kind == "Site" && d.name == site.name) {
+        if let Some(at) = self.documents.iter().position(|d| d.kind == Kind::Site.word() && d.name == site.name) {
             if let Err(message) = site.check_bundled() {
                 return self.report(at, "spec.store.s3".into(), "InvalidSpec", message.into());
             }
@@ -311,7 +312,7 @@ impl Checked {
     /// Returns an error message if the resources contain no Site, or none named `name`. Returns `None` if a Site is
     /// invalid or a file could not be parsed, because those have their own diagnostics.
     pub fn without_site(&self, name: Option<&str>) -> Option<String> {
-        let is_broken = self.documents.iter().any(|d| d.kind == "Site" && !d.in_force)
+        let is_broken = self.documents.iter().any(|d| d.kind == Kind::Site.word() && !d.in_force)
             || self.problems.iter().any(|f| f.reason == "NotYaml");
         self.rules.own_site(name).err().filter(|_| !is_broken)
     }

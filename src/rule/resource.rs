@@ -33,6 +33,7 @@ pub use site::Site;
 pub use store_user::StoreUser;
 
 use super::kms_key;
+use crate::report::Kind;
 use kube::CustomResourceExt;
 use kube::core::cel::{CompiledSchema, ValidationErrors, Validator, compile_schema};
 use serde_json::Value as Json;
@@ -67,27 +68,28 @@ pub enum Request {
 /// Returns the schema of a kind's `spec`, as in its CRD, or `None` for an unknown kind.
 pub fn spec_schema(kind: &str) -> Option<&'static Json> {
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
-    let all = SCHEMAS.get_or_init(|| {
-        BTreeMap::from([
-            ("Site", schema_of::<Site>()),
-            ("Peer", schema_of::<Peer>()),
-            ("ReplicationRule", schema_of::<ReplicationRule>()),
-            ("ReplicationJob", schema_of::<ReplicationJob>()),
-            ("FailoverDrill", schema_of::<FailoverDrill>()),
-            ("StoreUser", schema_of::<StoreUser>()),
-            ("Migration", schema_of::<Migration>()),
-        ])
-    });
-    all.get(kind)
+    let spec_of = |(kind, mut schema): (Kind, Json)| {
+        let mut spec = schema["properties"]["spec"].take();
+        crd::without_nullable(&mut spec);
+        (kind.word(), spec)
+    };
+    SCHEMAS.get_or_init(|| schemas().map(spec_of).into()).get(kind)
+}
+
+/// Returns the complete schema of each kind.
+fn schemas() -> [(Kind, Json); 7] {
+    [
+        (Kind::Site, schema_of::<Site>()),
+        (Kind::Peer, schema_of::<Peer>()),
+        (Kind::Rule, schema_of::<ReplicationRule>()),
+        (Kind::User, schema_of::<StoreUser>()),
+        (Kind::Migration, schema_of::<Migration>()),
+        (Kind::Job, schema_of::<ReplicationJob>()),
+        (Kind::Drill, schema_of::<FailoverDrill>()),
+    ]
 }
 
 fn schema_of<K: CustomResourceExt>() -> Json {
-    let mut spec = whole_schema_of::<K>()["properties"]["spec"].take();
-    crd::without_nullable(&mut spec);
-    spec
-}
-
-fn whole_schema_of<K: CustomResourceExt>() -> Json {
     let mut crd = serde_json::to_value(K::crd()).expect("a CRD is JSON");
     kms_key::add_to(&mut crd);
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()
@@ -96,18 +98,7 @@ fn whole_schema_of<K: CustomResourceExt>() -> Json {
 /// Returns the CEL rules of a kind. They are compiled once, because a site can have a thousand resources.
 fn cel_rules(kind: &str) -> Option<&'static CompiledSchema> {
     static RULES: OnceLock<BTreeMap<&'static str, CompiledSchema>> = OnceLock::new();
-    let all = RULES.get_or_init(|| {
-        BTreeMap::from([
-            ("Site", compile_schema(&whole_schema_of::<Site>())),
-            ("Peer", compile_schema(&whole_schema_of::<Peer>())),
-            ("ReplicationRule", compile_schema(&whole_schema_of::<ReplicationRule>())),
-            ("ReplicationJob", compile_schema(&whole_schema_of::<ReplicationJob>())),
-            ("FailoverDrill", compile_schema(&whole_schema_of::<FailoverDrill>())),
-            ("StoreUser", compile_schema(&whole_schema_of::<StoreUser>())),
-            ("Migration", compile_schema(&whole_schema_of::<Migration>())),
-        ])
-    });
-    all.get(kind)
+    RULES.get_or_init(|| schemas().map(|(kind, schema)| (kind.word(), compile_schema(&schema))).into()).get(kind)
 }
 
 thread_local! {
@@ -129,15 +120,17 @@ impl Resource {
     /// The kind is not one of [`RULE_SET_KINDS`], or deserialization found an error that the schema missed.
     pub fn from_json(kind: &str, document: Json) -> Result<Self, String> {
         let message = |e: serde_json::Error| e.to_string();
-        match kind {
-            "Site" => Ok(Resource::Site(Box::new(serde_json::from_value(document).map_err(message)?))),
-            "Peer" => Ok(Resource::Peer(Box::new(serde_json::from_value(document).map_err(message)?))),
-            "ReplicationRule" => Ok(Resource::Rule(Box::new(
+        match Kind::parse(kind) {
+            Some(Kind::Site) => Ok(Resource::Site(Box::new(serde_json::from_value(document).map_err(message)?))),
+            Some(Kind::Peer) => Ok(Resource::Peer(Box::new(serde_json::from_value(document).map_err(message)?))),
+            Some(Kind::Rule) => Ok(Resource::Rule(Box::new(
                 serde_json::from_value(kms_key::into_annotation(document)).map_err(message)?,
             ))),
-            "StoreUser" => Ok(Resource::User(Box::new(serde_json::from_value(document).map_err(message)?))),
-            "Migration" => Ok(Resource::Migration(Box::new(serde_json::from_value(document).map_err(message)?))),
-            other => Err(format!("unexpected kind {other}: expected one of {}", RULE_SET_KINDS.join(", "))),
+            Some(Kind::User) => Ok(Resource::User(Box::new(serde_json::from_value(document).map_err(message)?))),
+            Some(Kind::Migration) => {
+                Ok(Resource::Migration(Box::new(serde_json::from_value(document).map_err(message)?)))
+            }
+            _ => Err(format!("unexpected kind {kind}: expected one of {}", RULE_SET_KINDS.join(", "))),
         }
     }
 
@@ -214,10 +207,10 @@ impl Request {
     /// The kind is not one of [`REQUEST_KINDS`], or deserialization found an error that the schema missed.
     pub fn from_json(kind: &str, document: Json) -> Result<Self, String> {
         let message = |e: serde_json::Error| e.to_string();
-        match kind {
-            "ReplicationJob" => Ok(Request::Job(Box::new(serde_json::from_value(document).map_err(message)?))),
-            "FailoverDrill" => Ok(Request::Drill(Box::new(serde_json::from_value(document).map_err(message)?))),
-            other => Err(format!("unexpected kind {other}: expected ReplicationJob or FailoverDrill")),
+        match Kind::parse(kind) {
+            Some(Kind::Job) => Ok(Request::Job(Box::new(serde_json::from_value(document).map_err(message)?))),
+            Some(Kind::Drill) => Ok(Request::Drill(Box::new(serde_json::from_value(document).map_err(message)?))),
+            _ => Err(format!("unexpected kind {kind}: expected ReplicationJob or FailoverDrill")),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Decides which links, rules and buckets have series of their own with `compact_metrics`. All others are combined under the
 //! name `*`, so that sums stay complete and alerts still fire. Pure.
 use super::link_series::{Member, Row};
+use crate::report::LinkState;
 use crate::report::guarantee::{GuaranteeReport, OptionState};
 use crate::report::labels::{LinkLabels, OTHERS};
 use crate::report::{BucketReport, ScanReport};
@@ -66,7 +67,7 @@ pub(super) fn is_troubled(link: &Member, now: u64) -> bool {
         || link.gauges.backlog.is_some_and(|it| it.versions > BACKLOG_VERSIONS_MAX || it.braked + it.clock_ahead > 0)
         || link.gauges.parked.is_some_and(|parked| parked.iter().any(|versions| *versions > 0))
         || link.feed_state.is_some_and(|state| state != "live")
-        || link.state == Some("blocked")
+        || link.state == Some(LinkState::Blocked.word())
 }
 
 /// Combines the links without a name by peer. Every peer gets the row `*`, because its counters must never disappear.

@@ -9,6 +9,27 @@ use crate::rule::watch_kube::Object;
 /// Most examples of lost writes in a status.
 const SAMPLES_MAX: usize = 20;
 
+word_enum! {
+    /// The `status.phase` of a FailoverDrill.
+    enum Phase {
+        Pending = "Pending",
+        Preparing = "Preparing",
+        Injecting = "Injecting",
+        Measuring = "Measuring",
+        Recovering = "Recovering",
+        Verifying = "Verifying",
+        Succeeded = "Succeeded",
+        Failed = "Failed",
+        Aborted = "Aborted",
+    }
+}
+
+impl Phase {
+    fn is_final(self) -> bool {
+        matches!(self, Phase::Succeeded | Phase::Failed | Phase::Aborted)
+    }
+}
+
 /// The lifecycle stage of a FailoverDrill.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
@@ -37,7 +58,7 @@ impl From<Obstacle> for Stage {
 
 /// Whether the drill's status shows that it has finished.
 pub fn is_over(object: &Object) -> bool {
-    matches!(object.status.json()["phase"].as_str(), Some("Succeeded" | "Failed" | "Aborted"))
+    object.status.json()["phase"].as_str().and_then(Phase::parse).is_some_and(Phase::is_final)
 }
 
 /// Whether a leader has claimed the drill.
@@ -52,20 +73,20 @@ pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
     let accepted = || verdict("Accepted", "True", "Accepted", "");
     let failed = |reason: &str, why: &str| verdict("Failed", "True", reason, why);
     let (phase, drafts) = match stage {
-        Stage::Pending(reason, why) => ("Pending", vec![verdict("Accepted", "False", reason, why.clone())]),
+        Stage::Pending(reason, why) => (Phase::Pending, vec![verdict("Accepted", "False", reason, why.clone())]),
         Stage::Refused(reason, why) => {
-            ("Failed", vec![verdict("Accepted", "False", reason, why.clone()), failed(reason, why)])
+            (Phase::Failed, vec![verdict("Accepted", "False", reason, why.clone()), failed(reason, why)])
         }
         Stage::Claimed => {
             status.start_time = Some(time(now));
-            ("Preparing", vec![accepted()])
+            (Phase::Preparing, vec![accepted()])
         }
         Stage::Lost => {
             let why = "the process running the drill exited or lost leadership; each site removed the injected fault on its own";
-            ("Aborted", vec![accepted(), failed("Aborted", why)])
+            (Phase::Aborted, vec![accepted(), failed("Aborted", why)])
         }
         Stage::Aborted => {
-            ("Aborted", vec![accepted(), failed("Aborted", "spec.abort was set before the drill started")])
+            (Phase::Aborted, vec![accepted(), failed("Aborted", "spec.abort was set before the drill started")])
         }
         Stage::Shown(report) => {
             status.start_time = Some(time(report.began_at));
@@ -74,7 +95,7 @@ pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
             (phase(report), conditions_of(report))
         }
     };
-    if matches!(phase, "Succeeded" | "Failed" | "Aborted") && status.completion_time.is_none() {
+    if phase.is_final() && status.completion_time.is_none() {
         status.completion_time = Some(time(now));
     }
     status.phase = Some(phase.into());
@@ -82,19 +103,19 @@ pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
     status
 }
 
-fn phase(report: &Report) -> &'static str {
+fn phase(report: &Report) -> Phase {
     match report.verdict {
-        Verdict::Pass => return "Succeeded",
-        Verdict::Fail | Verdict::Refused => return "Failed",
-        Verdict::Aborted => return "Aborted",
+        Verdict::Pass => return Phase::Succeeded,
+        Verdict::Fail | Verdict::Refused => return Phase::Failed,
+        Verdict::Aborted => return Phase::Aborted,
         Verdict::Running => {}
     }
     match report.steps.last().map(|went| went.step) {
-        None | Some(Step::Prepare | Step::Baseline) => "Preparing",
-        Some(Step::Cut | Step::Fence) => "Injecting",
-        Some(Step::Drain | Step::Takeover | Step::Measure | Step::Hold) => "Measuring",
-        Some(Step::FailBack | Step::Heal | Step::CatchUp) => "Recovering",
-        Some(Step::Verify | Step::CleanUp) => "Verifying",
+        None | Some(Step::Prepare | Step::Baseline) => Phase::Preparing,
+        Some(Step::Cut | Step::Fence) => Phase::Injecting,
+        Some(Step::Drain | Step::Takeover | Step::Measure | Step::Hold) => Phase::Measuring,
+        Some(Step::FailBack | Step::Heal | Step::CatchUp) => Phase::Recovering,
+        Some(Step::Verify | Step::CleanUp) => Phase::Verifying,
     }
 }
 

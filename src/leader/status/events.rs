@@ -1,4 +1,5 @@
 //! Compares the old and new status of a resource and returns the Kubernetes Events to publish, without I/O.
+use crate::report::Kind;
 use serde_json::Value as Json;
 
 /// A Kubernetes Event to publish.
@@ -11,13 +12,13 @@ pub struct NewEvent {
 
 /// Returns the Events to publish when a resource's status changes from `before` to `after`.
 pub fn between(kind: &str, before: &Json, after: &Json) -> Vec<NewEvent> {
-    match kind {
-        "ReplicationRule" => of_rule(before, after),
-        "Peer" => of_peer(before, after),
-        "Site" => of_site(before, after),
-        "FailoverDrill" => of_drill(before, after),
-        "StoreUser" => of_user(before, after),
-        "Migration" => {
+    match Kind::parse(kind) {
+        Some(Kind::Rule) => of_rule(before, after),
+        Some(Kind::Peer) => of_peer(before, after),
+        Some(Kind::Site) => of_site(before, after),
+        Some(Kind::Drill) => of_drill(before, after),
+        Some(Kind::User) => of_user(before, after),
+        Some(Kind::Migration) => {
             on_failure(before, after, "Healthy", "MigrationDegraded", "MigrationHealthy").into_iter().collect()
         }
         _ => Vec::new(),

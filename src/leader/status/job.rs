@@ -6,6 +6,17 @@ use crate::rule::resource::job::{JobType, ReplicationJobSpec, ReplicationJobStat
 use crate::rule::watch_kube::Object;
 use serde_json::Value as Json;
 
+word_enum! {
+    /// The `status.phase` of a ReplicationJob.
+    enum Phase {
+        Pending = "Pending",
+        Suspended = "Suspended",
+        Running = "Running",
+        Complete = "Complete",
+        Failed = "Failed",
+    }
+}
+
 /// The lifecycle stage of a ReplicationJob.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
@@ -30,7 +41,7 @@ impl From<Obstacle> for Stage {
 
 /// Whether the job's status shows that it has finished.
 pub fn is_over(object: &Object) -> bool {
-    matches!(object.status.json()["phase"].as_str(), Some("Complete" | "Failed"))
+    matches!(object.status.json()["phase"].as_str().and_then(Phase::parse), Some(Phase::Complete | Phase::Failed))
 }
 
 /// The status of a job that began at `began`, in Unix milliseconds.
@@ -52,19 +63,19 @@ pub fn status(
         _ => verdict("Accepted", "True", "Accepted", ""),
     };
     let (phase, final_condition) = match stage {
-        Stage::Pending(..) => ("Pending", None),
-        Stage::Suspended => ("Suspended", None),
-        Stage::Running(_) => ("Running", None),
-        Stage::Refused(reason, why) => ("Failed", Some(verdict("Failed", "True", reason, why.clone()))),
+        Stage::Pending(..) => (Phase::Pending, None),
+        Stage::Suspended => (Phase::Suspended, None),
+        Stage::Running(_) => (Phase::Running, None),
+        Stage::Refused(reason, why) => (Phase::Failed, Some(verdict("Failed", "True", reason, why.clone()))),
         Stage::Ended(report) => match report.links.iter().find(|l| l.error.is_some()) {
             Some(link) => {
                 let why = format!("peer {}: {}", link.peer, link.error.clone().unwrap_or_default());
-                ("Failed", Some(verdict("Failed", "True", "ComparisonFailed", why)))
+                (Phase::Failed, Some(verdict("Failed", "True", "ComparisonFailed", why)))
             }
             None => {
                 let result = result(spec, report);
                 status.result = Some(result.into());
-                ("Complete", Some(verdict("Complete", "True", result, "")))
+                (Phase::Complete, Some(verdict("Complete", "True", result, "")))
             }
         },
     };

@@ -5,6 +5,7 @@
 use super::reason;
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
+use crate::report::LinkState;
 use crate::report::cause::{Causes, PeerCause};
 use crate::report::link::BUCKET_RECREATED;
 use crate::report::{LinkReport, PeerReport, SiteReport, Validity};
@@ -45,6 +46,16 @@ pub struct ConditionDraft {
     status: &'static str,
     reason: String,
     message: String,
+}
+
+impl ConditionDraft {
+    fn is_true(&self) -> bool {
+        self.status == "True"
+    }
+
+    fn is_false(&self) -> bool {
+        self.status == "False"
+    }
 }
 
 /// Builds a condition.
@@ -123,13 +134,13 @@ impl View<'_> {
         let mut all = self.documents(object);
         let doc = self.rules.sites.get(&object.name);
         if let Some(why) = doc.and_then(|site| self.foreign_certificate(site))
-            && all[1].status == "True"
+            && all[1].is_true()
         {
             all[1] = verdict("ResolvedRefs", "False", "InvalidCertificate", why);
         }
         if let (Some(site), Some(own)) = (doc, self.report.certificate)
             && own.expires_at <= self.now
-            && all[1].status == "True"
+            && all[1].is_true()
         {
             let why = format!(
                 "spec.listener.tlsSecretRef: tls.crt of Secret {} expired at {}; renew it",
@@ -213,7 +224,7 @@ impl View<'_> {
         let cause = causes.peers.get(&object.name).copied().unwrap_or_default();
         if let Some(why) = shown.filter(|p| !p.is_up).and_then(|p| p.last_error.as_ref())
             && let Some(word) = reason::of_files(cause)
-            && all[1].status == "True"
+            && all[1].is_true()
         {
             all[1] = verdict("ResolvedRefs", "False", word, why);
         }
@@ -263,7 +274,7 @@ impl View<'_> {
         links.sort_by(|a, b| a.peer.cmp(&b.peer));
         let mut all = self.documents(object);
         if let Some((link, word)) = links.iter().find_map(|l| Some((l, l.blocked_reason.as_ref()?)))
-            && all[0].status == "True"
+            && all[0].is_true()
         {
             let why = link.last_error.clone().unwrap_or_default();
             // A missing bucket here is a fault of the rule, one at the peer a fault of what the rule refers to.
@@ -275,7 +286,7 @@ impl View<'_> {
         }
         let refused = links.iter().flat_map(|l| l.conditions.iter().map(|c| (l.peer.as_str(), c)));
         if let Some((peer, c)) = refused.into_iter().find(|(_, c)| c.reason == "RefusedByPeer")
-            && all[1].status == "True"
+            && all[1].is_true()
         {
             all[1] = verdict("ResolvedRefs", "False", &c.reason, format!("{peer}: {}", c.message));
         }
@@ -291,12 +302,14 @@ impl View<'_> {
             all.push(verdict(kind, status, &state.reason, &state.message));
         }
         all.push(match rule {
-            Some(_) if links.is_empty() || links.iter().any(|l| l.state.is_empty()) => first_failing(&all)
-                .unwrap_or_else(|| verdict("Ready", "Unknown", "Starting", "the rule's links are starting")),
+            Some(_) if links.is_empty() || links.iter().any(|l| l.state() == LinkState::Starting) => {
+                first_failing(&all)
+                    .unwrap_or_else(|| verdict("Ready", "Unknown", "Starting", "the rule's links are starting"))
+            }
             _ => replicating(&all, suspended, &links),
         });
         let measured = links.iter().filter(|l| l.backlog_versions.is_some());
-        let progresses = |link: &LinkReport| stalled(&[link], self.report, causes).status == "False";
+        let progresses = |link: &LinkReport| stalled(&[link], self.report, causes).is_false();
         let in_order = links.iter().filter(|l| is_in_order(l) && progresses(l)).count();
         let sum = |of: fn(&LinkReport) -> Option<u64>| -> Option<i64> {
             let each: Option<Vec<u64>> = links.iter().map(|l| of(l)).collect();
@@ -341,7 +354,7 @@ impl View<'_> {
 
 /// Number of parked versions. For a link that another process pushes it is known once the journal was read.
 fn parked(link: &LinkReport) -> Option<u64> {
-    (link.state != "standby" || link.backlog_versions.is_some()).then_some(link.parked_versions)
+    (!link.is_standby() || link.backlog_versions.is_some()).then_some(link.parked_versions)
 }
 
 /// Bytes with a unit, rounded up, so that a small change of a large backlog does not change the status.
@@ -418,7 +431,7 @@ fn lag(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
 /// known, so that the times and numbers in the same status say which versions are at the peers.
 fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&LinkReport]) -> ConditionDraft {
     let ready = ready(all, suspended, "Replicating");
-    if ready.status != "True" {
+    if !ready.is_true() {
         return ready;
     }
     if let Some((link, condition)) = links.iter().find_map(|l| Some((l, l.conditions.first()?))) {
@@ -442,7 +455,7 @@ fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&LinkReport]) -
 
 fn is_in_order(link: &LinkReport) -> bool {
     let within = link.rpo_seconds.is_none_or(|rpo| link.lag_seconds.is_some_and(|lag| lag <= rpo));
-    matches!(link.state.as_str(), "live" | "catching_up" | "standby")
+    matches!(link.state(), LinkState::Live | LinkState::CatchingUp | LinkState::Standby)
         && link.lag_seconds.is_some()
         && within
         && !link.is_held()
@@ -451,9 +464,9 @@ fn is_in_order(link: &LinkReport) -> bool {
 /// The condition Ready if another one fails, else `None`. Stalled fails when it is True.
 pub(super) fn first_failing(all: &[ConditionDraft]) -> Option<ConditionDraft> {
     let fails = |v: &&ConditionDraft| match v.kind {
-        "Stalled" => v.status == "True",
+        "Stalled" => v.is_true(),
         "ExistingObjectsCopied" | "LagWithinObjective" => false,
-        _ => v.status != "True",
+        _ => !v.is_true(),
     };
     all.iter().find(fails).map(|v| {
         let status = if v.status == "Unknown" { "Unknown" } else { "False" };
@@ -462,7 +475,7 @@ pub(super) fn first_failing(all: &[ConditionDraft]) -> Option<ConditionDraft> {
 }
 
 fn ready(all: &[ConditionDraft], suspended: bool, good: &str) -> ConditionDraft {
-    let failing = first_failing(all).filter(|v| !suspended || v.status == "False");
+    let failing = first_failing(all).filter(|v| !suspended || v.is_false());
     match failing {
         Some(failing) => failing,
         None if suspended => {

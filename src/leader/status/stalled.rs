@@ -1,5 +1,6 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
+use crate::report::LinkState;
 use crate::report::cause::Causes;
 use crate::report::link::PEER_LOST_DATA;
 use crate::report::{LinkReport, SiteReport};
@@ -32,8 +33,8 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
     }
     // The state of a link that another replicator owns is unknown here, but this process connects to the same peers.
     let is_down = |name: &str| site.peers.iter().any(|p| p.peer == name && !p.is_up && p.last_error.is_some());
-    let is_down_elsewhere = |l: &LinkReport| l.state == "standby" && l.suspended.is_none() && is_down(&l.peer);
-    if let Some(peers) = named(&|l| l.state == "peer_down" || is_down_elsewhere(l)) {
+    let is_down_elsewhere = |l: &LinkReport| l.is_standby() && l.suspended.is_none() && is_down(&l.peer);
+    if let Some(peers) = named(&|l| l.state() == LinkState::PeerDown || is_down_elsewhere(l)) {
         return verdict(
             kind,
             "True",
@@ -67,7 +68,7 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
 
 /// Returns the reason code of a link that cannot start, or whose versions keep failing.
 fn failure(link: &LinkReport) -> Option<&str> {
-    if link.state == "blocked" {
+    if link.state() == LinkState::Blocked {
         Some(link.blocked_reason.as_deref().unwrap_or("LinkBlocked"))
     } else if link.waits_for_encryption() {
         Some("PeerCannotEncrypt")

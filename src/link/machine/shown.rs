@@ -1,7 +1,7 @@
 //! Read-only accessors for a link's feed positions, statistics and state.
 use crate::link::lag::{Pending, earliest};
 use crate::link::planted::{self, Planted};
-use crate::link::{BackfillScan, Holdback, Link, LinkFigures, Millis, scope};
+use crate::link::{BackfillScan, Holdback, Link, LinkFigures, LinkState, Millis, scope};
 use storage_engine::feed::Cursor;
 use storage_engine::version::Version;
 
@@ -49,7 +49,7 @@ impl Link {
         let rows = if planted::has(Planted::LagWithoutRows) { &Pending::default() } else { &self.rows.pending };
         let (braked, _) = self.brake.held();
         LinkFigures {
-            state: self.state(now),
+            state: self.state(now).word(),
             oldest_pending: earliest(self.oldest_taken_in(), rows.oldest()),
             pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions + braked,
             pending_bytes: self.pending.bytes.saturating_add(self.existing.pending.bytes).saturating_add(rows.bytes),
@@ -69,14 +69,14 @@ impl Link {
         }
     }
 
-    fn state(&self, now: Millis) -> &'static str {
+    fn state(&self, now: Millis) -> LinkState {
         match () {
-            () if self.is_stopped => "stopped",
-            () if self.settings.suspend => "suspended",
-            () if !self.is_peer_up || now < self.paused_until => "peer_down",
-            () if self.brake.engaged_at().is_some() => "braked",
-            () if !self.is_caught_up => "catching_up",
-            () => "live",
+            () if self.is_stopped => LinkState::Stopped,
+            () if self.settings.suspend => LinkState::Suspended,
+            () if !self.is_peer_up || now < self.paused_until => LinkState::PeerDown,
+            () if self.brake.engaged_at().is_some() => LinkState::Braked,
+            () if !self.is_caught_up => LinkState::CatchingUp,
+            () => LinkState::Live,
         }
     }
 

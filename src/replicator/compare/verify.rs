@@ -20,6 +20,7 @@ use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::limits::JobLimit;
 use crate::replicator::send::link_watch::LinkWatch;
 use crate::replicator::send::push::{Pushed, is_too_old_for};
+use crate::report::LinkState;
 use crate::report::link::PEER_LOST_DATA;
 use crate::report::{LinkReport, LinkVerify, VerifyReport};
 use crate::store::Store;
@@ -185,7 +186,7 @@ pub(crate) async fn run_with_retries(links: Vec<Comparison>, show: watch::Sender
 
 /// Whether a link runs in this process, has read its whole change feed, and is not comparing all keys itself.
 pub(super) fn is_live(report: &LinkReport) -> bool {
-    report.state == "live" && !report.compares
+    report.state() == LinkState::Live && !report.compares
 }
 
 fn count(report: &mut LinkVerify, sides: &Sides, millis: u64) {

@@ -17,6 +17,7 @@ use crate::drill::{Cut, Direction, Fence, Plan, Type, place};
 use crate::peer::frame::drill::{Act, DrillState};
 use crate::replicator::drill_registry::{DrillPrefix, LivePart};
 use crate::report::LinkReport;
+use crate::report::LinkState;
 use crate::report::lateness::Judged;
 use crate::report::verification::Outcome;
 use std::sync::Arc;
@@ -192,7 +193,9 @@ impl Conductor {
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
         let up = async {
-            while self.shown().is_none_or(|all| all.iter().any(|s| s.state != "live" || s.lag_seconds.is_none()))
+            while self
+                .shown()
+                .is_none_or(|all| all.iter().any(|s| s.state() != LinkState::Live || s.lag_seconds.is_none()))
                 || self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
             {
                 sleep(CHECK_EVERY).await;

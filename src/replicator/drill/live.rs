@@ -7,6 +7,7 @@ use crate::replicator::drill_registry::DrilledLink;
 use crate::replicator::link_status::LinkStatus;
 use crate::replicator::links::Links;
 use crate::replicator::send::push::link_name;
+use crate::report::LinkState;
 use crate::rule::plan::{LinkName, LinkView};
 use crate::rule::{Filter, PeerDoc};
 use crate::store::Store;
@@ -72,7 +73,7 @@ impl LiveLinks {
         if let Some(suspended) = &link.suspended {
             return Err(format!("is suspended by {}", suspended.by));
         }
-        if link.state != "live" {
+        if link.state() != LinkState::Live {
             return Err(format!("is in state {}, but must be live", link.state));
         }
         match link.lag_seconds {

@@ -8,6 +8,7 @@ use crate::replicator::links::Links;
 use crate::replicator::send::link_watch::LinkWatch;
 use crate::replicator::verifications::Verifications;
 use crate::report::LinkReport;
+use crate::report::LinkState;
 use crate::report::lateness::Judged;
 use crate::report::verification::Outcome;
 use std::sync::Arc;
@@ -118,7 +119,7 @@ impl Observer {
             let Ok(Ok(report)) = timeout(MEASURED, shown.wait_for(|report| report.measured_at > now)).await else {
                 return (None, None);
             };
-            let is_known = report.state == "live" && report.retry_versions + report.parked_versions == 0;
+            let is_known = report.state() == LinkState::Live && report.retry_versions + report.parked_versions == 0;
             // Retry rows are part of the backlog, but a parked version is never sent without manual action.
             let left = report.backlog_versions.filter(|left| *left > 0 || is_known);
             backlog = backlog.zip(left).map(|(sum, left)| sum + left);

@@ -92,7 +92,7 @@ impl Preflight {
             let why = down.last_error.as_deref().unwrap_or("it has not responded yet");
             return Err(format!("peer {peer} is down: {why}"));
         }
-        for link in self.status.reports().iter().filter(|l| l.peer == peer && l.state != "standby") {
+        for link in self.status.reports().iter().filter(|l| l.peer == peer && !l.is_standby()) {
             let Some(rpo) = link.rpo_seconds else { continue };
             match link.lag_seconds {
                 Some(lag) if lag <= rpo => {}

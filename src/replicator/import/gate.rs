@@ -3,6 +3,7 @@
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::foreign::gate::cause_of;
 use crate::replicator::send::import::Importer;
+use crate::report::LinkState;
 use crate::report::cause::{Failure, PeerCause};
 use crate::report::{ConditionReport, LinkReport};
 use crate::rule::plan::LinkView;
@@ -166,12 +167,16 @@ pub(crate) fn report(importer: &Importer, report: LinkReport, unfit: &[Condition
     let mut report = LinkReport { is_import: true, ..report }.under(unfit);
     let state = importer.state();
     let of_scan = state.as_ref().and_then(|state| condition(&state.error.as_ref()?.to_string(), false));
-    let has_failed = report.retry_versions + report.parked_versions > 0 || report.state == "blocked";
+    let has_failed = report.retry_versions + report.parked_versions > 0 || report.state() == LinkState::Blocked;
     let of_link = report.last_error.as_deref().filter(|_| has_failed).and_then(|error| condition(error, false));
     if report.conditions.is_empty() {
         report.conditions.extend(unfit.first().cloned().or(of_scan).or(of_link));
     }
     // The catalog says nothing about the changes at a source that cannot be listed.
     let is_known = state.is_some_and(|state| state.scanned_millis.is_some() && state.error.is_none());
-    if is_known && unfit.is_empty() && report.state != "peer_down" { report } else { report.with_unknown_lag() }
+    if is_known && unfit.is_empty() && report.state() != LinkState::PeerDown {
+        report
+    } else {
+        report.with_unknown_lag()
+    }
 }

@@ -115,7 +115,7 @@ impl BucketTask {
         self.report.problem = refusal.or(problem);
         self.report.step = None;
         self.report.warnings.clone_from(&self.setup.warnings);
-        match self.link(doc).filter(|link| link.state == "standby") {
+        match self.link(doc).filter(|link| link.is_standby()) {
             Some(link) => {
                 self.saved = None;
                 let theirs = saved.filter(|_| link.owner.is_some());
@@ -183,7 +183,7 @@ impl BucketTask {
                 }
             }
             // Only the owner of the link can make sure that nothing is imported afterwards.
-            (Step::Abandon, _) if self.link(doc).is_some_and(|link| link.state == "standby") => {}
+            (Step::Abandon, _) if self.link(doc).is_some_and(|link| link.is_standby()) => {}
             (Step::Abandon, _) => {
                 self.stop_copying(doc).await;
                 self.change(MigrationRequest::Abandon { revision }).await?;
@@ -216,7 +216,7 @@ impl BucketTask {
             return Err(problem);
         }
         let link = self.link(doc);
-        if link.as_ref().is_some_and(|link| link.state == "standby") {
+        if link.as_ref().is_some_and(|link| link.is_standby()) {
             return Ok(());
         }
         if record.phase != MigrationPhase::Forwarding && link.as_ref().is_some_and(LinkReport::is_pushed_here) {

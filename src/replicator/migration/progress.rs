@@ -1,6 +1,7 @@
 //! Derives the rate of a bucket's copy, whether it has caught up, and its problem from its import link. Pure.
 use crate::replicator::import;
 use crate::report::LinkReport;
+use crate::report::LinkState;
 use crate::report::migration::{Problem, Progress};
 use std::collections::VecDeque;
 
@@ -51,7 +52,7 @@ pub(super) fn obstacle(link: &LinkReport) -> Option<Problem> {
         return Some(Problem::new(&condition.reason, &condition.message));
     }
     let message = format!("copying is suspended; run `isthmus resume --rule {}`, or resume the Site", link.rule);
-    (link.state == "suspended").then(|| Problem::new("Suspended", message))
+    (link.state() == LinkState::Suspended).then(|| Problem::new("Suspended", message))
 }
 
 /// Returns why some versions are not copied, if there are any.

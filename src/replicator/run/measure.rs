@@ -6,6 +6,7 @@ use crate::link::planted::{self, Planted};
 use crate::replicator::activity::Mode;
 use crate::replicator::send::push::Route;
 use crate::report::LinkReport;
+use crate::report::LinkState;
 use crate::report::lateness::Lateness;
 use crate::report::traffic::TrafficMeter;
 use crate::store::{self, Backlog, Cursor, Interest};
@@ -243,7 +244,7 @@ impl RunningLink<'_> {
             it.failures_last_minute > 0 || levels.iter().any(|level| level.current > 0)
         });
         // A link that has paused after an error resumes without an event.
-        let is_paused = report.state == "peer_down" && self.far_end.borrow().is_some();
+        let is_paused = report.state() == LinkState::PeerDown && self.far_end.borrow().is_some();
         // The window of an external target shrinks only while the link runs.
         if !self.settings.by_arrival && !has_work(&report) && !has_traffic && !is_paused && self.has_reported() {
             self.metrics.show_idle_link(&self.labels, &report, &self.idle.watch.activity.confirmed_at);

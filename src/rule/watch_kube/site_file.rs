@@ -2,6 +2,7 @@
 //! `kubectl apply`, which cannot create a custom resource together with its CRD.
 use super::cluster::{Cluster, Error, chain};
 use crate::document;
+use crate::report::Kind;
 use kube::api::{Patch, PatchParams};
 use std::path::Path;
 
@@ -20,7 +21,7 @@ pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
         text => text.map_err(|e| wrong(e.to_string()))?,
     };
     let documents = document::parse(&text).map_err(|e| wrong(format!("line {}: {}", e.line, e.message)))?;
-    let site = documents.iter().find(|document| document.text("kind") == Some("Site"));
+    let site = documents.iter().find(|document| document.text("kind") == Some(Kind::Site.word()));
     let site = site.ok_or_else(|| wrong("the file contains no Site resource".into()))?;
     let name = site.get("metadata").and_then(|metadata| metadata.text("name"));
     let name = name.ok_or_else(|| wrong("the Site resource has no metadata.name".into()))?;
