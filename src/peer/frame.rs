@@ -12,6 +12,7 @@ pub mod bucket;
 mod compression;
 pub mod content;
 pub mod drill;
+mod goodbye;
 mod hello;
 mod put;
 pub mod read;
@@ -325,7 +326,7 @@ impl Message {
                 fields.put_some(2, clock_millis);
                 (kind::PONG, 0, fields.to_bytes(), None)
             }
-            Message::Goodbye(reason) => (kind::GOODBYE, 0, single(reason), None),
+            Message::Goodbye(reason) => (kind::GOODBYE, 0, goodbye::to_fields(reason).to_bytes(), None),
             Message::Question(question) => {
                 let kind = match question.ask {
                     RangeQuestion::Digests(_) => kind::DIGEST,
@@ -360,7 +361,7 @@ impl Message {
                 let mut fields = Fields::parse(payload)?;
                 Message::Pong { number: fields.need(1)?, clock_millis: fields.take(2)? }
             }
-            kind::GOODBYE => Message::Goodbye(Fields::parse(payload)?.need(1)?),
+            kind::GOODBYE => Message::Goodbye(goodbye::from_fields(Fields::parse(payload)?)?),
             kind::DIGEST | kind::ITEMS => {
                 let question = Question::from_fields(Fields::parse(payload)?, kind == kind::ITEMS)?;
                 Message::Question(Box::new(question))

@@ -20,6 +20,7 @@ use crate::peer::frame::read::{ReadAnswer, ReadRequest};
 use crate::peer::frame::reconcile::{Answer, Question};
 use crate::peer::frame::roles::RoleNews;
 use crate::peer::{Ack, Incoming, Portion, Receiver};
+use crate::report::cause::DestinationCause;
 use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::watch_directory::Snapshot;
 use crate::rule::{PeerDoc, RuleSet};
@@ -459,8 +460,10 @@ fn ack_error(error: Error) -> Ack {
         Error::Invalid(why) | Error::Conflict(why) => Ack::Refused(Why::new(Reason::Rejected, why)),
         Error::Keys(why) => retry(Why::new(
             Reason::Unavailable,
-            format!("the version must be encrypted, but the peer cannot encrypt: {why}"),
+            DestinationCause::CannotEncrypt
+                .mark(format!("the version must be encrypted, but the peer cannot encrypt: {why}")),
         )),
+        Error::Full => retry(Why::new(Reason::Unavailable, DestinationCause::Full.mark(error.to_string()))),
         Error::BadDigest(_) => retry(Why::new(Reason::Digest, error.to_string())),
         other => retry(Why::new(Reason::Unavailable, other.to_string())),
     }

@@ -3,6 +3,10 @@
 //! The code that detects a failure names its cause, and reason codes are derived from the cause. The functions named
 //! `of_message` are the exception: they classify text that arrives without a type, because another process, a
 //! third-party server or a library worded it.
+//!
+//! Between sites, a cause travels as an optional code in the Ack or Goodbye frame. The public types that carry the error
+//! from there to the journal and the reports hold only a message. The decoder therefore adds this release's own phrase
+//! for the code if the message lacks it, so that a peer's wording matters only if the peer sends no code.
 use super::SiteReport;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,17 +130,26 @@ impl JournalCause {
     }
 }
 
-/// Why a destination cannot accept versions until an operator acts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DestinationCause {
-    Full,
-    CannotEncrypt,
+word_enum! {
+    /// Why a destination cannot accept versions until an operator acts. The words are the codes in Ack frames.
+    pub(crate) enum DestinationCause {
+        Full = "full",
+        CannotEncrypt = "cannot_encrypt",
+    }
 }
 
 impl DestinationCause {
-    /// Classifies the message with which a peer or an S3 target rejected a version. The peer protocol has one reason
-    /// code for all temporary failures, and the journal stores only that code and the message. Whole phrases are
-    /// matched, so that the name of a bucket or key in another message is not mistaken for one.
+    /// Returns `message` in a form that [`DestinationCause::of_message`] classifies as this cause.
+    pub fn mark(self, message: String) -> String {
+        match self {
+            _ if Self::of_message(&message) == Some(self) => message,
+            Self::Full => format!("the drives are full: {message}"),
+            Self::CannotEncrypt => format!("the peer cannot encrypt: {message}"),
+        }
+    }
+
+    /// Classifies the message with which a peer or an S3 target rejected a version. Whole phrases are matched, so that
+    /// the name of a bucket or key in another message is not mistaken for one.
     pub fn of_message(message: &str) -> Option<DestinationCause> {
         const FULL_CODES: [&str; 3] = ["quotaexceeded", "storagefull", "insufficientstorage"];
         // An S3 error is worded as `HTTP <status> <code>: <message>`.

@@ -2,6 +2,7 @@
 use super::{AtMost, Error, roles};
 use crate::link::{Reason, Why};
 use crate::peer::Ack;
+use crate::report::cause::DestinationCause;
 use storage_engine::wire::Fields;
 
 /// The maximum number of chunks listed in one Ack, which is also the maximum per version.
@@ -58,17 +59,24 @@ pub(super) fn to_fields(ack: &Ack) -> Fields {
     f
 }
 
-/// Field 6 is the kind of reason; older builds leave it out.
+/// Field 6 is the reason code and field 8 the cause code. Older releases omit and ignore them.
 fn put_why(f: &mut Fields, why: &Why) {
     f.put(2, &why.message);
     if why.reason != Reason::Other {
         f.put(6, &why.reason.word());
     }
+    if why.reason == Reason::Unavailable {
+        f.put_some(8, &DestinationCause::of_message(&why.message).map(DestinationCause::word));
+    }
 }
 
 fn need_why(f: &mut Fields) -> Result<Why, Error> {
     let word: Option<String> = f.take(6)?;
-    Ok(Why { message: f.need(2)?, reason: word.map_or(Reason::Other, |word| Reason::of(&word)) })
+    let mut message = f.need(2)?;
+    if let Some(cause) = f.take::<String>(8)?.as_deref().and_then(DestinationCause::parse) {
+        message = cause.mark(message);
+    }
+    Ok(Why { message, reason: word.map_or(Reason::Other, |word| Reason::of(&word)) })
 }
 
 pub(super) fn from_fields(mut f: Fields) -> Result<Ack, Error> {
@@ -88,4 +96,44 @@ pub(super) fn from_fields(mut f: Fields) -> Result<Ack, Error> {
         outcome::FENCED => Ack::Fenced { highest: f.need(4)? },
         other => return Err(Error::Malformed(format!("unknown Ack outcome {other}"))),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(message: &str) -> Fields {
+        to_fields(&Ack::Retry { after_ms: 1, why: Why::new(Reason::Unavailable, message) })
+    }
+
+    fn received(fields: Fields) -> String {
+        let Ok(Ack::Retry { why, .. }) = from_fields(fields) else { panic!("expected a retry") };
+        why.message
+    }
+
+    #[test]
+    fn a_cause_survives_other_wording_and_a_missing_code() {
+        for (message, cause) in [
+            (storage_engine::object::Error::Full.to_string().as_str(), DestinationCause::Full),
+            ("the peer cannot encrypt: no key", DestinationCause::CannotEncrypt),
+        ] {
+            assert_eq!(received(sent(message)), message);
+
+            let mut reworded = sent(message);
+            reworded.need::<String>(2).unwrap();
+            reworded.put(2, &"other words");
+            assert_eq!(DestinationCause::of_message(&received(reworded)), Some(cause));
+
+            let mut older = sent(message);
+            assert_eq!(older.need::<String>(8).unwrap(), cause.word());
+            assert_eq!(DestinationCause::of_message(&received(older)), Some(cause));
+        }
+    }
+
+    #[test]
+    fn an_unknown_cause_code_is_ignored() {
+        let mut newer = sent("busy");
+        newer.put(8, &"overheated");
+        assert_eq!(received(newer), "busy");
+    }
 }
