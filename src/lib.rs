@@ -17,6 +17,7 @@ pub mod certificate;
 pub mod cli;
 pub mod config;
 mod console;
+pub mod controller;
 pub mod dashboard;
 pub mod document;
 pub mod drill;
@@ -25,7 +26,6 @@ mod https;
 pub mod install;
 pub mod joining;
 pub mod journal;
-pub mod leader;
 pub mod link;
 pub mod migration;
 pub mod peer;
@@ -39,3 +39,6 @@ pub mod shutdown;
 mod site_files;
 pub mod store;
 pub mod telemetry;
+
+/// The former name of [`controller`].
+pub use controller as leader;

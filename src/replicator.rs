@@ -29,7 +29,7 @@ pub(crate) mod external_site;
 mod grants;
 pub mod health;
 pub mod import;
-mod jobs;
+pub(crate) mod jobs;
 mod link_status;
 mod links;
 mod measured_links;
@@ -59,7 +59,6 @@ use crate::report::cause::Causes;
 use crate::report::job::JobRequest;
 use crate::report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, Validity, VerifyReport};
 use crate::rule::SiteDoc;
-use crate::rule::plan::{LinkName, LinkView};
 use crate::rule::refs::Refs;
 use crate::rule::watch_directory::Snapshot;
 use crate::store::{Cursor, Destinations, Store};
@@ -126,11 +125,11 @@ pub struct Replicator {
     elsewhere: elsewhere::Elsewhere,
     suspensions: Arc<SuspensionStore>,
     verifications: Arc<Verifications>,
-    jobs: Arc<Jobs>,
+    pub(crate) jobs: Arc<Jobs>,
     pub(crate) migrations: Arc<migration::Migrations>,
     job_runner: JobRunner,
     drills: Arc<Drills>,
-    drill_runner: Arc<DrillRunner>,
+    pub(crate) drill_runner: Arc<DrillRunner>,
     refill: Arc<Refill>,
     own_versions: OwnVersions,
     completeness: CompletenessCheck,
@@ -525,14 +524,6 @@ impl Replicator {
     /// Returns the journal's errors; calling again is safe.
     pub async fn end_jobs(&self, stays: impl Fn(&str) -> bool) -> Result<(), journal::Error> {
         self.jobs.end(stays).await
-    }
-
-    /// Returns the active links that a job covers, each narrowed to the job's key prefix.
-    ///
-    /// # Errors
-    /// Returns a message that says why no link matches.
-    pub(crate) fn job_links(&self, request: &JobRequest) -> Result<Vec<(LinkName, LinkView)>, String> {
-        self.jobs.links(request)
     }
 
     /// Reports on the links that other processes own. Links whose state cannot be determined are omitted.

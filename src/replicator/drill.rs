@@ -72,7 +72,7 @@ struct DrivenDrill {
 }
 
 /// Starts and aborts this site's drills, and keeps their reports.
-pub(super) struct DrillRunner {
+pub(crate) struct DrillRunner {
     site_id: String,
     shared: SiteResources,
     rules: watch::Receiver<Snapshot>,
@@ -93,7 +93,7 @@ pub(super) struct DrillRunner {
 
 impl DrillRunner {
     /// Creates the drill services of a site. Peers cannot request steps until [`DrillRunner::open`] is called.
-    pub fn new(setup: DrillSetup) -> Self {
+    pub(super) fn new(setup: DrillSetup) -> Self {
         let DrillSetup {
             site_id,
             shared,

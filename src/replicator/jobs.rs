@@ -16,7 +16,7 @@ use storage_engine::clock::Clock;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 /// Keeps a site's ReplicationJobs in the journal, and a copy in memory.
-pub(super) struct Jobs {
+pub(crate) struct Jobs {
     journal: Arc<dyn Journal>,
     clock: Arc<dyn Clock>,
     links: Arc<Links>,
@@ -27,12 +27,12 @@ pub(super) struct Jobs {
 
 impl Jobs {
     /// Creates an empty set of jobs. [`Jobs::begin_reload`] loads them.
-    pub fn new(journal: Arc<dyn Journal>, clock: Arc<dyn Clock>, links: Arc<Links>) -> Self {
+    pub(super) fn new(journal: Arc<dyn Journal>, clock: Arc<dyn Clock>, links: Arc<Links>) -> Self {
         Jobs { journal, clock, links, entries: watch::Sender::default(), journal_access: Mutex::default() }
     }
 
     /// Blocks writes until the returned value is finished or dropped. Call this before reading the journal.
-    pub async fn begin_reload(&self) -> Reload<'_> {
+    pub(super) async fn begin_reload(&self) -> Reload<'_> {
         Reload { entries: &self.entries, _journal_access: self.journal_access.lock().await }
     }
 

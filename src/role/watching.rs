@@ -5,10 +5,10 @@ use super::Failed;
 use super::Failed::{Configuration, Unprepared};
 use super::replication::{identity, own_site};
 use crate::config;
+use crate::controller::lease::{Election, Terms, journal_kind};
+use crate::controller::status::Writer;
+use crate::controller::{Controller, Services};
 use crate::journal;
-use crate::leader::Leader;
-use crate::leader::lease::{Election, Terms, journal_kind};
-use crate::leader::status::Writer;
 use crate::replicator::store_users::UserStates;
 use crate::replicator::{Replicator, external_site};
 use crate::report::Kind;
@@ -184,8 +184,8 @@ impl Watching {
         let (objects, rules) = (self.objects.clone(), self.rules());
         self.duties.spawn(worker::inherit(election.announcing(self.journal).run(drained.clone())));
         let users = self.cluster.may_write_status(Kind::User.word()).then_some(users);
-        let leader = Leader { replicator, objects, rules, leadership, writer };
-        self.duties.spawn(worker::inherit(leader.run_with_users(users, drained)));
+        let controller = Controller { services: Services::new(replicator, users), objects, rules, leadership, writer };
+        self.duties.spawn(worker::inherit(controller.run(drained)));
     }
 }
 

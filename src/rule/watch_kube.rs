@@ -4,7 +4,7 @@
 //! rule set stays active and replication continues. Objects are received untyped and validated individually, so an
 //! invalid object keeps its last valid version and does not affect the others.
 //!
-//! The watcher never modifies resources. `leader/status.rs` writes their status.
+//! The watcher never modifies resources. `controller/status.rs` writes their status.
 pub mod cluster;
 pub mod managers;
 #[cfg(test)]
@@ -101,6 +101,11 @@ impl Object {
             spec: data["spec"].take(),
             status: Packed::of(&data["status"]),
         }
+    }
+
+    /// The name of the Site that the resource refers to, or an empty string. The rest of the spec need not be valid.
+    pub(crate) fn site_ref(&self) -> &str {
+        self.spec["siteRef"]["name"].as_str().unwrap_or_default()
     }
 
     fn document(&self, namespace: &str) -> Json {

@@ -56,7 +56,7 @@ fn the_aws_sdk_lives_in_the_demo_and_at_foreign_targets() {
 
 #[test]
 fn kubernetes_stays_at_the_rule_edge() {
-    let allowed = ["src/rule/resource", "src/rule/watch_kube", "src/leader", "src/install/secrets/api"];
+    let allowed = ["src/rule/resource", "src/rule/watch_kube", "src/controller", "src/install/secrets/api"];
     // `kube::` is the crate, but `watch_kube::` is our own module.
     let names_kube = |line: &str| {
         let is_crate = |at: usize| !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_');

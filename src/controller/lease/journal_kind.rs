@@ -1,7 +1,7 @@
 //! Keeps replicators on SQLite and on PostgreSQL from serving one site together. Link leases live in the journal, so both
 //! would own every link. The leader names its kind of journal on the Lease, and a replicator with the other kind waits.
 use super::Terms;
-use crate::leader::status::recorder;
+use crate::controller::status::recorder;
 use crate::rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -9,6 +9,8 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource};
 use tokio::time::{Instant, sleep};
 
+/// The released log target of this module.
+const LOG_TARGET: &str = "isthmus::leader::lease::journal_kind";
 /// The annotation's value is `KIND HOLDER`. An older release that takes over the Lease keeps the annotation, which then
 /// no longer names the holder.
 const ANNOTATION: &str = "replication.isthmus.dev/journal";
@@ -50,17 +52,19 @@ pub(crate) async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str
                     return;
                 }
             }
-            Err(error) => tracing::warn!(error = chain(&error), "Cannot read the leader Lease; will retry."),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, error = chain(&error), "Cannot read the leader Lease; will retry.")
+            }
         }
         sleep(terms.retry).await;
     }
 }
 
 async fn report(cluster: &Cluster, lease: &Lease, why: String) {
-    tracing::warn!(why, "Waiting for a replicator with another journal to stop.");
+    tracing::warn!(target: LOG_TARGET, why, "Waiting for a replicator with another journal to stop.");
     let (reason, action) = ("JournalConflict".into(), "Start".into());
     let event = Event { type_: EventType::Warning, reason, note: Some(why), action, secondary: None };
     if let Err(error) = recorder(cluster, None).publish(&event, &lease.object_ref(&())).await {
-        tracing::warn!(error = chain(&error), "Cannot publish a Kubernetes Event.");
+        tracing::warn!(target: LOG_TARGET, error = chain(&error), "Cannot publish a Kubernetes Event.");
     }
 }

@@ -1,6 +1,6 @@
 //! Selects the rules whose status must be computed, so that an idle rule costs the controller only a hash of its inputs.
 //! This module uses no I/O.
-use super::status::replication::View;
+use crate::controller::status::replication::View;
 use crate::report::Kind;
 use crate::report::LinkReport;
 use crate::report::cause::Causes;

@@ -254,7 +254,7 @@ impl View<'_> {
     /// Whether this process is responsible for a rule's status. It is if it serves the rule's Site, or if that Site
     /// does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
-        let site = rule.spec["siteRef"]["name"].as_str().unwrap_or_default();
+        let site = rule.site_ref();
         site == self.site || !self.rules.sites.contains_key(site)
     }
 
@@ -263,7 +263,7 @@ impl View<'_> {
         self.status_with_links(object, self.report.links.iter().filter(|l| l.rule == object.name).collect(), causes)
     }
 
-    /// The status of a rule with these links. `leader/unsettled.rs` must hash everything that it depends on.
+    /// The status of a rule with these links. `reconciler/rule/unsettled.rs` must hash everything that it depends on.
     pub(crate) fn status_with_links(
         &self,
         object: &Object,

@@ -207,11 +207,11 @@ fn figures(report: &Report) -> DrillReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::status::events;
     use crate::drill::Plan;
     use crate::drill::cost::{Cost, OneWayCost};
     use crate::drill::ledger::AtRisk;
     use crate::drill::trend::Trend;
-    use crate::leader::status::events;
     use crate::rule::request::drill as request;
     use crate::rule::watch_kube::Packed;
     use serde_json::{Value as Json, json};

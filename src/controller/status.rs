@@ -13,6 +13,7 @@ mod site_health;
 mod stalled;
 pub(super) mod user;
 
+use crate::report::Kind;
 use crate::rule::resource::API_VERSION;
 use crate::rule::watch_kube::cluster::{Cluster, chain};
 use crate::rule::watch_kube::{Object, ObjectId, Objects, Packed};
@@ -27,6 +28,8 @@ use std::time::Duration;
 use storage_engine::worker;
 use tokio::time::Instant;
 
+/// The released log target of this module.
+const LOG_TARGET: &str = "isthmus::leader::status";
 /// The minimum interval between status writes that change only numbers.
 pub const NUMBERS_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent status writes: enough for a thousand rules within seconds, without flooding the API
@@ -66,6 +69,14 @@ enum Urgency {
     Numbers,
 }
 
+/// A status that is due to be written.
+pub(super) struct DueStatus {
+    /// The urgency and the time of the last write.
+    order: (Urgency, Option<Instant>),
+    wanted: WantedStatus,
+    before: Packed,
+}
+
 /// Writes statuses and remembers the last one written for each object.
 pub struct Writer {
     cluster: Cluster,
@@ -85,7 +96,13 @@ impl Writer {
     /// Writes the statuses that are due and publishes Events, for about [`ROUND`]. Failed and remaining writes are
     /// retried on the next call.
     pub async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
-        let now = Instant::now();
+        self.retain(objects);
+        let due = wanted.into_iter().filter_map(|wanted| self.if_due(objects.get(&wanted.id)?, wanted)).collect();
+        self.write_due(due).await;
+    }
+
+    /// Forgets the objects that were deleted or replaced. Each pass begins with this.
+    pub(super) fn retain(&mut self, objects: &Objects) {
         self.written.retain(|id, written| {
             let Some(object) = objects.get(id).filter(|object| object.uid == written.uid) else { return false };
             // Once the write has come back through the watch, one copy of the text is enough.
@@ -95,29 +112,34 @@ impl Writer {
             true
         });
         self.outdated.retain(|id| objects.get(id).is_some_and(|object| !object.is_deleting));
-        let due = wanted.into_iter().filter_map(|wanted| {
-            let object = objects.get(&wanted.id)?;
-            let last = self.written.entry(wanted.id.clone()).or_insert_with(|| WrittenStatus {
-                uid: object.uid.clone(),
-                status: object.status.clone(),
-                at: None,
-            });
-            let written = last.status.json();
-            if without_times(&wanted.status) == without_times(&written) {
-                self.outdated.remove(&wanted.id);
-                return None;
-            }
-            self.outdated.insert(wanted.id.clone());
-            let due = due(&wanted.status, &written, last.at, now)?;
-            Some(((due, last.at), wanted, last.status.clone()))
+    }
+
+    /// Compares a wanted status with the written one, and returns it if it is due to be written.
+    pub(super) fn if_due(&mut self, object: &Object, wanted: WantedStatus) -> Option<DueStatus> {
+        let last = self.written.entry(wanted.id.clone()).or_insert_with(|| WrittenStatus {
+            uid: object.uid.clone(),
+            status: object.status.clone(),
+            at: None,
         });
-        let mut due: Vec<_> = due.collect();
+        let written = last.status.json();
+        if without_times(&wanted.status) == without_times(&written) {
+            self.outdated.remove(&wanted.id);
+            return None;
+        }
+        self.outdated.insert(wanted.id.clone());
+        let urgency = due(&wanted.status, &written, last.at, Instant::now())?;
+        Some(DueStatus { order: (urgency, last.at), wanted, before: last.status.clone() })
+    }
+
+    /// Writes statuses and publishes their Events, for about [`ROUND`].
+    pub(super) async fn write_due(&mut self, mut due: Vec<DueStatus>) {
         // Of the same urgency, the one that has waited longest goes first.
-        due.sort_by_key(|(urgency, ..)| *urgency);
+        due.sort_by_key(|status| status.order);
         let (cluster, process) = (&self.cluster, &self.process);
         // The round is timed from here, because finding out what is due among thousands may itself take as long as a
         // round.
-        let writes = in_time(Instant::now(), due).map(|(_, wanted, before)| async move {
+        let now = Instant::now();
+        let writes = in_time(now, due).map(|DueStatus { wanted, before, .. }| async move {
             let applied = apply_status(cluster, &wanted).await;
             if applied {
                 for event in events::between(wanted.id.0, &before.json(), &wanted.status) {
@@ -140,8 +162,8 @@ impl Writer {
     }
 
     /// Whether this process may write the status of an optional kind.
-    pub(super) fn may_write(&self, kind: &str) -> bool {
-        self.cluster.may_write_status(kind)
+    pub(super) fn may_write(&self, kind: Kind) -> bool {
+        self.cluster.may_write_status(kind.word())
     }
 
     /// Clears the cache of written statuses, because another leader may overwrite them.
@@ -223,7 +245,7 @@ fn is_done(result: kube::Result<()>, kind: &str, name: &str, what: &str) -> bool
         Ok(()) => true,
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => false,
         Err(e) => {
-            tracing::warn!(kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
+            tracing::warn!(target: LOG_TARGET, kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
             worker::fail_quietly(format_args!("cannot {what} {kind} {name}: {}", chain(&e)));
             false
         }

@@ -1,0 +1,117 @@
+//! One reconciler for each kind of resource. To add a kind, implement [`Reconciler`] and list it in [`all`].
+mod drill;
+mod job;
+mod rule;
+
+use super::Services;
+use super::status::replication::View;
+use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
+use crate::report::Kind;
+use crate::report::cause::Causes;
+use crate::rule::accept::parse_duration;
+use crate::rule::resource::shared::Duration as Ttl;
+use crate::rule::watch_kube::{Object, Objects};
+use async_trait::async_trait;
+use serde::Serialize;
+
+/// Acts on the resources of one kind, and computes their status.
+#[async_trait]
+pub(super) trait Reconciler: Send + Sync {
+    fn kind(&self) -> Kind;
+
+    /// Takes every resource of the kind one step further. Work that takes long must run elsewhere.
+    async fn reconcile(&mut self, pass: &mut Pass<'_>);
+
+    /// Whether the deletion of a resource must wait for [`Reconciler::has_ended`].
+    fn needs_finalizer(&self, _object: &Object) -> bool {
+        false
+    }
+
+    /// Whether it is known that nothing runs for a deleted resource any longer.
+    async fn has_ended(&self, _object: &Object) -> bool {
+        true
+    }
+}
+
+/// Creates the reconcilers for one term of leadership.
+pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
+    let users = services.users.clone();
+    vec![
+        status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.causes))),
+        status_only(Kind::Site, |pass, site| {
+            (site.name == pass.view.site).then(|| pass.view.site_status(site, &pass.causes))
+        }),
+        status_only(Kind::User, move |pass, user| {
+            Some(status::user::status(&pass.view, user, &users.as_ref()?.borrow()))
+        }),
+        Box::new(job::JobReconciler { jobs: services.jobs.clone() }),
+        Box::new(drill::DrillReconciler::new(services.drills.clone())),
+        status_only(Kind::Migration, |pass, migration| {
+            let is_ours = pass.writer.may_write(Kind::Migration) && pass.view.is_ours(migration);
+            is_ours.then(|| status::migration::status(&pass.view, migration))
+        }),
+        Box::new(rule::RuleReconciler::new(services.site.clone())),
+    ]
+}
+
+/// The inputs and results of one pass over all resources.
+pub(super) struct Pass<'a> {
+    pub view: View<'a>,
+    pub causes: Causes,
+    pub objects: &'a Objects,
+    pub writer: &'a mut Writer,
+    pub due: Vec<DueStatus>,
+    /// Whether work is in progress, so that the next pass must not be delayed.
+    pub is_busy: bool,
+}
+
+impl<'a> Pass<'a> {
+    /// The resources of a kind that are not being deleted.
+    fn resources(&self, kind: Kind) -> Vec<&'a Object> {
+        self.objects.values().filter(|o| o.kind == kind.word() && !o.is_deleting).map(|o| &**o).collect()
+    }
+
+    /// Sets the status of a resource. It stays in memory only if it is due to be written.
+    fn set_status(&mut self, object: &Object, status: impl Serialize) {
+        let status = serde_json::to_value(status).expect("the status serializes to JSON");
+        let wanted = WantedStatus { id: (object.kind, object.name.clone()), uid: object.uid.clone(), status };
+        self.due.extend(self.writer.if_due(object, wanted));
+    }
+
+    /// Deletes a finished resource once its time is over. Until then, it only loses its finalizer.
+    async fn release(&self, object: &Object, ttl: Option<&Ttl>) {
+        if status::job::delete_at(object, ttl.and_then(parse_duration)).is_some_and(|at| at <= self.view.now) {
+            self.writer.delete(object).await;
+        } else if object.finalizers.iter().any(|f| f == FINALIZER) {
+            self.writer.set_finalizer(object, false).await;
+        }
+    }
+}
+
+/// The reconciler of a kind that every replicator applies by itself, so that only its status `S` is left to write.
+struct StatusOnly<S> {
+    kind: Kind,
+    status: Box<dyn Fn(&Pass<'_>, &Object) -> Option<S> + Send + Sync>,
+}
+
+fn status_only<S: Serialize + 'static>(
+    kind: Kind,
+    status: impl Fn(&Pass<'_>, &Object) -> Option<S> + Send + Sync + 'static,
+) -> Box<dyn Reconciler> {
+    Box::new(StatusOnly { kind, status: Box::new(status) })
+}
+
+#[async_trait]
+impl<S: Serialize> Reconciler for StatusOnly<S> {
+    fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    async fn reconcile(&mut self, pass: &mut Pass<'_>) {
+        for object in pass.resources(self.kind) {
+            if let Some(status) = (self.status)(pass, object) {
+                pass.set_status(object, status);
+            }
+        }
+    }
+}

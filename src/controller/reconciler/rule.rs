@@ -1,0 +1,44 @@
+//! Reconciles ReplicationRule resources: computes their status, and keeps a deleted rule until its links have drained.
+mod unsettled;
+
+use super::{Pass, Reconciler};
+use crate::controller::services::SiteState;
+use crate::report::Kind;
+use crate::rule::watch_kube::Object;
+use async_trait::async_trait;
+use std::sync::Arc;
+use unsettled::Unsettled;
+
+pub(super) struct RuleReconciler {
+    site: Arc<dyn SiteState>,
+    unsettled: Unsettled,
+}
+
+impl RuleReconciler {
+    pub fn new(site: Arc<dyn SiteState>) -> Self {
+        RuleReconciler { site, unsettled: Unsettled::default() }
+    }
+}
+
+#[async_trait]
+impl Reconciler for RuleReconciler {
+    fn kind(&self) -> Kind {
+        Kind::Rule
+    }
+
+    async fn reconcile(&mut self, pass: &mut Pass<'_>) {
+        let selected = self.unsettled.select(&pass.view, &pass.causes, pass.objects, |id| pass.writer.is_written(id));
+        for (object, links) in selected {
+            pass.set_status(object, pass.view.status_with_links(object, links, &pass.causes));
+        }
+        pass.is_busy |= self.unsettled.has_more;
+    }
+
+    fn needs_finalizer(&self, object: &Object) -> bool {
+        object.site_ref() == self.site.site_name()
+    }
+
+    async fn has_ended(&self, object: &Object) -> bool {
+        self.site.has_left(&object.uid).await
+    }
+}
