@@ -21,6 +21,7 @@ pub use store::Settings as Store;
 pub(crate) use store::rates::rate_limits_in;
 
 use crate::document::{self, Node, schema};
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
@@ -28,7 +29,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::ClusterSettings;
 
@@ -146,7 +147,7 @@ fn reloader(
     let (path, judged) = (path.to_owned(), Mutex::new(None));
     move || {
         let text = read(&path).map_err(|problems| listed(&problems))?;
-        let mut judged = judged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut judged = judged.lock();
         if let Some((_, settings)) = judged.as_ref().filter(|(known, _)| *known == text) {
             return Clone::clone(settings);
         }
@@ -154,7 +155,7 @@ fn reloader(
             Role::Site => parse::<site::File>(&path, &text).map(|(_, site)| site.store),
             Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| {
                 // An error would also hold back changed users, and so keep a revoked key valid.
-                if store.cluster != *running.lock().unwrap_or_else(PoisonError::into_inner) {
+                if store.cluster != *running.lock() {
                     tracing::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
                 }
                 store.store

@@ -1,9 +1,10 @@
 //! [`NodeFile`]: the configuration file of a running node, whose pools commands can change.
 use super::{Role, edit, listed, reloader, store_text, value_of};
 use anyhow::{Context, anyhow, ensure};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use storage_cluster::admin::PoolCommand;
 use storage_cluster::{ClusterSettings, Topology};
 use storage_engine::config::Settings;
@@ -35,7 +36,7 @@ impl NodeFile {
 
     /// Writes the change that a command asks for, and returns the file's pools.
     pub fn edit_pools(&self, command: &PoolCommand) -> anyhow::Result<Topology> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         let parse = |text: &str| {
             let parsed = store_text(&self.path, text).map_err(|problems| anyhow!(listed(&problems)))?;
             anyhow::Ok((parsed.cluster.context("the file has no `cluster` section")?, parsed.store))

@@ -3,10 +3,10 @@
 //!
 //! It supports only the subset of JSON Schema that this crate's types generate (inlined and structural).
 use super::{Node, Value};
+use parking_lot::Mutex;
 use regex::Regex;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 /// One violation of the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,7 +145,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     static COMPILED: Mutex<BTreeMap<String, Regex>> = Mutex::new(BTreeMap::new());
     let compile = || Regex::new(pattern).expect("the patterns are our own");
     // A clone of the expression would build its search cache again.
-    COMPILED.lock().expect("no panic while held").entry(pattern.into()).or_insert_with(compile).is_match(text)
+    COMPILED.lock().entry(pattern.into()).or_insert_with(compile).is_match(text)
 }
 
 fn check_number(schema: &Json, number: &serde_json::Number) -> Vec<String> {

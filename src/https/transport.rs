@@ -14,11 +14,11 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Mutex;
 use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tower::{BoxError, Service, ServiceExt};
@@ -133,7 +133,7 @@ fn dial(proxy: Uri) -> BoxFuture<'static, Result<Socket, BoxError>> {
 /// Logs once per host that it is proxied. The hosts come from the configuration, so the set stays small.
 fn log_first_use(proxy: &Proxy, host: &str) {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if LOGGED.lock().expect("no panic while held").insert(host.to_owned()) {
+    if LOGGED.lock().insert(host.to_owned()) {
         tracing::info!(host, %proxy, "Connecting through a proxy. To connect directly, add the host to NO_PROXY.");
     }
 }

@@ -7,8 +7,9 @@ use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journa
 use crate::link::{Checkpoint, Record, Row, RowState};
 use crate::report::JournalReport;
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::version::VersionId;
@@ -61,13 +62,10 @@ impl MemoryJournal {
     }
     /// Simulates a full journal: while `full` is set, every write returns [`Error::Unavailable`].
     pub fn set_full(&self, full: bool) {
-        self.locked().full = full;
-    }
-    fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
+        self.state.lock().full = full;
     }
     fn writing(&self) -> Result<MutexGuard<'_, State>, Error> {
-        let state = self.locked();
+        let state = self.state.lock();
         if state.full { Err(Error::Unavailable("the journal is full".into())) } else { Ok(state) }
     }
 }
@@ -128,7 +126,7 @@ impl Journal for MemoryJournal {
         Ok(())
     }
     async fn load(&self, link: &LinkId, limit: usize) -> Result<(Option<Checkpoint>, Vec<Row>), Error> {
-        let state = self.locked();
+        let state = self.state.lock();
         let Some(found) = state.links.get(link) else { return Ok((None, Vec::new())) };
         let mut rows: Vec<Row> = found.rows.values().cloned().collect();
         rows.sort_by_key(|r| (r.state == RowState::Parked, r.next_attempt));
@@ -137,7 +135,7 @@ impl Journal for MemoryJournal {
     }
     async fn parked(&self, link: &LinkId) -> Result<u64, Error> {
         let parked = |found: &Link| found.rows.values().filter(|r| r.state == RowState::Parked).count();
-        Ok(self.locked().links.get(link).map_or(0, parked) as u64)
+        Ok(self.state.lock().links.get(link).map_or(0, parked) as u64)
     }
     async fn record(&self, link: &LinkId, epoch: u64, record: &Record) -> Result<(), Error> {
         let mut state = self.writing()?;
@@ -161,7 +159,7 @@ impl Journal for MemoryJournal {
         Ok(())
     }
     async fn links(&self, rule: Option<&str>) -> Result<Vec<(LinkId, Checkpoint)>, Error> {
-        let state = self.locked();
+        let state = self.state.lock();
         let of_rule = state.links.iter().filter(|(id, _)| rule.is_none_or(|rule| id.rule == rule));
         Ok(of_rule.filter_map(|(id, l)| Some((id.clone(), l.checkpoint.clone()?))).collect())
     }
@@ -172,7 +170,7 @@ impl Journal for MemoryJournal {
         upto: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Mapped>, Error> {
-        let state = self.locked();
+        let state = self.state.lock();
         let Some(found) = state.links.get(link) else { return Ok(Vec::new()) };
         let is_in_range = |m: &&Mapped| {
             from.is_none_or(|from| m.key.as_str() >= from) && upto.is_none_or(|upto| m.key.as_str() <= upto)
@@ -197,7 +195,7 @@ impl Journal for MemoryJournal {
     }
 
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error> {
-        let state = self.locked();
+        let state = self.state.lock();
         Ok(state.links.get(link).map(|found| found.uploads.values().cloned().collect()).unwrap_or_default())
     }
 
@@ -241,18 +239,19 @@ impl Journal for MemoryJournal {
         Ok(())
     }
     async fn conflicts(&self, limit: usize) -> Result<Vec<Conflict>, Error> {
-        let mut newest = self.locked().conflicts.clone();
+        let mut newest = self.state.lock().conflicts.clone();
         newest.reverse();
         newest.sort_by_key(|c| std::cmp::Reverse(c.seen_millis));
         newest.truncate(limit);
         Ok(newest)
     }
     async fn accepted_spec(&self, document: &str) -> Result<Option<(u64, String)>, Error> {
-        Ok(self.locked().specs.get(document).cloned())
+        Ok(self.state.lock().specs.get(document).cloned())
     }
     async fn accepted_specs(&self) -> Result<Vec<(String, u64, String)>, Error> {
         Ok(self
-            .locked()
+            .state
+            .lock()
             .specs
             .iter()
             .map(|(name, (generation, spec))| (name.clone(), *generation, spec.clone()))
@@ -267,7 +266,7 @@ impl Journal for MemoryJournal {
         Ok(())
     }
     async fn verb_states(&self) -> Result<Vec<(String, String)>, Error> {
-        Ok(self.locked().verbs.iter().map(|(subject, state)| (subject.clone(), state.clone())).collect())
+        Ok(self.state.lock().verbs.iter().map(|(subject, state)| (subject.clone(), state.clone())).collect())
     }
     async fn set_verb_state(&self, subject: &str, verb: Option<&str>) -> Result<(), Error> {
         let mut state = self.writing()?;
@@ -279,11 +278,11 @@ impl Journal for MemoryJournal {
     }
 
     fn catalogs(&self) -> Arc<dyn Catalogs> {
-        Arc::new(self.locked().catalogs.clone())
+        Arc::new(self.state.lock().catalogs.clone())
     }
 
     async fn extent(&self) -> Result<JournalReport, Error> {
-        let state = self.locked();
+        let state = self.state.lock();
         let of_links = |count: fn(&Link) -> usize| state.links.values().map(count).sum();
         let counts: [usize; GROWING_TABLES.len()] = [
             of_links(|link| usize::from(link.checkpoint.is_some())),

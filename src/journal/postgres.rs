@@ -18,6 +18,7 @@ use crate::link::{Checkpoint, Record, Row};
 use crate::report::JournalReport;
 use async_trait::async_trait;
 use backon::{ExponentialBuilder, Retryable};
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::migrate::MigrateError;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, PgRow, PgSslMode};
 use sqlx::{Connection, Row as _};
@@ -25,7 +26,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::version::VersionId;
 use tokio::time::Instant;
@@ -180,7 +181,7 @@ impl PostgresJournal {
     }
 
     fn missing_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.missing_since.lock().expect("the lock is not poisoned")
+        self.missing_since.lock()
     }
 
     /// Reads the URL file again, because the password may have changed. Open connections are left alone.

@@ -23,7 +23,7 @@ use sqlx::sqlite::{
 use sqlx::{Connection, QueryBuilder, Row as _, Sqlite};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::drive::disk;
 use storage_engine::feed::Cursor;
@@ -58,9 +58,9 @@ pub struct SqliteJournal {
     /// Set if the file is the working copy of a journal in the store.
     writer: Option<Writer>,
     /// The epochs of the links that are claimed, which spare each renewal a query per link.
-    epochs: std::sync::Mutex<HashMap<LinkId, u64>>,
+    epochs: parking_lot::Mutex<HashMap<LinkId, u64>>,
     /// The epochs of incoming links that are known to be durable.
-    incoming: std::sync::Mutex<HashMap<String, u64>>,
+    incoming: parking_lot::Mutex<HashMap<String, u64>>,
 }
 
 impl SqliteJournal {
@@ -117,13 +117,9 @@ impl SqliteJournal {
         self.save().await.map(|()| result)
     }
 
-    fn epochs(&self) -> MutexGuard<'_, HashMap<LinkId, u64>> {
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Fails unless this is the link's current epoch.
     async fn check_epoch(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
-        if self.epochs().get(link) == Some(&epoch) {
+        if self.epochs.lock().get(link) == Some(&epoch) {
             return Ok(());
         }
         let mut db = self.connection.lock().await;
@@ -273,10 +269,10 @@ async fn upsert_rows(db: &mut SqliteConnection, link: i64, rows: &[Row]) -> Resu
 #[isthmus_macros::outline]
 impl Journal for SqliteJournal {
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
-        self.epochs().remove(link);
+        self.epochs.lock().remove(link);
         let epoch =
             self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: terms.at_least }).await?;
-        self.epochs().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
+        self.epochs.lock().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
         Ok(Claim::Owned { epoch })
     }
 
@@ -292,7 +288,7 @@ impl Journal for SqliteJournal {
 
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
         self.check_epoch(link, epoch).await?;
-        self.epochs().remove(link);
+        self.epochs.lock().remove(link);
         Ok(())
     }
 
@@ -403,7 +399,7 @@ impl Journal for SqliteJournal {
         if epoch > EPOCH_MAX {
             return Err(Error::EpochTooHigh { epoch });
         }
-        let known = || self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.incoming.lock();
         if let Some(highest) = known().get(incoming).copied().filter(|highest| *highest >= epoch) {
             return Ok(highest);
         }

@@ -27,12 +27,13 @@ pub use dial::{Dial, DialError, PeerClient};
 use dial::{Greeting, Opener};
 use flow::{Flow, check_credit};
 use meter::Meter;
+use parking_lot::Mutex;
 use pooling::Pooling;
 pub(crate) use pooling::Priority;
 use pulse::Pulse;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
@@ -165,10 +166,6 @@ enum Waiter {
     Found(oneshot::Sender<ReadAnswer>, OwnedSemaphorePermit),
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Connection {
     fn start(
         (reader, mut line): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
@@ -296,7 +293,7 @@ impl Shared {
     }
 
     fn register(&self, waiter: Waiter) -> Result<u32, Error> {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.ended {
             return Err(self.gone());
         }
@@ -351,16 +348,16 @@ impl Shared {
         match frame.message {
             Message::Ack(ack) => self.on_ack(frame.stream, ack)?,
             Message::Credit(bytes) => self.on_credit(frame.stream, bytes as usize)?,
-            Message::Hello(hello) => match locked(&self.waiting).streams.remove(&frame.stream) {
+            Message::Hello(hello) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Hello(tell)) => drop(tell.send(hello)),
                 _ => return Err(Ended::Protocol("unexpected Hello frame")),
             },
             // The send fails if the caller has given up, which is fine.
-            Message::Answer(answer) => match locked(&self.waiting).streams.remove(&frame.stream) {
+            Message::Answer(answer) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Answer(tell, _turn)) => drop(tell.send((answer, frame_bytes(cost)))),
                 _ => return Err(Ended::Protocol("Answer frame without a matching request")),
             },
-            Message::Found(found) => match locked(&self.waiting).streams.remove(&frame.stream) {
+            Message::Found(found) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Found(tell, _turn)) => drop(tell.send(found)),
                 _ => return Err(Ended::Protocol("Found frame without a matching request")),
             },
@@ -375,7 +372,7 @@ impl Shared {
             }
             Message::Goodbye(reason) => {
                 self.leaving.store(true, Ordering::Release);
-                if locked(&self.waiting).streams.is_empty() {
+                if self.waiting.lock().streams.is_empty() {
                     return Err(Ended::Goodbye(reason));
                 }
             }
@@ -396,7 +393,7 @@ impl Shared {
     }
 
     fn on_ack(&self, stream: u32, ack: Ack) -> Result<(), Ended> {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         match waiting.streams.remove(&stream) {
             // The send fails if the push was dropped; its slot is released all the same.
             Some(Waiter::Push { slot, ack: tell, .. }) => drop(tell.send((ack, slot))),
@@ -413,7 +410,7 @@ impl Shared {
             return self.flow.add_credit(bytes);
         }
         // Without a waiter, the version was acknowledged in the meantime.
-        if let Some(Waiter::Push { credit, .. }) = locked(&self.waiting).streams.get(&stream) {
+        if let Some(Waiter::Push { credit, .. }) = self.waiting.lock().streams.get(&stream) {
             check_credit(credit, bytes, self.flow.windows.stream_bytes)?;
             credit.add_permits(bytes);
         }
@@ -429,7 +426,7 @@ impl Shared {
         });
         self.stop.cancel();
         let streams = {
-            let mut waiting = locked(&self.waiting);
+            let mut waiting = self.waiting.lock();
             waiting.ended = true;
             std::mem::take(&mut waiting.streams)
         };

@@ -13,10 +13,11 @@ mod stream;
 
 use budget::{Budget, MEMBERS_MIN, Share, WINDOW_BYTES_MIN};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use reorder::Reorder;
 use scheduler::Scheduler;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 pub(super) use stream::{PoolReader, PoolWriter};
@@ -210,7 +211,7 @@ impl Pool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Waits until the reorder buffer can take another segment.

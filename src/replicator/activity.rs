@@ -3,12 +3,13 @@
 //! A response that does not list a bucket extends the last measurement of its links. Without responses those measurements age,
 //! and the lag becomes unknown. With a store that cannot list its changed buckets, each link polls.
 use super::refill::Refill;
-use super::signals::{Lanes, News, Signal, Subscribers, Subscription, lock};
+use super::signals::{Lanes, News, Signal, Subscribers, Subscription};
 use crate::report::LinkReport;
 use crate::store::{self, Store};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::worker::{self, Worker};
@@ -79,7 +80,7 @@ struct Validity {
 
 impl Interested {
     fn raise(&self, news: News, confirmed_at: u64) {
-        let mut validity = lock(&self.validity);
+        let mut validity = self.validity.lock();
         if std::mem::take(&mut validity.is_extended) {
             validity.until = validity.until.max(confirmed_at);
         }
@@ -106,7 +107,7 @@ impl BucketWatch {
 
     /// Records a measurement that began at `at`. With `extends`, it stays valid until there is news. Returns whether it does.
     pub fn measured(&self, at: u64, extends: bool) -> bool {
-        let mut validity = lock(&self.interested.validity);
+        let mut validity = self.interested.validity.lock();
         *validity = Validity { until: at, is_extended: extends && self.signal().unread() == News::NONE };
         validity.is_extended
     }
@@ -118,7 +119,7 @@ impl BucketWatch {
 
     /// Returns the last time at which the last measurement is known to have held.
     pub fn valid_until(&self) -> u64 {
-        let validity = lock(&self.interested.validity);
+        let validity = self.interested.validity.lock();
         if validity.is_extended { self.activity.confirmed().max(validity.until) } else { validity.until }
     }
 
@@ -139,7 +140,7 @@ impl Activity {
     pub fn watch(self: &Arc<Self>, bucket: &str) -> Arc<BucketWatch> {
         let interested = Arc::<Interested>::default();
         let _subscription = self.links.add(bucket, &interested);
-        if lock(&self.early).contains(bucket) {
+        if self.early.lock().contains(bucket) {
             interested.signal.raise(News::OBJECTS);
         }
         Arc::new(BucketWatch { activity: self.clone(), interested, _subscription })
@@ -214,7 +215,7 @@ impl Activity {
         let (objects, settings) = (found.objects.iter(), found.settings.iter());
         for (bucket, news) in objects.map(|it| (it, News::OBJECTS)).chain(settings.map(|it| (it, News::SETTINGS))) {
             self.others.visit(bucket, |signal| signal.raise(news));
-            let mut early = lock(&self.early);
+            let mut early = self.early.lock();
             let has_link = self.links.visit(bucket, |link| link.raise(news, self.confirmed()));
             if !has_link && news.objects && early.len() < EARLY_MAX {
                 early.insert(bucket.clone());

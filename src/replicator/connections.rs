@@ -9,8 +9,9 @@ use crate::report::PeerReport;
 use crate::report::cause::{Failure, PeerCause};
 use crate::rule::refs::Refs;
 use crate::rule::{PeerDoc, RuleSet, SiteDoc};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::worker;
 use tokio::sync::watch;
@@ -99,7 +100,7 @@ impl Connections {
 
     /// Returns why each disconnected peer is down, by Peer name.
     pub fn causes(&self) -> BTreeMap<String, PeerCause> {
-        let peers = self.peers().clone().into_iter();
+        let peers = self.peers.lock().clone().into_iter();
         peers.filter_map(|(name, peer)| Some((name, peer.trouble.borrow().as_ref()?.cause))).collect()
     }
 
@@ -111,7 +112,7 @@ impl Connections {
                 // Grants do not concern the outgoing connection, and replacing it would interrupt every link.
                 Some(current) if current.doc.without_grants() == peer.without_grants() => {
                     let handle = PeerHandle { doc: peer.clone(), ..PeerHandle::clone(&current) };
-                    self.peers().insert(name.clone(), Arc::new(handle));
+                    self.peers.lock().insert(name.clone(), Arc::new(handle));
                     continue;
                 }
                 // Links keep watching the same channel, where the new connection will appear.
@@ -119,12 +120,12 @@ impl Connections {
                 None => Arc::new(watch::channel(None).0),
             };
             let started = Arc::new(self.start(set, peer, state, dial.clone()));
-            if let Some(old) = self.peers().insert(name.clone(), started) {
+            if let Some(old) = self.peers.lock().insert(name.clone(), started) {
                 old.stop();
             }
         }
         self.trust(set).await;
-        self.peers().retain(|name, peer| {
+        self.peers.lock().retain(|name, peer| {
             let stays = set.peers.contains_key(name);
             if !stays {
                 peer.stop();
@@ -135,21 +136,17 @@ impl Connections {
 
     /// Closes every connection and stops reconnecting.
     pub fn stop(&self) {
-        self.peers().values().for_each(|peer| peer.stop());
+        self.peers.lock().values().for_each(|peer| peer.stop());
     }
 
     /// Returns the handle of the Peer with this name, whether or not it is connected.
     pub fn get(&self, peer: &str) -> Option<Arc<PeerHandle>> {
-        self.peers().get(peer).cloned()
+        self.peers.lock().get(peer).cloned()
     }
 
     /// Returns the handles of all active Peers, ordered by name.
     pub fn all(&self) -> Vec<Arc<PeerHandle>> {
-        self.peers().values().cloned().collect()
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<PeerHandle>>> {
-        self.peers.lock().expect("the lock is not poisoned")
+        self.peers.lock().values().cloned().collect()
     }
 
     fn start(&self, set: &RuleSet, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {

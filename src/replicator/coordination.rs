@@ -19,8 +19,9 @@ use crate::report::guarantee::{GuaranteeReport, OptionState};
 use crate::rule::plan::{self, LinkName, LinkView};
 use crate::rule::{Rule, RuleSet};
 use crate::store::Store;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::object::coordination::{RoleStatus, Status};
@@ -67,10 +68,6 @@ pub(super) struct Coordination {
     answered: Mutex<BTreeMap<LinkName, Instant>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Coordination {
     pub fn new(site: String, shared: &SiteResources, links: Arc<Links>, refill: Arc<Refill>) -> Self {
         let (store, clock) = (shared.store.clone(), shared.clock.clone());
@@ -115,7 +112,7 @@ impl Coordination {
 
     /// Returns the roles in the store's last status, or none if that is outdated.
     fn roles(&self) -> Vec<RoleStatus> {
-        match &*lock(&self.known) {
+        match &*self.known.lock() {
             Known::Status(at, status) if at.elapsed() < STATUS_VALID => status.roles.clone(),
             _ => Vec::new(),
         }
@@ -148,7 +145,7 @@ impl Coordination {
             links.iter().filter(lacks).map(|link| link.view.peer.site_id()).collect()
         };
         let (cannot_decide, cannot_confirm) = (lacking(Connection::decides), lacking(Connection::undeletes));
-        let known = lock(&self.known);
+        let known = self.known.lock();
         let (status, otherwise) = match &*known {
             Known::Status(at, status) if at.elapsed() < STATUS_VALID => {
                 (Some(status), OptionState::unknown("the local store has not applied the option yet"))

@@ -37,12 +37,13 @@ use answer::Responder;
 use conduct::Conductor;
 use live::LiveLinks;
 use observer::Observer;
+use parking_lot::Mutex;
 use participant::Participant;
 use peer::{DrillPeer, PEER_TIMEOUT};
 use preflight::Preflight;
 use report_directory::ReportDirectory;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use storage_engine::identity::Identity;
 use storage_engine::worker;
 use tokio::sync::{Notify, watch};
@@ -222,7 +223,7 @@ impl DrillRunner {
         let (show, shown) = watch::channel(Report::begun(plan.clone(), &self.site_id, now));
         let abort = CancellationToken::new();
         {
-            let mut driven = self.driven();
+            let mut driven = self.driven.lock();
             if let Some(other) = driven.as_ref().map(|d| d.shown.borrow().clone()).filter(|r| !r.is_over()) {
                 let why = format!("drill {} is already running", other.plan.id);
                 return Ok(Report::refused(plan, &self.site_id, now, why));
@@ -257,7 +258,7 @@ impl DrillRunner {
 
     /// The token that aborts this drill, if this process is running it.
     pub fn abort_token(&self, id: &str) -> Option<CancellationToken> {
-        let driven = self.driven();
+        let driven = self.driven.lock();
         driven.as_ref().filter(|d| d.shown.borrow().plan.id == id).map(|d| d.abort.clone())
     }
 
@@ -267,7 +268,7 @@ impl DrillRunner {
     /// # Errors
     /// [`AdminError`]: there is no drill to end, or removing it failed.
     pub async fn abort(&self) -> Result<String, AdminError> {
-        if let Some(driven) = self.driven().as_ref().filter(|d| !d.shown.borrow().is_over()) {
+        if let Some(driven) = self.driven.lock().as_ref().filter(|d| !d.shown.borrow().is_over()) {
             driven.abort.cancel();
             return Ok(format!("aborting drill {}", driven.shown.borrow().plan.id));
         }
@@ -285,10 +286,6 @@ impl DrillRunner {
     }
 
     fn driven_report(&self) -> Option<Report> {
-        self.driven().as_ref().map(|d| d.shown.borrow().clone())
-    }
-
-    fn driven(&self) -> MutexGuard<'_, Option<DrivenDrill>> {
-        self.driven.lock().expect("the lock is not poisoned")
+        self.driven.lock().as_ref().map(|d| d.shown.borrow().clone())
     }
 }

@@ -11,9 +11,10 @@ use crate::report::LinkReport;
 use crate::rule::plan::LinkName;
 use crate::rule::{Brake, Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet};
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -334,7 +335,7 @@ impl Drills {
     }
 
     fn parts(&self) -> MutexGuard<'_, BTreeMap<String, Part>> {
-        self.parts.lock().expect("the lock is not poisoned")
+        self.parts.lock()
     }
 }
 

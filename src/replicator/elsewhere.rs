@@ -6,7 +6,7 @@ use super::link_status::LinkStatus;
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::run::{consumer_name, recreated};
-use super::signals::{News, Signal, Subscription, lock};
+use super::signals::{News, Signal, Subscription};
 use crate::drill::is_canary;
 use crate::journal::LinkId;
 use crate::link::{Checkpoint, RowState};
@@ -14,8 +14,9 @@ use crate::report::LinkReport;
 use crate::rule::plan::{LinkName, LinkView};
 use crate::store::source::Source;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// How many failed versions of a link are read. The reported number does not exceed it.
 const FAILED_MAX: usize = 1_000;
@@ -50,20 +51,20 @@ impl Elsewhere {
     pub async fn reports(&self) -> Vec<LinkReport> {
         let Elsewhere { shared, status, .. } = self;
         if !status.links.has_standby() {
-            lock(&self.idle).clear();
+            self.idle.lock().clear();
             return Vec::new();
         }
         let (activity, now) = (&status.links.activity, shared.clock.now_millis());
         let is_confirmed = activity.has_many_links() && activity.confirm(now).await;
         let Ok(checkpoints) = shared.journal.links(None).await else { return Vec::new() };
         let (checkpoints, views) = (Checkpoints::from_iter(checkpoints), status.links.views());
-        lock(&self.idle).retain(|name, _| is_confirmed && views.contains_key(name));
+        self.idle.lock().retain(|name, _| is_confirmed && views.contains_key(name));
         let standby = status.reports().into_iter().filter(|link| link.is_standby());
         let mut standby: BTreeMap<_, _> = standby.map(|link| ((link.rule.clone(), link.peer.clone()), link)).collect();
         let (mut all, mut due) = (Vec::new(), Vec::new());
         for (name, view) in &views {
             let Some(link) = standby.remove(&(view.rule.name.clone(), name.peer.clone())) else { continue };
-            match lock(&self.idle).get(name).filter(|idle| idle.holds(view, &checkpoints)) {
+            match self.idle.lock().get(name).filter(|idle| idle.holds(view, &checkpoints)) {
                 Some(idle) => all.push(idle.report_at(now, link)),
                 None => due.push((name, view, link)),
             }
@@ -95,7 +96,8 @@ impl Elsewhere {
         let report = measured(&self.shared, &*source, &self.refill, link.clone(), view, &id, &position).await?;
         let has_rows = report.parked_versions + report.retry_versions > 0;
         if report.backlog_versions == Some(0) && !has_rows && !view.rule.is_import() {
-            lock(&self.idle)
+            self.idle
+                .lock()
                 .insert(name.clone(), Idle { id, checkpoint, report: report.clone(), signal, _subscription });
         }
         Some(report)

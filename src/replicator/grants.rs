@@ -5,8 +5,9 @@ use crate::rule::watch_directory::Snapshot;
 use crate::rule::{Grant, PeerDoc, RuleSet};
 use crate::store::audit_bucket::AuditBucket;
 use crate::store::{Error, Provisioning, Store};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use storage_engine::object::migration::{MigrationPhase, MigrationRequest};
 use tokio::sync::watch;
 
@@ -38,7 +39,7 @@ pub(crate) struct Grants {
 impl Grants {
     /// Calls `read` with the current resources and their index.
     pub fn read<T>(&self, rules: &watch::Receiver<Snapshot>, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
-        let mut published = self.published.lock().expect("the lock is not poisoned");
+        let mut published = self.published.lock();
         published.take_if(|(receiver, _)| !receiver.same_channel(rules));
         let is_first = published.is_none();
         let (receiver, index) = published.get_or_insert_with(|| (rules.clone(), Index::default()));
@@ -51,7 +52,7 @@ impl Grants {
     }
 
     fn record_edits(&self, set: &RuleSet, old: &Index, new: &Index) {
-        let mut edits = self.edits.lock().expect("the lock is not poisoned");
+        let mut edits = self.edits.lock();
         edits.retain(|edit| set.peers.contains_key(&edit.peer));
         for peer in set.peers.keys().filter(|peer| old.fingerprint(peer) != new.fingerprint(peer)) {
             let entries = [old.entries_not_in(new, peer), new.entries_not_in(old, peer)].concat();
@@ -69,7 +70,7 @@ impl Grants {
 
     /// Returns the buckets that have gained or lost a grant since a Peer's grants had this fingerprint, if they are known.
     pub fn edited_since(&self, peer: &str, fingerprint: u64) -> Option<Vec<String>> {
-        let edits = self.edits.lock().expect("the lock is not poisoned");
+        let edits = self.edits.lock();
         let first = edits.iter().rposition(|edit| edit.peer == peer && edit.before == fingerprint)?;
         let lists = edits.range(first..).filter(|edit| edit.peer == peer).map(|edit| edit.buckets.clone());
         lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat())
@@ -77,7 +78,7 @@ impl Grants {
 
     /// Returns the index of the applied rule set.
     pub fn index_of(&self, set: &Arc<RuleSet>) -> Arc<Index> {
-        let mut applied = self.applied.lock().expect("the lock is not poisoned");
+        let mut applied = self.applied.lock();
         if applied.0.as_ptr() != Arc::as_ptr(set) {
             *applied = (Arc::downgrade(set), Arc::new(Index::of(set)));
         }

@@ -4,7 +4,8 @@ use crate::journal::Journal;
 use crate::report::cause::{Failure, JournalCause};
 use crate::report::{JournalReport, StoreReport};
 use crate::store::{ConsumerUsage, Error, Store, StoreHealth};
-use std::sync::{Arc, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::worker::Worker;
 use tokio::time::{Instant, sleep, timeout};
@@ -46,7 +47,7 @@ impl<T: Clone> LastSeen<T> {
         *self.lock() = seen;
     }
     fn lock(&self) -> MutexGuard<'_, Option<T>> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 }
 

@@ -28,8 +28,9 @@ use crate::rule::{FarDoc, ForeignDoc, RuleSet};
 use crate::shutdown;
 use crate::store::external::ExternalStore;
 use crate::store::source::{self, Source};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -182,7 +183,7 @@ impl Links {
 
     /// Returns the rule set that was applied last.
     pub fn applied(&self) -> Arc<RuleSet> {
-        self.state().applied.clone()
+        self.state.lock().applied.clone()
     }
 
     /// Returns the links that the applied rule set defines, whether or not they have been started.
@@ -192,14 +193,14 @@ impl Links {
 
     /// Returns the started links of the applied rule set, ordered by name.
     pub fn active(&self) -> Vec<ActiveLink> {
-        let state = self.state();
+        let state = self.state.lock();
         let active = |(name, view)| Some(ActiveLink { watch: state.links.get(&name)?.watch.clone(), name, view });
         plan::links(&state.applied, &self.site).into_iter().filter_map(active).collect()
     }
 
     /// Returns the channels of a link, or `None` if it has not been started.
     pub fn watch(&self, name: &LinkName) -> Option<LinkWatch> {
-        self.state().links.get(name).map(|link| link.watch.clone())
+        self.state.lock().links.get(name).map(|link| link.watch.clone())
     }
 
     /// Returns the side that a link reads.
@@ -216,7 +217,7 @@ impl Links {
 
     /// Returns the handle of an import link, or `None` if it has not been started.
     pub fn import(&self, name: &LinkName) -> Option<Import> {
-        let state = self.state();
+        let state = self.state.lock();
         let link = state.links.get(name)?;
         let view = link.gate.as_ref()?.borrow().clone();
         Import::new(view, link.watch.clone(), self.shared.clone())
@@ -238,7 +239,8 @@ impl Links {
     /// Returns a link's destination if it is reachable, and the last error in reaching it. Returns `None` if the link has
     /// not been started.
     pub fn destination(&self, name: &LinkName) -> Option<(Option<FarEnd>, Option<String>)> {
-        self.state()
+        self.state
+            .lock()
             .links
             .get(name)
             .map(|link| (link.watch.far_end.borrow().clone(), link.trouble.borrow().clone().map(String::from)))
@@ -246,7 +248,7 @@ impl Links {
 
     /// Whether any link of this rule is running or still shutting down in this process.
     pub fn runs_links_of(&self, rule_uid: &str) -> bool {
-        let (state, first) = (self.state(), LinkName { rule: rule_uid.into(), peer: String::new() });
+        let (state, first) = (self.state.lock(), LinkName { rule: rule_uid.into(), peer: String::new() });
         let mut ending = state.ending.range(&first..).take_while(|(name, _)| name.rule == rule_uid);
         ending.any(|(_, task)| !task.is_finished())
             || state.links.range(&first..).next().is_some_and(|(name, _)| name.rule == rule_uid)
@@ -254,17 +256,17 @@ impl Links {
 
     /// Returns the report of each started link, without the fields that `replicator/link_status.rs` adds.
     pub fn reports(&self) -> Vec<LinkReport> {
-        self.state().links.iter().map(|(name, link)| self.drills.with_cut(name, link.report())).collect()
+        self.state.lock().links.iter().map(|(name, link)| self.drills.with_cut(name, link.report())).collect()
     }
 
     /// Whether any link waits because another process may own it.
     pub fn has_standby(&self) -> bool {
-        self.state().links.values().any(|link| link.watch.report.borrow().is_standby())
+        self.state.lock().links.values().any(|link| link.watch.report.borrow().is_standby())
     }
 
     /// Returns the report of one link, or `None` if it has not been started.
     pub fn report(&self, name: &LinkName) -> Option<LinkReport> {
-        self.state().links.get(name).map(LinkHandle::report)
+        self.state.lock().links.get(name).map(LinkHandle::report)
     }
 
     /// Asks every link that this process runs to measure its backlog, and waits until each has a measurement from `since`
@@ -274,7 +276,7 @@ impl Links {
         let is_confirmed = self.activity.has_many_links() && self.activity.confirm(since).await;
         let is_due = |link: &&LinkHandle| !is_confirmed || link.report().measured_at < since;
         let watches: Vec<LinkWatch> =
-            self.state().links.values().filter(is_due).map(|link| link.watch.clone()).collect();
+            self.state.lock().links.values().filter(is_due).map(|link| link.watch.clone()).collect();
         for route in watches.iter().filter_map(|watch| watch.route.borrow().clone()) {
             route.measure.notify_one();
         }
@@ -287,12 +289,12 @@ impl Links {
 
     /// Adds the causes of the errors in the reports of the links and external S3 targets.
     pub fn add_causes(&self, causes: &mut Causes) {
-        self.state().links.iter().for_each(|(name, link)| link.add_causes(name, causes));
+        self.state.lock().links.iter().for_each(|(name, link)| link.add_causes(name, causes));
     }
 
     /// Returns the status of each external S3 target.
     pub fn external_targets(&self) -> Vec<PeerReport> {
-        let state = self.state();
+        let state = self.state.lock();
         state.applied.foreign.values().map(|doc| foreign_report(doc, &state.links)).collect()
     }
 
@@ -303,7 +305,7 @@ impl Links {
         name: &LinkName,
         question: impl FnOnce(oneshot::Sender<T>) -> LinkQuestion,
     ) -> Option<T> {
-        let commands = self.state().links.get(name).map(|l| l.commands.clone())?;
+        let commands = self.state.lock().links.get(name).map(|l| l.commands.clone())?;
         let (reply, answer) = oneshot::channel();
         let exchange = async {
             commands.send(Command::Ask(question(reply))).await.ok()?;
@@ -316,7 +318,7 @@ impl Links {
     /// than [`shutdown::DRAIN`] is aborted.
     pub async fn drain(&self) {
         let (links, ending) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             (std::mem::take(&mut state.links), std::mem::take(&mut state.ending))
         };
         // A link drains once its last command sender is dropped.
@@ -335,19 +337,19 @@ impl Links {
     /// match `set`. Calls must not overlap.
     pub async fn apply(&self, set: RuleSet, connections: &Connections) {
         let set = Arc::new(set);
-        let old = std::mem::replace(&mut self.state().applied, set.clone());
-        self.state().ending.retain(|_, task| !task.is_finished());
-        self.state().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
+        let old = std::mem::replace(&mut self.state.lock().applied, set.clone());
+        self.state.lock().ending.retain(|_, task| !task.is_finished());
+        self.state.lock().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
         self.limits.set(&set, &self.site);
         self.sources.apply(plan::imports(&set, &self.site).values());
         let (changes, views) = plan::changes(&old, &set, &self.site);
         for change in changes {
             match change {
                 Change::Stop(name) => {
-                    let gone = self.state().links.remove(&name);
+                    let gone = self.state.lock().links.remove(&name);
                     if let Some(link) = gone {
                         let _ = link.commands.send(Command::Remove).await;
-                        self.state().ending.insert(name, link.task);
+                        self.state.lock().ending.insert(name, link.task);
                     }
                 }
                 Change::Start(name) => {
@@ -356,7 +358,7 @@ impl Links {
                     }
                 }
                 Change::Alter(name) => {
-                    let commands = self.state().links.get(&name).map(|l| l.commands.clone());
+                    let commands = self.state.lock().links.get(&name).map(|l| l.commands.clone());
                     if let (Some(commands), Some(view)) = (commands, views.get(&name)) {
                         self.update_side_tasks(&name, view);
                         let _ = commands.send(Command::Alter(Box::new(view.clone()))).await;
@@ -368,7 +370,7 @@ impl Links {
 
     /// Passes a changed rule to the proof and the gate of its link.
     fn update_side_tasks(&self, name: &LinkName, view: &LinkView) {
-        let state = self.state();
+        let state = self.state.lock();
         let Some(link) = state.links.get(name) else { return };
         link.compared.send_replace(Arc::new(self.comparer.comparison(view, link.watch.clone(), true)));
         if let Some(gate) = &link.gate {
@@ -408,7 +410,7 @@ impl Links {
         let (show, report) = watch::channel(LinkReport::starting(owner::labels(&view)));
         let (tell_journal_failure, journal_failure) = watch::channel(None);
         let (tell_route, route) = watch::channel(None);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let former = state.ending.remove(&name);
         tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
@@ -459,10 +461,6 @@ impl Links {
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: tell_trouble, unfit };
         self.tasks.spawn_until(stop, gate_task.check_forever(self.kms_keys.subscribe()));
         Gateway { far_end, trouble, gate, conditions }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -26,10 +26,11 @@ use crate::store::{self, Administration, Provisioning};
 use bucket::BucketTask;
 use losses::Losses;
 use old_store::OldStore;
+use parking_lot::{Mutex, MutexGuard};
 use receipts::Receipts;
 use state::{BucketId, State};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::object::migration::{MigrationRequest, MigrationStatus};
 use storage_engine::worker::{self, Worker};
@@ -183,7 +184,7 @@ impl Migrations {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
+        self.state.lock()
     }
 }
 

@@ -3,9 +3,9 @@
 //! If a site has several replicators, each saves its observations in the journal, so that all can report them.
 use crate::journal::{self, Journal};
 use crate::report::{BlockedIncoming, LinkReport};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -69,13 +69,9 @@ impl State {
 pub(super) struct Observations(Mutex<State>);
 
 impl Observations {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records what is wrong with the bucket that a peer's link has asked for, or with `None` that nothing is.
     pub(super) fn note_incoming(&self, peer: &str, bucket: &str, problem: Option<&str>) {
-        let blocked = &mut self.state().blocked;
+        let blocked = &mut self.0.lock().blocked;
         let key = (peer.to_owned(), bucket.to_owned());
         let link =
             |problem: &str| BlockedIncoming { peer: peer.into(), bucket: bucket.into(), message: problem.into() };
@@ -87,7 +83,7 @@ impl Observations {
 
     /// Returns the incoming links that a local bucket blocks, whichever replicator they are connected to.
     pub(super) fn blocked_incoming(&self, now: u64) -> Vec<BlockedIncoming> {
-        let state = self.state();
+        let state = self.0.lock();
         let mut all = state.blocked_here();
         all.extend(state.valid_others(now).flat_map(|(_, saved)| saved.blocked.iter().cloned()));
         all.into_iter().collect()
@@ -96,7 +92,7 @@ impl Observations {
     /// Whether a link runs at the process that owns it, or `None` if no other process has recently said so or denied it.
     pub(super) fn runs_at_owner(&self, link: &LinkReport, now: u64) -> Option<bool> {
         let owner = link.owner.as_ref()?;
-        let state = self.state();
+        let state = self.0.lock();
         let (_, saved) = state.valid_others(now).find(|(holder, _)| *holder == owner)?;
         Some(saved.running.contains(&(link.rule.clone(), link.peer.clone())))
     }
@@ -108,7 +104,7 @@ impl Observations {
             Some((holder.to_owned(), serde_json::from_str(json).ok()?))
         });
         let others = others.collect();
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.others = others;
         let silence_max = state.silence_max();
         state.blocked.retain(|_, (_, at)| at.elapsed() < silence_max);
@@ -125,7 +121,7 @@ impl Observations {
         let running = links.iter().filter(|link| link.is_pushed_here() && link.is_running());
         let running = running.map(|link| (link.rule.clone(), link.peer.clone())).collect();
         let (saved, ended) = {
-            let state = self.state();
+            let state = self.0.lock();
             let saved = Saved { at: state.own.at, running, blocked: state.blocked_here() };
             if saved == state.own && now.abs_diff(saved.at) < REFRESH_MILLIS {
                 return Ok(());
@@ -135,7 +131,7 @@ impl Observations {
         };
         let json = serde_json::json!(saved).to_string();
         journal.set_verb_state(&format!("{ROOT}{own_name}"), Some(&json)).await?;
-        self.state().own = saved;
+        self.0.lock().own = saved;
         for subject in ended {
             journal.set_verb_state(&subject, None).await?;
         }

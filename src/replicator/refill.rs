@@ -17,10 +17,11 @@ use crate::peer::frame::store::{StoreMark, StoreNews};
 use crate::report::{RefillReport, StoreReport};
 use crate::store::{self, Cursor, Store};
 use marks::{OwnStore, StoreEnds, is_newer, judge};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::worker;
@@ -114,14 +115,14 @@ impl Refill {
     /// Records the position at which the local change feed ended before the store accepted writes. Data loss is detected from
     /// this position, because new writes would move the end forward and hide the loss.
     pub(super) fn store_ended_at(&self, end: Cursor) {
-        self.memory().first_end = Some((self.clock.now_millis(), end));
+        self.memory.lock().first_end = Some((self.clock.now_millis(), end));
     }
 
     /// Checks the local store for data loss at startup. Data was lost if its change feed ends before the last position
     /// recorded in the journal. The check is skipped if the feed's end at startup is unknown.
     pub(super) async fn judge_start(&self) {
         let _judging = self.judging.lock().await;
-        let first_end = self.memory().first_end.clone();
+        let first_end = self.memory.lock().first_end.clone();
         if let Some((_, end)) = first_end {
             self.judge_at(end, None).await;
         }
@@ -151,7 +152,7 @@ impl Refill {
 
     /// Whether the local store has been compared with what the peer with this site ID remembers of it.
     pub(super) fn has_heard(&self, site: &str) -> bool {
-        self.memory().heard.contains(site)
+        self.memory.lock().heard.contains(site)
     }
 
     /// Whether the local store has lost no data, as far as the peer with this site ID can tell.
@@ -162,7 +163,7 @@ impl Refill {
     /// Merges the data loss state saved in the journal, which another replicator of the site may have updated. Values only
     /// increase, so an older state has no effect.
     pub(super) fn learn(&self, states: &[(String, String)]) {
-        let mut memory = self.memory();
+        let mut memory = self.memory.lock();
         for (subject, state) in states {
             let Some(subject) = subject.strip_prefix(ROOT) else { continue };
             let (kind, name) = subject.split_once('/').unwrap_or((subject, ""));
@@ -199,7 +200,7 @@ impl Refill {
     /// that a store has lost data.
     pub(super) async fn news_for(&self, site: &str, bucket: &str) -> StoreNews {
         self.judge_store(bucket, None).await;
-        let memory = self.memory();
+        let memory = self.memory.lock();
         StoreNews {
             own: memory.own.as_ref().map(|own| own.mark.clone()),
             remembered: memory.peers.get(site).cloned(),
@@ -214,20 +215,21 @@ impl Refill {
         // Only while no process ran could a store be replaced, so what one peer remembers counts once. A loss in the
         // future is none: it would hide all later ones.
         let is_possible = |told: &&StoreMark| told.loss <= self.clock.now_millis();
-        if let Some(told) = news.remembered.as_ref().filter(is_possible).filter(|_| !self.memory().heard.contains(site))
+        if let Some(told) =
+            news.remembered.as_ref().filter(is_possible).filter(|_| !self.memory.lock().heard.contains(site))
             && self.judge_store(bucket, Some(told)).await
         {
-            self.memory().heard.insert(site.into());
+            self.memory.lock().heard.insert(site.into());
         }
         let Some(told) = &news.own else { return };
-        if self.memory().peers.get(site).is_some_and(|known| !is_newer(known, told)) {
+        if self.memory.lock().peers.get(site).is_some_and(|known| !is_newer(known, told)) {
             return;
         }
         if self
             .keep(&format!("peer/{site}"), &MarkRow::text(&OwnStore { mark: told.clone(), ..OwnStore::default() }))
             .await
         {
-            self.memory().peers.insert(site.into(), told.clone());
+            self.memory.lock().peers.insert(site.into(), told.clone());
         }
     }
 
@@ -235,23 +237,24 @@ impl Refill {
     /// in Unix milliseconds. It is `None` for older releases, which do not run the comparison.
     pub(super) fn hear_link(&self, site: &str, link: &str, compared_after: Option<u64>) {
         let loss = compared_after.unwrap_or_default();
-        self.memory().incoming.insert(format!("{site}/{link}"), (loss, Instant::now()));
+        self.memory.lock().incoming.insert(format!("{site}/{link}"), (loss, Instant::now()));
     }
 
     /// Returns the times of the latest data losses, at this site and at the peer, after which `link` has compared all keys.
     pub(super) fn compared(&self, link: &str) -> Losses {
-        self.memory().compared.get(link).copied().unwrap_or_default()
+        self.memory.lock().compared.get(link).copied().unwrap_or_default()
     }
 
     /// Returns the times of the latest known data losses at this site and at the peer with the site ID `site`.
     pub(super) fn losses(&self, site: &str) -> Losses {
-        let there = self.memory().peers.get(site).map_or(0, |mark| mark.loss);
+        let there = self.memory.lock().peers.get(site).map_or(0, |mark| mark.loss);
         Losses { here: self.last_loss.load(Ordering::Relaxed), there }
     }
 
     /// Returns a value that changes whenever a loss at any site becomes known.
     pub(super) fn all_losses(&self) -> u64 {
-        self.memory()
+        self.memory
+            .lock()
             .peers
             .values()
             .map(|mark| mark.loss)
@@ -262,7 +265,7 @@ impl Refill {
     async fn set_compared(&self, link: &str, losses: Losses) {
         let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
         if self.keep(&format!("compared/{link}"), &state).await {
-            self.memory().compared.insert(link.into(), losses);
+            self.memory.lock().compared.insert(link.into(), losses);
         }
     }
 
@@ -275,13 +278,13 @@ impl Refill {
     /// Returns the time of the data loss from which the local store is still resyncing, or `None` if no resync is in
     /// progress.
     pub(super) fn open_loss(&self) -> Option<u64> {
-        self.memory().own.as_ref().filter(|own| own.is_refilled).map(|own| own.mark.loss)
+        self.memory.lock().own.as_ref().filter(|own| own.is_refilled).map(|own| own.mark.loss)
     }
 
     /// Returns the progress of the local store's resync, or `None` if no resync is in progress.
     pub(super) fn report(&self) -> Option<RefillReport> {
         let since = self.open_loss()?;
-        let memory = self.memory();
+        let memory = self.memory.lock();
         Some(RefillReport { since, versions: memory.versions, waits_for: memory.waits_for.clone() })
     }
 
@@ -330,7 +333,7 @@ impl Refill {
         }
         let now_millis = self.clock.now_millis();
         let (known, ends) = {
-            let mut memory = self.memory();
+            let mut memory = self.memory.lock();
             let first = || (now_millis.saturating_sub(SKEW_MS), now.clone());
             let (first_at, first) = memory.first_end.get_or_insert_with(first).clone();
             (memory.own.clone(), StoreEnds { first_at, first, now })
@@ -354,7 +357,7 @@ impl Refill {
                 "The local store has lost data: it was replaced or restored from an older copy. Resyncing from peers."
             );
         }
-        let mut memory = self.memory();
+        let mut memory = self.memory.lock();
         (memory.own, memory.judged_at) = (Some(own), Some(Instant::now()));
         self.show_loss(&memory);
         true
@@ -362,7 +365,7 @@ impl Refill {
 
     /// Whether the last judgement is recent, and covers what a peer has told.
     fn is_judged(&self, told: Option<&StoreMark>) -> bool {
-        let memory = self.memory();
+        let memory = self.memory.lock();
         let (Some(own), Some((first_at, first))) = (&memory.own, &memory.first_end) else { return false };
         let ends = StoreEnds { first_at: *first_at, first: first.clone(), now: own.mark.end.clone() };
         let is_covered =
@@ -384,38 +387,38 @@ impl Refill {
 
     /// What peers have yet to do: their links that have not compared everything after this loss.
     pub(super) fn incoming_behind(&self, loss: u64) -> Vec<String> {
-        let incoming = &self.memory().incoming;
+        let incoming = &self.memory.lock().incoming;
         let silence_max = LINK_SILENT + check_round(incoming.len());
         let behind = incoming.iter().filter(|(_, (after, at))| *after < loss && at.elapsed() < silence_max);
         behind.map(|(link, _)| link.clone()).collect()
     }
 
     pub(super) fn has_fetched(&self, link: &str, loss: u64) -> bool {
-        self.memory().fetched.get(link).is_some_and(|after| *after >= loss)
+        self.memory.lock().fetched.get(link).is_some_and(|after| *after >= loss)
     }
 
     pub(super) async fn set_fetched(&self, link: &str, loss: u64) {
         if self.keep(&format!("fetched/{link}"), &loss.to_string()).await {
-            self.memory().fetched.insert(link.into(), loss);
+            self.memory.lock().fetched.insert(link.into(), loss);
         }
     }
 
     pub(super) fn count_fetched(&self) {
-        self.memory().versions += 1;
+        self.memory.lock().versions += 1;
     }
 
     pub(super) fn set_waiting(&self, waits_for: Vec<String>) {
-        self.memory().waits_for = waits_for;
+        self.memory.lock().waits_for = waits_for;
     }
 
     /// The own store has back what its peers hold, unless there was another loss meanwhile.
     pub(super) async fn end(&self, loss: u64) {
         let _judging = self.judging.lock().await;
-        let own = self.memory().own.clone().filter(|own| own.mark.loss == loss && own.is_refilled);
+        let own = self.memory.lock().own.clone().filter(|own| own.mark.loss == loss && own.is_refilled);
         let Some(own) = own else { return };
         let own = OwnStore { is_refilled: false, ..own };
         if self.keep("own", &MarkRow::text(&own)).await {
-            let mut memory = self.memory();
+            let mut memory = self.memory.lock();
             memory.own = Some(own);
             tracing::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
             (memory.versions, memory.waits_for) = Default::default();
@@ -435,10 +438,6 @@ impl Refill {
     fn show_loss(&self, memory: &Memory) {
         let loss = memory.own.as_ref().map_or(0, |own| own.mark.loss);
         self.last_loss.store(loss, Ordering::Relaxed);
-    }
-
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().expect("the lock is not poisoned")
     }
 }
 

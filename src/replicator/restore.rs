@@ -13,8 +13,9 @@ use crate::store::source::Source as _;
 use crate::store::{Error, LostEntry, Store};
 use attempts::Attempts;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use sources::Source;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::version::{Version, VersionId};
 use storage_engine::worker::{self, Worker};
@@ -67,7 +68,7 @@ impl Restorer {
             return Err("an external store does not report lost data; use its own tools".into());
         }
         let page = self.store.lost_versions(after).await.map_err(|e| e.to_string())?.ok_or(OLDER_STORE)?;
-        let attempts = self.attempts();
+        let attempts = self.attempts.lock();
         let report = |lost: LostEntry| LostVersionReport {
             reason: attempts.failure(&lost).map(String::from),
             bucket: lost.bucket,
@@ -93,7 +94,7 @@ impl Restorer {
             stream::iter(page.versions).for_each_concurrent(VERSIONS_AT_ONCE, |lost| self.attempt(lost)).await;
             after = page.next;
             if after.is_none() {
-                self.attempts().forget_unlisted();
+                self.attempts.lock().forget_unlisted();
                 return Ok(());
             }
         }
@@ -102,13 +103,13 @@ impl Restorer {
     /// Tries to restore one version if that is due, and fails the pass while the version's last attempt has failed.
     async fn attempt(&self, lost: LostEntry) {
         let started = Instant::now();
-        let is_due = self.attempts().is_due(&lost, started);
+        let is_due = self.attempts.lock().is_due(&lost, started);
         let failure = if is_due {
             let failure = self.restore(&lost).await.err();
-            self.attempts().record(&lost, started..Instant::now(), failure.clone());
+            self.attempts.lock().record(&lost, started..Instant::now(), failure.clone());
             failure
         } else {
-            self.attempts().failure(&lost).map(String::from)
+            self.attempts.lock().failure(&lost).map(String::from)
         };
         if let Some(why) = failure {
             let LostEntry { bucket, key, version_id, .. } = &lost;
@@ -172,9 +173,5 @@ impl Restorer {
             Err(Error::Body(e)) => Err(format!("the transfer failed: {e}")),
             Err(e) => Err(format!("cannot store the data: {e}")),
         }
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, Attempts> {
-        self.attempts.lock().expect("the lock is not poisoned")
     }
 }

@@ -1,6 +1,7 @@
 //! Wakes the tasks that wait for news about a bucket, and limits how many of them act at once.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// What may have changed in a bucket.
@@ -36,7 +37,7 @@ pub(crate) struct Signal {
 
 impl Signal {
     pub fn raise(&self, news: News) {
-        let mut unread = lock(&self.news);
+        let mut unread = self.news.lock();
         if unread.and(news) != *unread {
             *unread = unread.and(news);
             self.raised.notify_waiters();
@@ -44,12 +45,12 @@ impl Signal {
     }
 
     pub fn unread(&self) -> News {
-        *lock(&self.news)
+        *self.news.lock()
     }
 
     /// Marks the news as read. Call it before looking at the bucket, so that a later change raises the signal again.
     pub fn take(&self) -> News {
-        std::mem::take(&mut *lock(&self.news))
+        std::mem::take(&mut *self.news.lock())
     }
 
     /// Waits for unread news that is wanted. Cancel-safe.
@@ -81,13 +82,13 @@ pub(crate) struct Subscription<T> {
 
 impl<T> Drop for Subscription<T> {
     fn drop(&mut self) {
-        lock(&self.all.0).remove(&self.key);
+        self.all.0.lock().remove(&self.key);
     }
 }
 
 impl<T> Subscribers<T> {
     pub fn add(self: &Arc<Self>, bucket: &str, subscriber: &Arc<T>) -> Subscription<T> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let number = all.range(range_of(bucket)).next_back().map_or(0, |((_, last), _)| last + 1);
         let key = (bucket.to_owned(), number);
         all.insert(key.clone(), subscriber.clone());
@@ -95,16 +96,16 @@ impl<T> Subscribers<T> {
     }
 
     pub fn count(&self) -> usize {
-        lock(&self.0).len()
+        self.0.lock().len()
     }
 
     /// Visits the subscribers of a bucket, and returns whether it has any.
     pub fn visit(&self, bucket: &str, visit: impl Fn(&T)) -> bool {
-        lock(&self.0).range(range_of(bucket)).inspect(|(_, subscriber)| visit(subscriber)).count() > 0
+        self.0.lock().range(range_of(bucket)).inspect(|(_, subscriber)| visit(subscriber)).count() > 0
     }
 
     pub fn visit_all(&self, visit: impl Fn(&T)) {
-        lock(&self.0).values().for_each(|subscriber| visit(subscriber));
+        self.0.lock().values().for_each(|subscriber| visit(subscriber));
     }
 }
 
@@ -139,8 +140,4 @@ impl Lanes {
         };
         turn.expect("the semaphores are never closed")
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -139,7 +139,7 @@ fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
 mod tests {
     use super::*;
     use crate::store::{AccountAnswer, Error};
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     /// Records the changes that it is asked for.
     #[derive(Default)]
@@ -149,7 +149,7 @@ mod tests {
     impl Administration for Asked {
         async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
             if matches!(request, AccountRequest::Replace { .. }) {
-                self.0.lock().unwrap().push(request);
+                self.0.lock().push(request);
             }
             Ok(AccountAnswer::default())
         }
@@ -161,7 +161,7 @@ mod tests {
         for (former_id, requests) in [(None, 0), (Some("of another store".into()), 1)] {
             let store = Asked::default();
             apply(&wanted, false, &store, &mut Some((wanted.clone(), former_id))).await.unwrap();
-            assert_eq!(store.0.lock().unwrap().len(), requests);
+            assert_eq!(store.0.lock().len(), requests);
         }
     }
 
@@ -189,7 +189,7 @@ mod tests {
         let (store, stop) = (Arc::new(Asked::default()), CancellationToken::new());
         let bringing = tokio::spawn(bring(rules, refs, store.clone(), stop.clone()));
         let asked = async |n: usize| loop {
-            if let Some(request) = store.0.lock().unwrap().get(n) {
+            if let Some(request) = store.0.lock().get(n) {
                 return request.clone();
             }
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -3,10 +3,11 @@
 use crate::journal::{self, Journal};
 use crate::report::answer::Suspended;
 use crate::rule::{Destination, Rule, RuleSet};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The target of `isthmus suspend`: a rule, a peer or a single link.
@@ -159,7 +160,7 @@ impl SuspensionStore {
 
     /// Returns the suspensions as last read from or written to the journal.
     pub fn current(&self) -> Suspensions {
-        self.current.lock().expect("the lock is not poisoned").clone()
+        self.current.lock().clone()
     }
 
     /// Suspends a rule, peer or link as of `now`, in Unix milliseconds.
@@ -193,7 +194,7 @@ impl SuspensionStore {
     }
 
     fn publish(&self, suspensions: &Suspensions) {
-        *self.current.lock().expect("the lock is not poisoned") = suspensions.clone();
+        *self.current.lock() = suspensions.clone();
     }
 }
 

@@ -5,8 +5,9 @@ use super::compare::verify::{self, Comparison};
 use super::links::{ActiveLink, Links};
 use super::tasks::Tasks;
 use crate::report::VerifyReport;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// What a comparison does besides comparing records.
@@ -42,7 +43,7 @@ impl Verifications {
     /// If a comparison of the rule is already running, its report is returned. Returns `None` if the rule is not active.
     pub fn start(&self, rule: &str, peer: Option<&str>, scope: Scope) -> Option<VerifyReport> {
         let Scope { repair, existing, content } = scope;
-        let mut reports = self.reports();
+        let mut reports = self.reports.lock();
         if let Some(running) = reports.get(rule).map(|(report, _)| report.borrow().clone()).filter(|v| v.is_running()) {
             return Some(running);
         }
@@ -66,20 +67,16 @@ impl Verifications {
 
     /// Returns the report of a rule's last comparison, or the progress of a running one.
     pub fn report(&self, rule: &str) -> Option<VerifyReport> {
-        self.reports().get(rule).map(|(report, _)| report.borrow().clone())
+        self.reports.lock().get(rule).map(|(report, _)| report.borrow().clone())
     }
 
     /// Whether a comparison of the rule is running that reads no object data.
     pub fn runs_without_content(&self, rule: &str) -> bool {
-        self.reports().get(rule).is_some_and(|(report, scope)| report.borrow().is_running() && !scope.content)
+        self.reports.lock().get(rule).is_some_and(|(report, scope)| report.borrow().is_running() && !scope.content)
     }
 
     /// Drops the report of a rule that no longer exists.
     pub fn forget(&self, rule: &str) {
-        self.reports().remove(rule);
-    }
-
-    fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock().expect("the lock is not poisoned")
+        self.reports.lock().remove(rule);
     }
 }

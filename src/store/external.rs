@@ -58,12 +58,13 @@ use events::{EventSettings, Events, Hint, HintKind, Hints};
 use futures::FutureExt;
 use key::KeyGuard;
 use notes::{COMPLETE, CONSUMER, Consumer, FAILED_KEYS, Scan};
+use parking_lot::Mutex;
 use prefixes::Prefixes;
 use problem::journal_failed;
 use remote::{Remote, Server};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::version::{Origin, Version, VersionId};
@@ -122,10 +123,6 @@ pub struct ExternalStore {
     writer: write::Writer,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
-}
-
 fn all_readable(mut failed: FailedKeys) -> Result<(), Error> {
     let error = |(key, problem): (String, Problem)| Error::Unavailable(format!("{problem} (key {key:?})"));
     failed.pop_first().map(error).map_or(Ok(()), Err)
@@ -175,16 +172,16 @@ impl ExternalStore {
     /// Replaces the settings. Operations that are running finish with the earlier ones.
     pub fn configure(&self, settings: Settings) {
         self.events.configure(settings.rest.clone(), settings.events.clone());
-        *locked(&self.settings) = settings;
-        locked(&self.bucket_settings).clear();
+        *self.settings.lock() = settings;
+        self.bucket_settings.lock().clear();
     }
 
     pub fn settings(&self) -> Settings {
-        locked(&self.settings).clone()
+        self.settings.lock().clone()
     }
 
     pub fn rest(&self) -> Rest {
-        locked(&self.settings).rest.clone()
+        self.settings.lock().rest.clone()
     }
 
     pub fn events(&self) -> Arc<Events> {
@@ -214,7 +211,7 @@ impl ExternalStore {
                 let watched = watched.entry(name.clone()).or_insert_with(|| Arc::new(Watched::new(self, name)));
                 let prefixes = Prefixes::of(prefixes);
                 // The events of keys that were not selected have been dropped.
-                if !std::mem::replace(&mut *locked(&watched.prefixes), prefixes.clone()).includes(&prefixes) {
+                if !std::mem::replace(&mut *watched.prefixes.lock(), prefixes.clone()).includes(&prefixes) {
                     watched.rescan();
                 }
             }
@@ -222,7 +219,7 @@ impl ExternalStore {
     }
 
     fn prefixes(&self, bucket: &str) -> Prefixes {
-        self.watched.borrow().get(bucket).map(|watched| locked(&watched.prefixes).clone()).unwrap_or_default()
+        self.watched.borrow().get(bucket).map(|watched| watched.prefixes.lock().clone()).unwrap_or_default()
     }
 
     /// Returns the time between health checks of a bucket, which grows from `usual` while working events show it to be idle.
@@ -258,7 +255,7 @@ impl ExternalStore {
 
     /// Returns why the store does not answer or rejects the credentials, if it does.
     pub fn unreachable(&self) -> Option<String> {
-        locked(&self.server.failure).clone()
+        self.server.failure.lock().clone()
     }
 
     /// Scans a whole bucket now. On success, the catalog has every change that was made before the call.
@@ -336,7 +333,7 @@ impl ExternalStore {
     pub async fn forget(&self, bucket: &str) -> Result<(), Error> {
         retain(&*self.db, |store, name| store != self.name || name != bucket).await?;
         self.forget_settings(bucket);
-        let open = locked(&self.catalogs).remove(bucket);
+        let open = self.catalogs.lock().remove(bucket);
         if let Some(catalog) = open {
             // This fails, and so wakes the feed's readers.
             let _ = catalog.counters().await;
@@ -346,7 +343,7 @@ impl ExternalStore {
 
     /// Makes the next call of [`ExternalStore::bucket`] ask the store.
     pub fn forget_settings(&self, bucket: &str) {
-        locked(&self.bucket_settings).remove(bucket);
+        self.bucket_settings.lock().remove(bucket);
     }
 
     /// Locks a key in all replicators, and reads its rows.
@@ -390,7 +387,7 @@ impl ExternalStore {
         // Waiting is limited, because the callers would otherwise fail one after the other while the store is down.
         let _turn = tokio::time::timeout(SETTINGS_TTL, self.settings_reads.of(name).lock_owned()).await;
         let ttl = self.probe_interval(name, SETTINGS_TTL);
-        if let Some((info, _)) = locked(&self.bucket_settings).get(name).filter(|(_, at)| at.elapsed() < ttl) {
+        if let Some((info, _)) = self.bucket_settings.lock().get(name).filter(|(_, at)| at.elapsed() < ttl) {
             return Ok(info.clone());
         }
         let remote = self.remote(name);
@@ -402,7 +399,7 @@ impl ExternalStore {
             object_lock: object_lock?,
             ..BucketInfo::default()
         };
-        locked(&self.bucket_settings).insert(name.into(), (info.clone(), Instant::now()));
+        self.bucket_settings.lock().insert(name.into(), (info.clone(), Instant::now()));
         Ok(info)
     }
 
@@ -535,7 +532,7 @@ impl ExternalStore {
 
     /// Returns a bucket's catalog if this process has it open.
     fn open_catalog(&self, bucket: &str) -> Option<Arc<Catalog>> {
-        locked(&self.catalogs).get(bucket).filter(|catalog| !catalog.is_removed()).cloned()
+        self.catalogs.lock().get(bucket).filter(|catalog| !catalog.is_removed()).cloned()
     }
 
     /// Returns a bucket's catalog, and opens or creates it if necessary.
@@ -544,7 +541,7 @@ impl ExternalStore {
             return Ok(catalog);
         }
         let opened = Catalog::open(self.db.clone(), &self.name, bucket, self.clock.now_millis()).await?;
-        let mut catalogs = locked(&self.catalogs);
+        let mut catalogs = self.catalogs.lock();
         catalogs.retain(|_, catalog| !catalog.is_removed());
         Ok(catalogs.entry(bucket.into()).or_insert_with(|| Arc::new(opened)).clone())
     }

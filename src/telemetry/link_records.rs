@@ -7,10 +7,11 @@ use crate::report::LinkReport;
 use crate::report::labels::{LIMITS, LinkLabels, OTHERS};
 use crate::report::lateness::IN_TIME_MS;
 use crate::report::link::MEASUREMENT_VALID_MS;
+use parking_lot::Mutex;
 use prometheus_client::metrics::exemplar::HistogramWithExemplars;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use storage_engine::clock::Clock;
 
 pub(super) const OUTCOMES: [Outcome; 3] = [Outcome::Applied, Outcome::AlreadyPresent, Outcome::Superseded];
@@ -130,7 +131,7 @@ impl LinkRecords {
 
     /// Changes the gauges of a link.
     pub fn set(&self, link: &LinkLabels, change: impl FnOnce(&mut Gauges)) {
-        change(&mut record(&mut self.state().links, link).gauges);
+        change(&mut record(&mut self.state.lock().links, link).gauges);
     }
 
     /// Records a measurement. If the backlog is unknown, the last one stays and is no longer confirmed.
@@ -143,7 +144,7 @@ impl LinkRecords {
             braked: report.braked_versions,
             clock_ahead: report.clock_ahead_versions,
         });
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let record = record(&mut state.links, link);
         record.gauges.backlog = backlog.or(record.backlog());
         record.is_measured = backlog.is_some();
@@ -155,7 +156,7 @@ impl LinkRecords {
 
     /// Changes the counters of a link. Only the first call for a link allocates.
     pub fn count(&self, link: &LinkLabels, change: impl FnOnce(&mut Counters, &mut Transfers)) {
-        let State { links, peers, .. } = &mut *self.state();
+        let State { links, peers, .. } = &mut *self.state.lock();
         let (record, peer) = (record(links, link), entry(peers, &link.peer));
         record.is_active = true;
         let (counters, bucket) = if !self.is_compact || record.name.is_some_and(|name| name.is_counting) {
@@ -200,7 +201,7 @@ impl LinkRecords {
 
     /// Counts a conflict of one of the [`CONFLICT_KINDS`].
     pub fn conflict(&self, bucket: &str, kind: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let counts = entry(&mut state.conflicts, if self.is_compact { OTHERS } else { bucket });
         for (count, own_kind) in counts.iter_mut().zip(CONFLICT_KINDS) {
             *count += u64::from(own_kind == kind);
@@ -209,7 +210,7 @@ impl LinkRecords {
 
     /// Removes a link, and the counters of its bucket.
     pub fn forget(&self, link: &LinkLabels) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.links.remove(link);
         state.conflicts.remove(&link.bucket);
         entry(&mut state.peers, &link.peer).transfers.remove(&link.bucket);
@@ -217,7 +218,7 @@ impl LinkRecords {
 
     /// Returns the number of links that this process has started.
     pub fn started(&self) -> usize {
-        self.state().links.len()
+        self.state.lock().links.len()
     }
 
     /// Returns the lag of each link. It is unknown if this process has no recent measurement.
@@ -231,14 +232,14 @@ impl LinkRecords {
             },
             _ => LagSample::default(),
         };
-        self.state().links.iter().map(|(labels, record)| (labels.clone(), sample(record))).collect()
+        self.state.lock().links.iter().map(|(labels, record)| (labels.clone(), sample(record))).collect()
     }
 
     /// Copies what a scrape shows, so that links need not wait while it is encoded. `reported` has the links of the status report.
     pub fn scrape(&self, mut reported: HashMap<LinkLabels, Member>) -> Scrape {
         let now = self.clock.now_millis();
         let (mut named, mut others) = (Vec::new(), Vec::new());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut names = Names::taken(state.links.values().filter_map(|record| record.name));
         for (labels, record) in &mut state.links {
             let gauges = Gauges { backlog: record.backlog(), ..record.gauges };
@@ -265,7 +266,7 @@ impl LinkRecords {
 
     /// Adds the counters of the rows' buckets and peers. They start at 0, so that rates exist from the start.
     fn with_shared_counters(&self, mut rows: Vec<Row>) -> Scrape {
-        let mut conflicts = self.state().conflicts.clone();
+        let mut conflicts = self.state.lock().conflicts.clone();
         if self.is_compact {
             entry(&mut conflicts, OTHERS);
         }
@@ -273,7 +274,7 @@ impl LinkRecords {
         for row in &mut rows {
             let LinkLabels { rule, bucket, peer } = &*row.labels;
             if rule == OTHERS {
-                row.counters = Some(entry(&mut self.state().peers, peer).others);
+                row.counters = Some(entry(&mut self.state.lock().peers, peer).others);
             }
             if row.counters.is_some() {
                 pairs.insert(TransferLabels { bucket: bucket.clone(), peer: peer.clone() });
@@ -281,14 +282,10 @@ impl LinkRecords {
             }
         }
         let read = |labels: TransferLabels| {
-            let transfers = entry(&mut self.state().peers, &labels.peer).transfers.get(&labels.bucket).cloned();
+            let transfers = entry(&mut self.state.lock().peers, &labels.peer).transfers.get(&labels.bucket).cloned();
             (labels, *transfers.unwrap_or_default())
         };
         Scrape { is_compact: self.is_compact, rows, transfers: pairs.into_iter().map(read).collect(), conflicts }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
     }
 }
 

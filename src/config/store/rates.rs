@@ -4,13 +4,14 @@ use crate::config::{Problems, listed, read};
 use crate::document;
 use crate::rule::accept::parse_bytes;
 use crate::rule::resource::shared::Bytes;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use storage_engine::config::{RateLimit, RateLimits, ReadRateLimits};
 use storage_engine::object::bucket;
 
@@ -76,7 +77,7 @@ pub(crate) fn rate_limits_in(path: &Path) -> ReadRateLimits {
     let known = Mutex::new(None::<(String, RateLimits)>);
     Arc::new(move || -> io::Result<RateLimits> {
         let text = read(&path).map_err(|problems| io::Error::other(listed(&problems)))?;
-        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = known.lock();
         if let Some((_, limits)) = known.as_ref().filter(|(parsed, _)| *parsed == text) {
             return Ok(limits.clone());
         }

@@ -1,8 +1,9 @@
 //! The catalogs of the in-memory journal.
 use super::{CatalogInfo, Catalogs, Change, Counters, Error, RowMap, Scope, StoredRow, apply};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::version::VersionId;
 use tokio::time::Instant;
@@ -20,13 +21,9 @@ struct Tables {
 }
 
 impl MemoryCatalogs {
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<i64, (CatalogInfo, Tables)>> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
-
     /// Runs `work` on a catalog's tables, or returns the default value if the catalog does not exist.
     fn with<T: Default>(&self, catalog: i64, work: impl FnOnce(&mut Tables) -> T) -> Result<T, Error> {
-        let mut all = self.locked();
+        let mut all = self.0.lock();
         let Some((_, tables)) = all.get_mut(&catalog) else { return Ok(T::default()) };
         tables.leases.retain(|_, (_, until)| *until > Instant::now());
         Ok(work(tables))
@@ -39,7 +36,7 @@ impl Catalogs for MemoryCatalogs {
         true
     }
     async fn create(&self, new: &CatalogInfo) -> Result<CatalogInfo, Error> {
-        let mut all = self.locked();
+        let mut all = self.0.lock();
         if let Some((info, _)) = all.values().find(|(info, _)| info.store == new.store && info.bucket == new.bucket) {
             return Ok(info.clone());
         }
@@ -47,10 +44,10 @@ impl Catalogs for MemoryCatalogs {
         Ok(new.clone())
     }
     async fn list(&self) -> Result<Vec<CatalogInfo>, Error> {
-        Ok(self.locked().values().map(|(info, _)| info.clone()).collect())
+        Ok(self.0.lock().values().map(|(info, _)| info.clone()).collect())
     }
     async fn remove(&self, catalogs: &[i64]) -> Result<(), Error> {
-        self.locked().retain(|id, _| !catalogs.contains(id));
+        self.0.lock().retain(|id, _| !catalogs.contains(id));
         Ok(())
     }
     async fn counters(&self, catalog: i64) -> Result<Option<Counters>, Error> {

@@ -3,9 +3,10 @@ use super::{delete_rows, find, owned, put_checkpoint, upsert_rows};
 use crate::journal::sql::{self, int};
 use crate::journal::{Error, LinkId, next_epoch};
 use crate::link::Record;
+use parking_lot::Mutex;
 use sqlx::Connection;
 use sqlx::sqlite::SqliteConnection;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -31,7 +32,7 @@ impl Writes {
     pub(super) async fn run(&self, connection: &Arc<tokio::sync::Mutex<SqliteConnection>>, write: Write) -> Outcome {
         let (reply, outcome) = oneshot::channel();
         let is_first = {
-            let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.0.lock();
             waiting.push((write, reply));
             waiting.len() == 1
         };
@@ -39,7 +40,7 @@ impl Writes {
             let (waiting, connection) = (self.0.clone(), connection.clone());
             let committing = async move {
                 let mut db = connection.lock_owned().await;
-                let batch = std::mem::take(&mut *waiting.lock().unwrap_or_else(PoisonError::into_inner));
+                let batch = std::mem::take(&mut *waiting.lock());
                 let (writes, replies): (Vec<_>, Vec<_>) = batch.into_iter().filter(|it| !it.1.is_closed()).unzip();
                 let outcomes = commit_all(&mut db, &writes).await;
                 drop(db);

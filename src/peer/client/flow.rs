@@ -1,8 +1,8 @@
 //! The sender's flow control for one session: the receiver's windows, and the queues in which bulk transfers yield to urgent ones.
-use super::locked;
 use crate::peer::connection::{Ended, POOLED_BODIES_PER_PRIORITY, POOLED_READS_MAX};
 use crate::peer::frame::Windows;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// The most bytes of small bodies that are being read or wait for the outbox.
@@ -70,7 +70,7 @@ impl Flow {
 
     /// Uses at most `bytes` of the connection's window from now on.
     pub fn limit_window(&self, bytes: usize) {
-        let mut withheld = locked(&self.withheld);
+        let mut withheld = self.withheld.lock();
         withheld.wanted_bytes = (self.windows.connection_bytes as usize).saturating_sub(bytes);
         withheld.bytes += self.credit.forget_permits(withheld.wanted_bytes.saturating_sub(withheld.bytes));
         self.release(&mut withheld);
@@ -81,7 +81,7 @@ impl Flow {
     /// # Errors
     /// [`Ended::Protocol`]: it is more than was used.
     pub fn add_credit(&self, bytes: usize) -> Result<(), Ended> {
-        let mut withheld = locked(&self.withheld);
+        let mut withheld = self.withheld.lock();
         withheld.bytes += bytes;
         check_credit(&self.credit, withheld.bytes, self.windows.connection_bytes)?;
         self.release(&mut withheld);

@@ -1,9 +1,10 @@
 //! Measures the traffic to one peer, and finds what limits it by sampling what its transfers are waiting for.
-use super::{Connection, Shared, locked};
+use super::{Connection, Shared};
 use crate::peer::socket::Traffic;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -150,7 +151,7 @@ impl Shared {
             let is_backlogged = self.pool_snapshot().map_or(is_buffered, |pool| pool.is_backlogged);
             let bottleneck = bottleneck(waiting, is_backlogged, are_acks_slow);
             let is_idle = {
-                let mut samples = locked(&meter.samples);
+                let mut samples = meter.samples.lock();
                 samples.retain(|sample| sample.at.elapsed() <= WINDOW);
                 samples.push_back(Sample { at: Instant::now(), totals: meter.totals(), bottleneck });
                 samples.iter().all(|sample| sample.bottleneck.is_none())
@@ -164,7 +165,7 @@ impl Connection {
     pub(crate) fn transport(&self) -> TransportStats {
         use Bottleneck::{Network, PeerStore, RoundTrip, Source};
         let connections = 1 + self.shared.pool_snapshot().map_or(0, |pool| pool.members);
-        let samples = locked(&self.shared.meter.samples);
+        let samples = self.shared.meter.samples.lock();
         let count = |wanted| samples.iter().filter(|sample| sample.bottleneck == wanted).count();
         let most_frequent = [RoundTrip, Source, PeerStore, Network].into_iter().max_by_key(|it| count(Some(*it)));
         let earlier = samples.front().map(|oldest| (oldest.totals, oldest.at.elapsed()));

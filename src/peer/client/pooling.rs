@@ -4,7 +4,7 @@
 //! them waits behind bulk data. A nearby peer, or one of an older release, gets everything over the main connection.
 use super::dial::{Greeted, Opener, Stream, greet};
 use super::members::keep_members;
-use super::{Connection, DialError, Shared, Target, locked};
+use super::{Connection, DialError, Shared, Target};
 use crate::peer::connection::{Ended, HANDSHAKE_MAX};
 use crate::peer::frame::PoolRole;
 use crate::peer::pool::budget::Budget;
@@ -12,9 +12,10 @@ use crate::peer::pool::sizing::RoundTrip;
 use crate::peer::pool::{Pool, Snapshot};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use storage_engine::identity::Identity;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -137,7 +138,7 @@ impl Shared {
     pub(super) async fn open_pool(self: &Arc<Self>) -> Option<Arc<Shared>> {
         let pooling = self.pooling.get()?;
         let opening = {
-            let mut state = locked(&pooling.state);
+            let mut state = pooling.state.lock();
             match &*state {
                 State::Open(pooled) if !pooled.shared.stop.is_cancelled() => return Some(pooled.shared.clone()),
                 State::Closed { failed_at: Some(at) } if at.elapsed() < RETRY_AFTER => return None,
@@ -167,7 +168,7 @@ impl Shared {
             let endpoint = &pooling.dialer.target.endpoint;
             tracing::warn!(endpoint, %error, "Cannot open more connections to the peer; using a single one for now.");
         }
-        let mut state = locked(&pooling.state);
+        let mut state = pooling.state.lock();
         *state = match opened {
             Some(Ok(pooled)) if !self.stop.is_cancelled() => State::Open(pooled),
             _ => State::Closed { failed_at: Some(Instant::now()) },
@@ -190,9 +191,9 @@ impl Shared {
     /// Ends the pooled session together with the main one.
     pub(super) fn close_pool(&self, why: &Ended) {
         let Some(pooling) = self.pooling.get() else { return };
-        let state = std::mem::replace(&mut *locked(&pooling.state), State::Closed { failed_at: Some(Instant::now()) });
+        let state = std::mem::replace(&mut *pooling.state.lock(), State::Closed { failed_at: Some(Instant::now()) });
         let State::Open(pooled) = state else { return };
-        if !self.leaving.load(Ordering::Acquire) || locked(&pooled.shared.waiting).streams.is_empty() {
+        if !self.leaving.load(Ordering::Acquire) || pooled.shared.waiting.lock().streams.is_empty() {
             return pooled.shared.end(why.clone());
         }
         // The peer is closing gracefully, so transfers that have begun may finish.
@@ -201,7 +202,7 @@ impl Shared {
     }
 
     pub(super) fn pooled_session(&self) -> Option<Arc<Shared>> {
-        match &*locked(&self.pooling.get()?.state) {
+        match &*self.pooling.get()?.state.lock() {
             State::Open(pooled) if !pooled.shared.stop.is_cancelled() => Some(pooled.shared.clone()),
             _ => None,
         }

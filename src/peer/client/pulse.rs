@@ -2,8 +2,8 @@
 use super::Connection;
 use crate::peer::connection::PING_INTERVAL;
 use crate::peer::pool::sizing::RoundTrip;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -53,7 +53,7 @@ impl Pulse {
 
     /// Records that a ping is being sent, and returns its sequence number.
     pub(super) fn ping(&self) -> u64 {
-        let mut measurements = self.measurements();
+        let mut measurements = self.0.lock();
         let ping = (measurements.last.0 + 1, Instant::now());
         measurements.last = ping;
         if measurements.unanswered.len() < UNANSWERED_MAX {
@@ -63,12 +63,12 @@ impl Pulse {
     }
 
     pub(super) fn since_ping(&self) -> Duration {
-        self.measurements().last.1.elapsed()
+        self.0.lock().last.1.elapsed()
     }
 
     /// Records the response to a ping.
     pub(super) fn pong(&self, number: u64, clock_millis: Option<u64>) {
-        let mut measurements = self.measurements();
+        let mut measurements = self.0.lock();
         measurements.unanswered.retain(|(ping, _)| *ping >= number);
         let Some((_, sent)) = measurements.unanswered.pop_front_if(|(ping, _)| *ping == number) else { return };
         let took = sent.elapsed();
@@ -84,31 +84,27 @@ impl Pulse {
     }
 
     pub(super) fn rtt(&self) -> Option<Duration> {
-        self.measurements().recent.back().copied()
+        self.0.lock().recent.back().copied()
     }
 
     pub(super) fn round_trip(&self) -> RoundTrip {
-        let measurements = self.measurements();
+        let measurements = self.0.lock();
         let base = measurements.shortest;
         RoundTrip { base, current: measurements.recent.iter().copied().min().unwrap_or(base) }
     }
 
     /// Returns the longest recent round trip, counting a ping that is still on its way.
     pub(super) fn slowest_recent(&self) -> Duration {
-        let measurements = self.measurements();
+        let measurements = self.0.lock();
         let pending = measurements.unanswered.front().map(|(_, sent)| sent.elapsed());
         measurements.recent.iter().copied().chain(pending).fold(measurements.shortest, Duration::max)
     }
 
     /// How far the peer's clock is ahead of the local time `now_millis`, in milliseconds.
     pub(super) fn clock_offset_millis(&self, now_millis: u64) -> Option<i64> {
-        let (said, at) = self.measurements().clock?;
+        let (said, at) = self.0.lock().clock?;
         let theirs = said.saturating_add(at.elapsed().as_millis() as u64);
         Some(theirs.cast_signed().saturating_sub(now_millis.cast_signed()))
-    }
-
-    fn measurements(&self) -> MutexGuard<'_, Measurements> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,8 +3,9 @@ use super::KnownPeer;
 use crate::peer::connection::HANDSHAKE_MAX;
 use crate::peer::pool::budget::{Budget, MEMBERS_MAX};
 use crate::peer::pool::{Pool, PoolReader, PoolWriter};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::TaskTracker;
@@ -62,7 +63,7 @@ impl Pools {
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, (Owner, Pool)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

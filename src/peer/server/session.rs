@@ -19,11 +19,12 @@ use crate::peer::pool::Pool;
 use crate::peer::{Ack, Incoming};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use storage_engine::object::Body;
@@ -160,7 +161,7 @@ impl Session {
     {
         let ended = self.serve_frames(&mut reader, stop).await;
         // The channels of incomplete bodies close here: the receiver sees an error, never a short body.
-        self.streams().clear();
+        self.streams.lock().clear();
         self.over.cancel();
         if matches!(ended, Ended::Goodbye(_)) {
             // Closing a connection with unread bytes resets it, and the reset may overtake the last acks.
@@ -208,15 +209,11 @@ impl Session {
                 leave_at = Instant::now() + self.server.settings.drain;
             }
             if let Some(reason) = leaving
-                && (self.streams().is_empty() || planted::has(Planted::GoodbyeBeforeAcks))
+                && (self.streams.lock().is_empty() || planted::has(Planted::GoodbyeBeforeAcks))
             {
                 return Ended::Goodbye(reason.into());
             }
         }
-    }
-
-    fn streams(&self) -> MutexGuard<'_, HashMap<u32, StreamState>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn on_frame(self: &Arc<Self>, frame: Frame, cost: usize, leaving: bool) -> Result<(), Ended> {
@@ -372,7 +369,7 @@ impl Session {
             PutBody::None => (None, None),
         };
         {
-            let mut streams = self.streams();
+            let mut streams = self.streams.lock();
             if stream == 0 || streams.len() >= self.windows.streams as usize {
                 return Err(Ended::Protocol("too many versions in flight"));
             }
@@ -424,7 +421,7 @@ impl Session {
     fn send_ack(&self, stream: u32, ack: Ack, cost: usize) {
         self.give_back(cost);
         {
-            let mut streams = self.streams();
+            let mut streams = self.streams.lock();
             if let Some(state) = streams.get_mut(&stream) {
                 state.was_acked = true;
                 if state.body.is_none() {
@@ -438,7 +435,7 @@ impl Session {
 
     fn on_data(&self, stream: u32, bytes: Bytes, cost: usize) -> Result<(), Ended> {
         self.charge(cost)?;
-        let is_wanted = match self.streams().get(&stream) {
+        let is_wanted = match self.streams.lock().get(&stream) {
             Some(StreamState { body: Some((tell, window)), .. }) => {
                 if !window.arrived(cost) {
                     return Err(Ended::Protocol("the stream's flow-control window was exceeded"));
@@ -455,7 +452,7 @@ impl Session {
     }
 
     fn on_end(&self, stream: u32, aborted: bool) -> Result<(), Ended> {
-        let mut streams = self.streams();
+        let mut streams = self.streams.lock();
         let state = streams.get_mut(&stream).ok_or(Ended::Protocol("End frame for a stream that is not open"))?;
         let (tell, _) = state.body.take().ok_or(Ended::Protocol("End frame for a stream that is not open"))?;
         let _ = tell.send(if aborted { Piece::Aborted } else { Piece::End });

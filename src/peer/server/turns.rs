@@ -1,6 +1,7 @@
 //! Limits the versions of one connection that the store works on at once, and shares that number fairly between links.
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
 /// How many versions of a link wait in the common queue. Its others wait behind them, where they delay no other link.
@@ -19,7 +20,7 @@ impl Turns {
 
     /// Waits for a turn. If the future is dropped, the link's empty queue may stay until the connection ends.
     pub async fn take(&self, link: &str) -> Result<SemaphorePermit<'_>, AcquireError> {
-        let links = || self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = || self.links.lock();
         let queue = links().entry(link.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(QUEUED_PER_LINK))).clone();
         let place = queue.acquire_owned().await?;
         let turn = self.common.acquire().await;
@@ -50,6 +51,6 @@ mod tests {
         }
         let served = tasks.join_all().await;
         assert_eq!(served.iter().position(|link| *link == "quiet"), Some(1 + QUEUED_PER_LINK));
-        assert!(turns.links.lock().unwrap().is_empty());
+        assert!(turns.links.lock().is_empty());
     }
 }

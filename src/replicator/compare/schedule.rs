@@ -5,8 +5,9 @@
 use crate::peer::client::Connection;
 use crate::peer::frame::bucket::ChangedBuckets;
 use crate::replicator::activity::{Activity, Mode};
-use crate::replicator::signals::{Lanes, News, Signal, Subscribers, Subscription, Turn, lock};
-use std::sync::{Arc, Mutex};
+use crate::replicator::signals::{Lanes, News, Signal, Subscribers, Subscription, Turn};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -69,7 +70,7 @@ impl Schedule {
 
     /// Makes all links check again when the peer's resync begins or ends.
     pub fn note_resync(&self, is_resyncing: bool) {
-        if std::mem::replace(&mut *lock(&self.peer.is_resyncing), is_resyncing) != is_resyncing {
+        if std::mem::replace(&mut *self.peer.is_resyncing.lock(), is_resyncing) != is_resyncing {
             self.peer.links.visit_all(|link| link.raise(News::ANYTHING));
         }
     }

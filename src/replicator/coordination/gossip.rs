@@ -1,5 +1,5 @@
 //! Exchanges the store's views on the deciding sites with each peer, over the links that this process owns.
-use super::{Coordination, OptionLink, lock};
+use super::{Coordination, OptionLink};
 use crate::peer::client::{self, Connection};
 use crate::peer::frame::reconcile::Answer;
 use crate::peer::frame::roles::RoleNews;
@@ -87,7 +87,7 @@ impl Coordination {
             let site = link.view.peer.site_id();
             let is_complete = self.refill.is_complete_for(&site);
             self.store.coordinate(Request::Hear { bucket, prefix, site, view, is_complete }, None).await?;
-            lock(&self.answered).insert(link.name.clone(), asked_at);
+            self.answered.lock().insert(link.name.clone(), asked_at);
         }
         Ok(())
     }

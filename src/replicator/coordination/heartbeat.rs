@@ -1,5 +1,5 @@
 //! Tells the store which of this process's links are up and which barriers they have passed, and fetches its status.
-use super::{Coordination, Known, OptionLink, lock};
+use super::{Coordination, Known, OptionLink};
 use crate::report::LinkReport;
 use crate::store::Error;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl Coordination {
         let status = match timeout(STORE_TIMEOUT, self.store.coordinate(request, None)).await {
             Ok(Ok((Reply::Status(status), _))) => status,
             Ok(Ok(_) | Err(Error::Invalid(_))) => {
-                *lock(&self.known) = Known::StoreTooOld;
+                *self.known.lock() = Known::StoreTooOld;
                 return worker::postpone("until the store is upgraded");
             }
             Ok(Err(error)) => return worker::fail("Cannot report the state of the links to the store.", error),
@@ -58,7 +58,7 @@ impl Coordination {
         for link in barriers.values_mut() {
             link.next.get_or_insert((status.barrier, received_at));
         }
-        *lock(&self.known) = Known::Status(Instant::now(), status);
+        *self.known.lock() = Known::Status(Instant::now(), status);
         // Only a measurement from a later millisecond is known to be newer than the barrier.
         sleep(Duration::from_millis(2)).await;
         let routes = links.iter().filter_map(|link| self.links.watch(&link.name)?.route.borrow().clone());
@@ -79,7 +79,7 @@ impl Coordination {
             let passed = barriers.next.take_if(|(barrier, received_at)| has_passed(&report, barrier, *received_at));
             barriers.passed = passed.map(|(barrier, _)| barrier).or(barriers.passed);
         }
-        let has_answered = lock(&self.answered).get(&link.name).is_some_and(|at| at.elapsed() < ANSWER_VALID);
+        let has_answered = self.answered.lock().get(&link.name).is_some_and(|at| at.elapsed() < ANSWER_VALID);
         Some(LinkState {
             destination: link.destination.clone(),
             is_up: is_connected && !route.held.borrow().all && (has_answered || !link.has_deciding_site()),

@@ -7,7 +7,8 @@ use crate::replicator::drill_registry::{DrillPrefix, Drills};
 use crate::replicator::tasks::Tasks;
 use crate::store::Store;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -49,7 +50,7 @@ impl Client {
             for number in 0usize.. {
                 ticks.tick().await;
                 let Ok(turn) = turns.clone().try_acquire_owned() else {
-                    locked(&ledger).count(|c| c.skipped += 1);
+                    ledger.lock().count(|c| c.skipped += 1);
                     continue;
                 };
                 let (target, id, ledger, places) = (target.clone(), id.clone(), ledger.clone(), places.clone());
@@ -62,7 +63,7 @@ impl Client {
 
     /// Returns the results of the test client's writes so far.
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        locked(&self.ledger)
+        self.ledger.lock()
     }
 
     /// Stops the test client from starting new writes.
@@ -84,10 +85,6 @@ impl Drop for Client {
     }
 }
 
-fn locked(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().expect("the lock is not poisoned")
-}
-
 /// One write, and the answer to its client.
 async fn write(
     target: &Target,
@@ -99,7 +96,7 @@ async fn write(
     _turn: OwnedSemaphorePermit,
 ) {
     if target.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
-        return locked(ledger).count(|c| c.refused += 1);
+        return ledger.lock().count(|c| c.refused += 1);
     }
     let Some(client) = target.store.client() else { return };
     if places.is_empty() {
@@ -107,7 +104,7 @@ async fn write(
     }
     // 37 and 100 have no common divisor, so deletes are spread evenly.
     let is_delete = number * 37 % 100 < load.delete_percent as usize;
-    let to_delete = locked(ledger).key(number / 2).filter(|_| is_delete);
+    let to_delete = ledger.lock().key(number / 2).filter(|_| is_delete);
     let bytes = if to_delete.is_some() { 0 } else { u64::from(load.object_bytes) };
     let is_delete = to_delete.is_some();
     let DrillPrefix { bucket, prefix } = &places[number % places.len()];
@@ -121,8 +118,8 @@ async fn write(
     match answer.await {
         Ok(Ok(version_id)) => {
             let at = target.clock.now_millis();
-            locked(ledger).ack(Acked { bucket, key, version_id, at, bytes, is_delete });
+            ledger.lock().ack(Acked { bucket, key, version_id, at, bytes, is_delete });
         }
-        Ok(Err(_)) | Err(_) => locked(ledger).count(|c| c.failed += 1),
+        Ok(Err(_)) | Err(_) => ledger.lock().count(|c| c.failed += 1),
     }
 }

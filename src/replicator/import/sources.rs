@@ -14,8 +14,9 @@ use crate::store;
 use crate::store::external::{ExternalStore, Purpose, Settings, retain_catalogs};
 use crate::store::s3::rest::Rest;
 use crate::store::s3::{Dialect, Endpoint};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::version::Origin;
 use tokio::sync::watch;
@@ -61,7 +62,7 @@ impl Sources {
 
     /// Opens, updates and closes stores to match these links.
     pub fn apply<'a>(&self, views: impl Iterator<Item = &'a LinkView>) {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         let mut readers: BTreeMap<String, BTreeMap<String, (String, String)>> = BTreeMap::new();
         for view in views {
             let Some(doc) = source_of(view) else { continue };
@@ -83,14 +84,15 @@ impl Sources {
 
     /// Creates the two ends of a link that was passed to [`Sources::apply`]. Returns `None` if it is not an import.
     pub fn importer(&self, view: &LinkView, kms_keys: watch::Receiver<KmsKeys>) -> Option<Arc<Importer>> {
-        let remote = self.peers().get(&catalog_name(source_of(view)?))?.remote.clone();
+        let remote = self.peers.lock().get(&catalog_name(source_of(view)?))?.remote.clone();
         let SiteResources { store, clock, .. } = self.shared.clone();
         Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone(), kms_keys)))
     }
 
     /// Returns the open stores, each with the name of its Peer.
     pub fn open(&self) -> Vec<(String, Arc<ExternalStore>)> {
-        self.peers()
+        self.peers
+            .lock()
             .values()
             .filter_map(|peer| Some((peer.doc.borrow().name.clone(), peer.remote.current()?)))
             .collect()
@@ -110,10 +112,6 @@ impl Sources {
         };
         self.tasks.spawn_until(stop, loader.run(peer.remote.clone(), peer.doc.subscribe()));
         peer
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<String, Peer>> {
-        self.peers.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -11,7 +11,8 @@ use crate::replicator::refill::Refill;
 use crate::replicator::send::push::Route;
 use crate::store::{self, Cursor, Progress};
 use futures::future::BoxFuture;
-use std::sync::{Arc, Mutex, MutexGuard};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::feed::delivery::Start;
 use tokio::time::Instant;
@@ -87,7 +88,7 @@ impl RunningLink<'_> {
             return;
         }
         let progress = self.progress();
-        if lock(&self.reports.last).as_ref().is_none_or(|last| last.is_outdated_by(&progress)) {
+        if self.reports.last.lock().as_ref().is_none_or(|last| last.is_outdated_by(&progress)) {
             let report = send(self.route.clone(), self.reports.last.clone(), None, progress);
             self.under_way.reporting = Some(Box::pin(report));
         }
@@ -96,7 +97,7 @@ impl RunningLink<'_> {
     /// Whether the store has the link's current progress.
     pub(super) fn has_reported(&self) -> bool {
         let progress = self.progress();
-        lock(&self.reports.last).as_ref().is_some_and(|last| match &last.outcome {
+        self.reports.last.lock().as_ref().is_some_and(|last| match &last.outcome {
             Outcome::Accepted(last) => *last == progress,
             Outcome::Unsupported => true,
             Outcome::Failed => false,
@@ -141,7 +142,8 @@ async fn send(
     let (store, bucket, consumer) = (&route.store, &route.bucket, consumer_name(&route.id));
     // An import has no replication status, so it only commits its position.
     let mut is_unsupported = route.is_import
-        || lock(&last)
+        || last
+            .lock()
             .as_ref()
             .is_some_and(|last| matches!(last.outcome, Outcome::Unsupported) && !last.is_outdated_by(&progress));
     if !is_unsupported {
@@ -154,15 +156,11 @@ async fn send(
             }
         };
         is_unsupported = matches!(outcome, Outcome::Unsupported);
-        *lock(&last) = Some(LastReport { at: Instant::now(), outcome });
+        *last.lock() = Some(LastReport { at: Instant::now(), outcome });
     }
     if let Some((cursor, floor)) = place.filter(|_| is_unsupported)
         && let Err(e) = route.source.commit(bucket, &consumer, &cursor, &floor).await
     {
         tracing::debug!(bucket, error = %e, "Cannot save the link's change feed position in the store; will retry.");
     }
-}
-
-fn lock(last: &Mutex<Option<LastReport>>) -> MutexGuard<'_, Option<LastReport>> {
-    last.lock().expect("the lock is not poisoned")
 }

@@ -6,7 +6,8 @@ use crate::journal::Journal;
 use crate::peer::client::{Connection, Dial, DialError, Error, Target};
 use crate::peer::endpoints;
 use async_trait::async_trait;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::identity::Identity;
 use tokio::time::timeout;
@@ -25,23 +26,19 @@ impl AnyNode {
         AnyNode { inner, announced: Mutex::default() }
     }
 
-    fn announced(&self) -> MutexGuard<'_, Vec<String>> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Keeps the endpoints current. They are tied to the configured one, so that changing it starts afresh.
     pub async fn follow(self: Arc<Self>, target: Target, mut far: Far, journal: Arc<dyn Journal>) {
         let subject = format!("endpoints/{}", target.peer_site);
         let state = journal.verb_states().await.unwrap_or_default().into_iter().find(|(name, _)| *name == subject);
         let state = state.and_then(|(_, state)| serde_json::from_str::<(String, Vec<String>)>(&state).ok());
         let (_, mut saved) = state.filter(|(configured, _)| *configured == target.endpoint).unwrap_or_default();
-        self.announced().clone_from(&saved);
+        self.announced.lock().clone_from(&saved);
         loop {
             let end = far.borrow_and_update().clone();
             if let Some(FarEnd::Site(connection)) = end
                 && let Ok(announced) = connection.node_endpoints().await
             {
-                self.announced().clone_from(&announced);
+                self.announced.lock().clone_from(&announced);
                 let state =
                     (!announced.is_empty()).then(|| serde_json::json!([target.endpoint, announced]).to_string());
                 if announced != saved && journal.set_verb_state(&subject, state.as_deref()).await.is_ok() {
@@ -72,7 +69,7 @@ impl Dial for AnyNode {
         };
         // They are read late, because the first attempt may begin before the journal has answered.
         let others =
-            (1..).map_while(|at| endpoints::in_order(&target.endpoint, self.announced().clone()).get(at).cloned());
+            (1..).map_while(|at| endpoints::in_order(&target.endpoint, self.announced.lock().clone()).get(at).cloned());
         endpoints::first_success(dial(target.endpoint.clone()), others.map(dial)).await
     }
 }

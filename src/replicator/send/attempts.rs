@@ -4,8 +4,9 @@ use super::push::Pushed;
 use crate::link::{Change, Failure};
 use crate::report::labels::LinkLabels;
 use crate::telemetry::trace::span::{self, Transfer, Work};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use storage_engine::version::VersionId;
 
 /// Most sampled versions whose first attempt is remembered. Beyond it one of them is forgotten, and its later
@@ -91,7 +92,7 @@ impl Attempts {
     }
 
     fn known(&self, key: &str, version: VersionId) -> Option<EarlierAttempts> {
-        let known = self.0.lock().expect("the lock is not poisoned");
+        let known = self.0.lock();
         if known.is_empty() { None } else { known.get(&(key.to_owned(), version)).cloned() }
     }
 }
@@ -114,7 +115,7 @@ impl Attempt {
             Pushed::Done(outcome) => {
                 let trace = work.trace_id();
                 work.ended(outcome.word(), None);
-                self.of.0.lock().expect("the lock is not poisoned").remove(&self.name);
+                self.of.0.lock().remove(&self.name);
                 return Some(trace);
             }
             Pushed::Failed(Failure::Retryable(why)) => ("retryable", why.to_string()),
@@ -131,7 +132,7 @@ impl Attempt {
     }
 
     fn remember(&self) {
-        let mut known = self.of.0.lock().expect("the lock is not poisoned");
+        let mut known = self.of.0.lock();
         if known.len() >= REMEMBERED_MAX && !known.contains_key(&self.name) {
             known.pop_first();
         }

@@ -7,10 +7,11 @@
 mod standby;
 
 use crate::journal::{Claim, ClaimTerms, Error, Journal, LinkId};
+use parking_lot::{Mutex, MutexGuard};
 use standby::Standby;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::worker::{self, Worker};
 use tokio::time::Instant;
@@ -278,7 +279,7 @@ impl Claims {
     }
 
     fn state(&self) -> MutexGuard<'_, ClaimsState> {
-        self.state.lock().expect("the lock is not poisoned")
+        self.state.lock()
     }
 }
 

@@ -30,8 +30,9 @@ use key_locks::KeyLocks;
 use known::Known;
 use map_writer::MapWriter;
 use newest::NewestSent;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use storage_engine::clock::Clock;
 use storage_engine::version::Version;
 use tokio::sync::Notify;
@@ -94,14 +95,14 @@ impl End {
     /// Has the target probed at once, since a request failed for this reason.
     fn suspect(&self, error: &s3::Error) {
         if matches!(error, s3::Error::Unfit { .. } | s3::Error::Denied(_)) {
-            *self.found.lock().expect("the lock is not poisoned") = Some(error.clone());
+            *self.found.lock() = Some(error.clone());
         }
         self.suspect.notify_one();
     }
 
     /// What requests found out since the last call.
     fn take_found(&self) -> Option<s3::Error> {
-        self.found.lock().expect("the lock is not poisoned").take()
+        self.found.lock().take()
     }
 }
 

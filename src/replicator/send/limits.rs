@@ -6,9 +6,10 @@ use crate::link::token_bucket::{Class, TokenBucket};
 use crate::report::transport::TransportLimit;
 use crate::rule::RuleSet;
 use futures::StreamExt;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::object::Body;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -51,11 +52,11 @@ impl Drop for InteractiveWait<'_> {
 
 impl Limit {
     fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
-        self.bucket.lock().expect("the lock is not poisoned")
+        self.bucket.lock()
     }
 
     fn is_reached(&self) -> bool {
-        self.reached_at.lock().expect("the lock is not poisoned").is_some_and(|at| at.elapsed() < 2 * RECHECK_AFTER)
+        self.reached_at.lock().is_some_and(|at| at.elapsed() < 2 * RECHECK_AFTER)
     }
 
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
@@ -73,7 +74,7 @@ impl Limit {
             let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
             let is_wanted = self.interactive.load(Ordering::Relaxed) > 0;
             let Err(at) = self.bucket().take(now, bytes, class, is_wanted) else { return };
-            *self.reached_at.lock().expect("the lock is not poisoned") = Some(Instant::now());
+            *self.reached_at.lock() = Some(Instant::now());
             // Wakes at least every second, so that a limit that was lifted is noticed.
             let pause = Duration::from_micros(at.saturating_sub(now)).clamp(Duration::from_millis(1), RECHECK_AFTER);
             tokio::time::sleep(pause).await;
@@ -155,7 +156,7 @@ pub struct LinkLimits {
 impl SiteLimits {
     /// Updates the limits from the resources, and removes those of deleted rules and peers.
     pub fn set(&self, set: &RuleSet, site: &str) {
-        let mut rules = self.rules.lock().expect("the lock is not poisoned");
+        let mut rules = self.rules.lock();
         let uids: HashSet<_> = set.rules.values().map(|rule| &rule.uid).collect();
         rules.retain(|uid, _| uids.contains(uid));
         for rule in set.rules.values() {
@@ -163,7 +164,7 @@ impl SiteLimits {
             limits.limit.bucket().set(rule.bandwidth);
             limits.is_bulk.store(rule.is_bulk, Ordering::Relaxed);
         }
-        let mut peers = self.peers.lock().expect("the lock is not poisoned");
+        let mut peers = self.peers.lock();
         peers.retain(|name, _| set.far(name).is_some());
         let sites = set.peers.iter().map(|(name, peer)| (name, peer.bandwidth));
         for (name, bandwidth) in sites.chain(set.foreign.iter().map(|(name, target)| (name, target.bandwidth))) {
@@ -172,7 +173,7 @@ impl SiteLimits {
         let Some(own) = set.sites.get(site) else { return };
         self.site.bucket().set(own.bandwidth);
         let most = own.transfers_max.unwrap_or(Semaphore::MAX_PERMITS).clamp(1, Semaphore::MAX_PERMITS);
-        let mut permits = self.flights.permits.lock().expect("the lock is not poisoned");
+        let mut permits = self.flights.permits.lock();
         if permits.0 != most {
             // Versions in flight under the former number finish beside the new ones, once.
             *permits = (most, Arc::new(Semaphore::new(most)));
@@ -181,14 +182,14 @@ impl SiteLimits {
 
     /// The limits that apply to the link of a rule to a peer.
     pub fn of(&self, rule: &str, peer: &str) -> LinkLimits {
-        let rule = self.rules.lock().expect("the lock is not poisoned").entry(rule.into()).or_default().clone();
+        let rule = self.rules.lock().entry(rule.into()).or_default().clone();
         LinkLimits { rule, ..self.of_peer(peer) }
     }
 
     /// The limits that apply to bulk data for a peer that belongs to no rule.
     pub(crate) fn of_peer(&self, peer: &str) -> LinkLimits {
         let rule = Arc::new(RuleLimits { limit: Arc::default(), is_bulk: true.into() });
-        let peer = self.peers.lock().expect("the lock is not poisoned").entry(peer.into()).or_default().clone();
+        let peer = self.peers.lock().entry(peer.into()).or_default().clone();
         LinkLimits {
             rule,
             peer,
@@ -236,7 +237,7 @@ impl LinkLimits {
 
     /// Returns the limit that currently delays versions, if there is one.
     pub(crate) fn reached(&self) -> Option<TransportLimit> {
-        let free_transfers = self.flights.permits.lock().expect("the lock is not poisoned").1.available_permits();
+        let free_transfers = self.flights.permits.lock().1.available_permits();
         let limits = [
             (self.site.is_reached(), TransportLimit::SiteBandwidth),
             (self.peer.is_reached(), TransportLimit::PeerBandwidth),
@@ -253,7 +254,7 @@ impl LinkLimits {
 
     /// Waits for a transfer slot. The version counts as in flight while the permit is held.
     pub async fn take_off(&self) -> OwnedSemaphorePermit {
-        let permits = || self.flights.permits.lock().expect("the lock is not poisoned").clone();
+        let permits = || self.flights.permits.lock().clone();
         if let (Semaphore::MAX_PERMITS, unlimited) = permits()
             && let Ok(permit) = unlimited.try_acquire_owned()
         {
@@ -377,7 +378,7 @@ mod tests {
     #[tokio::test]
     async fn versions_in_flight_are_the_sites_and_bulk_does_not_stand_before_all_others() {
         let (interactive, bulk) = two_rules();
-        *bulk.flights.permits.lock().unwrap() = (2, Arc::new(Semaphore::new(2)));
+        *bulk.flights.permits.lock() = (2, Arc::new(Semaphore::new(2)));
         let in_flight = (bulk.take_off().await, bulk.take_off().await);
         let mut waiting = tokio::task::JoinSet::new();
         for _ in 0..50 {
@@ -407,7 +408,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn links_take_turns_at_the_transfer_limit() {
         let all = SiteLimits::default();
-        *all.flights.permits.lock().unwrap() = (1, Arc::new(Semaphore::new(1)));
+        *all.flights.permits.lock() = (1, Arc::new(Semaphore::new(1)));
         let (busy, quiet, began) = (all.of("busy", "ams"), all.of("quiet", "ams"), Instant::now());
         let transfer = async |limits: &LinkLimits| {
             let _flight = limits.take_off().await;

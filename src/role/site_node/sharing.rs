@@ -7,9 +7,10 @@ use crate::site_files::copies::Copies;
 use crate::site_files::{Change, File, Files, SETTINGS};
 use crate::{config, document};
 use anyhow::{Context, bail};
+use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::replicator::ReplicatorNode;
 use tokio::io::AsyncWriteExt;
@@ -86,7 +87,7 @@ impl Sharing<'_> {
         work: impl FnOnce(&mut Copies) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let copies = self.copies.clone();
-        tokio::task::spawn_blocking(move || work(&mut copies.lock().unwrap_or_else(PoisonError::into_inner))).await?
+        tokio::task::spawn_blocking(move || work(&mut copies.lock())).await?
     }
 
     /// Exchanges files with the primary until the connection fails.

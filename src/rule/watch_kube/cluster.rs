@@ -7,10 +7,11 @@ use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Client, Config};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as StdError;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default name of the leader Lease.
@@ -140,12 +141,12 @@ impl Cluster {
 
     /// Returns the resource kinds to watch.
     pub fn kinds(&self) -> Vec<&'static str> {
-        self.kinds.lock().expect("the lock is not poisoned").clone()
+        self.kinds.lock().clone()
     }
 
     /// Whether [`Cluster::check`] found the permission to write the status of an optional kind.
     pub(crate) fn may_write_status(&self, kind: &str) -> bool {
-        self.writable_statuses.lock().expect("the lock is not poisoned").contains(kind)
+        self.writable_statuses.lock().contains(kind)
     }
 
     /// Also watches an optional kind if the server has it and lets it be read.
@@ -160,10 +161,10 @@ impl Cluster {
             is_there = is_there && self.lacks(right).await?.is_none();
         }
         match self.lacks(&Right { group: GROUP, resource: status, verb: "patch", name: None }).await? {
-            None => drop(self.writable_statuses.lock().expect("the lock is not poisoned").insert(kind)),
+            None => drop(self.writable_statuses.lock().insert(kind)),
             Some(why) => tracing::info!(why, "{kind} resources get no status."),
         }
-        let mut kinds = self.kinds.lock().expect("the lock is not poisoned");
+        let mut kinds = self.kinds.lock();
         kinds.retain(|other| *other != kind);
         match is_there {
             true => kinds.push(kind),
@@ -178,7 +179,7 @@ impl Cluster {
     /// Records the health of the watch on one resource kind. `failed` is its last error, or `None` after it delivered an
     /// event.
     pub fn heard(&self, kind: &'static str, failed: Option<&dyn StdError>) {
-        let mut failing = self.failing.lock().expect("the lock is not poisoned");
+        let mut failing = self.failing.lock();
         let was_up = failing.is_empty();
         match failed {
             Some(e) => drop(failing.insert(kind, chain(e))),
@@ -200,8 +201,7 @@ impl Cluster {
     /// Sends a list request for each kind whose watch failed, to detect that the API server has recovered. The watch cannot
     /// show this, because a resumed watch is silent until an object changes.
     pub async fn ask_again(&self) {
-        let failing: Vec<&'static str> =
-            self.failing.lock().expect("the lock is not poisoned").keys().copied().collect();
+        let failing: Vec<&'static str> = self.failing.lock().keys().copied().collect();
         let ask = |kind| async move {
             let listed = tokio::time::timeout(ASK, self.api(kind).list(&ListParams::default().limit(1))).await;
             if matches!(listed, Ok(Ok(_))) {
@@ -213,13 +213,13 @@ impl Cluster {
 
     /// Returns the error of one watch that is failing, if there is one.
     pub(super) fn watch_error(&self) -> Option<String> {
-        let failing = self.failing.lock().expect("the lock is not poisoned");
+        let failing = self.failing.lock();
         failing.first_key_value().map(|(kind, error)| format!("cannot watch {kind}: {error}"))
     }
 
     /// Whether the watches on all resource kinds are working.
     pub fn is_up(&self) -> bool {
-        self.failing.lock().expect("the lock is not poisoned").is_empty()
+        self.failing.lock().is_empty()
     }
 
     /// Checks that the CRDs are installed and that this process has the given RBAC permissions.

@@ -6,11 +6,12 @@ use super::problem::{busy, journal_failed, unavailable};
 use super::row::{Row, Rows, is_provisional, order_of};
 use crate::journal::catalog::{CatalogInfo, Catalogs, Change, Counters, Scope, StoredRow, Write};
 use crate::store::Error;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::version::{Version, VersionId};
 use tokio::sync::watch;
@@ -146,7 +147,7 @@ impl Catalog {
 
     /// Returns the cached notes.
     pub fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().expect("the lock is not poisoned")
+        self.notes.lock()
     }
 
     /// Returns a note from the cache.

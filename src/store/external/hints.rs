@@ -1,8 +1,9 @@
 //! The bounded queue of the keys that a bucket's events have named. Hints for the same key are combined.
 use super::events::{Hint, HintKind, Hints};
 use super::row::{NULL, Rows};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use tokio::sync::Notify;
@@ -85,23 +86,19 @@ impl HintQueue {
         HintQueue { state: Mutex::default(), clock, hinted: Notify::new(), wants_scan: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
-    }
-
     /// Returns the keys that are waiting or being looked at.
     pub fn keys(&self) -> Vec<String> {
-        self.state().keys.keys().cloned().collect()
+        self.state.lock().keys.keys().cloned().collect()
     }
 
     pub fn count(&self) -> usize {
-        self.state().keys.len()
+        self.state.lock().keys.len()
     }
 
     /// Takes up to `limit` keys that are due, longest waiting first. Each stays queued until [`HintQueue::finish`].
     pub fn take(&self, limit: usize) -> Vec<Pending> {
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut due: Vec<_> =
             state.keys.values_mut().filter(|pending| !pending.is_taken && pending.due <= now).collect();
         due.sort_by_key(|pending| pending.due);
@@ -114,7 +111,7 @@ impl HintQueue {
 
     /// Removes a key that was taken, unless it must be looked at again.
     pub fn finish(&self, taken: &Pending, outcome: Outcome) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(pending) = state.keys.get_mut(&taken.last.key) else { return };
         let delay_millis = match outcome {
             Outcome::Busy => Some(RETRY_MILLIS[0]),
@@ -140,7 +137,7 @@ impl HintQueue {
     /// Notes that a scan has found an object that was written at this time, and that the catalog did not have.
     pub fn note_discovery(&self, written_millis: u64) {
         let now = self.clock.now_millis();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_unannounced = state.missed_millis.is_some_and(|missed| written_millis > missed.max(state.hinted_millis));
         if is_unannounced && now.saturating_sub(written_millis) > EVENT_DUE_MILLIS {
             state.silent_millis = Some(now);
@@ -149,19 +146,19 @@ impl HintQueue {
 
     /// Returns when an event last arrived or may have been missed, in Unix milliseconds.
     pub fn active_millis(&self) -> u64 {
-        let state = self.state();
+        let state = self.state.lock();
         state.hinted_millis.max(state.missed_millis.unwrap_or(0))
     }
 
     /// Whether the feed reports nothing although clients write.
     pub fn is_silent(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.silent_millis.is_some_and(|at| at > state.hinted_millis && self.clock.now_millis() < at + SILENCE_MILLIS)
     }
 
     /// Returns the earliest time of a change that may be waiting here, given the start of the last complete scan.
     pub fn unread_since(&self, scanned_millis: u64) -> Option<u64> {
-        let state = self.state();
+        let state = self.state.lock();
         let missed = state.missed_millis.filter(|missed| *missed >= scanned_millis).map(|_| scanned_millis);
         let unread = state.keys.values().filter(|pending| pending.attempts == 0);
         unread.map(|pending| pending.received_millis).chain(missed).min()
@@ -169,7 +166,7 @@ impl HintQueue {
 
     /// Drops what a complete scan has covered, given its start. Returns whether events were missed since then.
     pub fn needs_scan_after(&self, started_millis: u64) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.keys.retain(|_, pending| {
             pending.is_taken || pending.has_attributes || pending.received_millis + RETRY_MILLIS[1] >= started_millis
         });
@@ -179,7 +176,7 @@ impl HintQueue {
 
 impl Hints for HintQueue {
     fn hint(&self, hint: Hint) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.hinted_millis = self.clock.now_millis();
         let waiting = state.keys.len();
         let earlier = state.keys.remove(&hint.key);
@@ -204,7 +201,7 @@ impl Hints for HintQueue {
     }
 
     fn rescan(&self) {
-        self.state().missed_millis = Some(self.clock.now_millis());
+        self.state.lock().missed_millis = Some(self.clock.now_millis());
         self.wants_scan.notify_one();
     }
 }

@@ -1,7 +1,8 @@
 //! Locks on the keys of a bucket: a mutex within the process, and a lease in the journal between processes.
 use crate::journal::catalog::Catalogs;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
@@ -15,7 +16,7 @@ pub struct KeyMutexes(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 impl KeyMutexes {
     /// Returns the mutex of a key.
     pub fn of(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut all = self.0.lock().expect("the lock is not poisoned");
+        let mut all = self.0.lock();
         if let Some(mutex) = all.get(key).and_then(Weak::upgrade) {
             return mutex;
         }

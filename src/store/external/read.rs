@@ -12,9 +12,9 @@ use crate::store::s3::Identity;
 use crate::store::{Body, Error};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Mutex;
 use storage_engine::version::{Birth, Order, Version, VersionId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -67,7 +67,7 @@ impl Default for Buffers {
 
 impl Buffers {
     fn keep(&self, object: Kept) {
-        let (objects, bytes) = &mut *self.kept.lock().expect("the lock is not poisoned");
+        let (objects, bytes) = &mut *self.kept.lock();
         *bytes += object.data.len();
         objects.push_back(object);
         while *bytes > KEPT_BYTES_MAX || objects.len() > KEPT_OBJECTS_MAX {
@@ -76,7 +76,7 @@ impl Buffers {
     }
 
     fn take(&self, catalog: i64, key: &str, id: VersionId) -> Option<Kept> {
-        let (objects, bytes) = &mut *self.kept.lock().expect("the lock is not poisoned");
+        let (objects, bytes) = &mut *self.kept.lock();
         let is_wanted = |kept: &Kept| kept.order.version_id == id && kept.catalog == catalog && kept.key == key;
         let index = objects.iter().rposition(is_wanted)?;
         objects.remove(index).inspect(|kept| *bytes -= kept.data.len())

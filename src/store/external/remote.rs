@@ -1,7 +1,6 @@
 //! The read-only requests to one bucket of an external store.
 use super::headers::{Details, Headers, LEGAL_HOLD, LOCK_DATE, LOCK_MODE, millis};
 use super::listing::{self, Entry, Marker, Page};
-use super::locked;
 use super::problem::{failed, unavailable};
 use super::row::NULL;
 use super::xml::Element;
@@ -12,9 +11,10 @@ use backon::{ExponentialBuilder, Retryable};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use hyper::Method;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -64,7 +64,7 @@ impl Remote {
     }
 
     fn lacks_versions(&self) -> bool {
-        locked(&self.server.without_versions).contains(&self.bucket)
+        self.server.without_versions.lock().contains(&self.bucket)
     }
 
     /// Sends a request and reads its response. Throttled and interrupted requests are repeated for about a second.
@@ -80,7 +80,7 @@ impl Remote {
         let failure = result.as_ref().err().filter(|error| {
             matches!(error, s3::Error::Unreachable(_) | s3::Error::Silent(_)) || error.is_about_credentials()
         });
-        *self.server.failure.lock().expect("the lock is not poisoned") = failure.map(ToString::to_string);
+        *self.server.failure.lock() = failure.map(ToString::to_string);
         result
     }
 
@@ -182,7 +182,7 @@ impl Remote {
             ];
             match self.fetch(|| request(("versions", ""), &options)).await {
                 Err(error) if error.is_refused_with(501) && Box::pin(self.versioning()).await?.is_empty() => {
-                    locked(&self.server.without_versions).insert(self.bucket.clone());
+                    self.server.without_versions.lock().insert(self.bucket.clone());
                 }
                 response => break listing::parse(&response?.1)?,
             }

@@ -3,7 +3,6 @@ use super::catalog::POLL;
 use super::events::{EventSettings, FeedStatus};
 use super::events::{Hint, Hints};
 use super::hints::{HintQueue, Outcome, Pending};
-use super::locked;
 use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILED_KEYS, FAILURE, Notes, REBUILT, RECREATED, RUNNING, Scan};
 use super::observe::{is_reserved, refresh};
 use super::prefixes::Prefixes;
@@ -15,8 +14,9 @@ use crate::store::Error;
 use futures::StreamExt;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::worker::{self, Worker};
 use tokio::time::{Instant, sleep, timeout};
@@ -107,7 +107,7 @@ pub async fn probe(store: &ExternalStore) {
                 // Without a bucket, no scan reports an endpoint that is not an S3 API.
                 let failure =
                     store.remote("").created_millis().await.err().map(|error| Problem::of(&error).to_string());
-                *store.server.failure.lock().expect("the lock is not poisoned") = failure;
+                *store.server.failure.lock() = failure;
             }
         }
         let since = Instant::now();
@@ -121,7 +121,7 @@ pub async fn probe(store: &ExternalStore) {
 
 impl Hints for Watched {
     fn hint(&self, hint: Hint) {
-        if locked(&self.prefixes).contains(&hint.key) {
+        if self.prefixes.lock().contains(&hint.key) {
             self.hints.hint(hint);
         }
     }
@@ -167,7 +167,7 @@ impl Watched {
 
     /// Whether a scan includes all keys that are selected now.
     fn is_covered_by(&self, scan: &Scan) -> bool {
-        scan.prefixes.includes(&locked(&self.prefixes))
+        scan.prefixes.includes(&self.prefixes.lock())
     }
 
     pub fn state(&self, store: &ExternalStore) -> BucketState {
@@ -184,7 +184,7 @@ impl Watched {
         let feed = if events.source.is_some() { Feed::Idle } else { Feed::Unreliable };
         let longest_millis = schedule::scan_interval(configured, counted.versions, feed).as_millis() as u64;
         let deadline = |scan: &Scan| scan.updated_millis + 2 * (longest_millis + duration(scan)) + GRACE_MILLIS;
-        let failure = self.failure.lock().expect("the lock is not poisoned").clone();
+        let failure = self.failure.lock().clone();
         if events.source.is_some() && self.hints.is_silent() {
             let message = "a scan found new objects, but no event has arrived; check that the bucket's notifications \
                            reach the replicator or its queue";
@@ -261,8 +261,7 @@ impl Watched {
             let is_lasting = backoff == BACKOFF_MAX && problem.as_ref().is_some_and(Problem::is_of_one_key);
             let pause = since.elapsed() * if is_lasting { 10 } else { 1 };
             // Other failures are in the catalog, where any replicator's scan clears them.
-            *self.failure.lock().expect("the lock is not poisoned") =
-                problem.filter(|problem| problem.reason == "JournalUnavailable");
+            *self.failure.lock() = problem.filter(|problem| problem.reason == "JournalUnavailable");
             // The pause keeps a stream of requests for scans from occupying the store.
             let interval = store.settings().scan_interval;
             sleep(pause.max(backoff).min(interval)).await;

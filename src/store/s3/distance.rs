@@ -2,7 +2,7 @@
 //!
 //! Packet loss limits each TCP connection to a small congestion window, so the number follows the measured
 //! bandwidth-delay product. It grows while more connections raise the rate, and stays small on a short or slow path.
-use std::sync::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -38,26 +38,22 @@ impl Default for Distance {
 }
 
 impl Distance {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
-
     pub(super) fn record_response(&self, after: Duration) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.round_trip = Some(state.round_trip.map_or(after, |shortest| shortest.min(after)));
     }
 
     pub(super) fn record_bytes(&self, bytes: usize) {
-        self.state().sample_bytes += bytes as u64;
+        self.0.lock().sample_bytes += bytes as u64;
     }
 
     pub(crate) fn is_distant(&self) -> bool {
-        self.state().round_trip.is_some_and(|round_trip| round_trip >= DISTANT)
+        self.0.lock().round_trip.is_some_and(|round_trip| round_trip >= DISTANT)
     }
 
     /// Returns how many connections should carry object data now.
     pub(crate) fn connections(&self) -> usize {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let Some(round_trip) = state.round_trip.filter(|round_trip| *round_trip >= DISTANT) else {
             return CONNECTIONS_MIN;
         };

@@ -1,7 +1,8 @@
 //! Counts the requests that this process sends to each external endpoint, because providers charge for them.
 use crate::report::requests::RequestRate;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The minutes over which a rate is measured.
@@ -21,11 +22,11 @@ pub(super) struct Meter {
 impl Meter {
     pub fn of(url: &str) -> Arc<Meter> {
         let new = || Arc::new(Meter { started: Instant::now(), minutes: Mutex::default() });
-        lock(&METERS).entry(url.into()).or_insert_with(new).clone()
+        METERS.lock().entry(url.into()).or_insert_with(new).clone()
     }
 
     pub fn count(&self) {
-        let mut minutes = lock(&self.minutes);
+        let mut minutes = self.minutes.lock();
         let now = self.started.elapsed().as_secs() / 60;
         if let Some((_, requests)) = minutes.back_mut().filter(|(minute, _)| *minute == now) {
             *requests += 1;
@@ -41,18 +42,14 @@ pub(crate) fn rates() -> Vec<RequestRate> {
     let rate = |(url, meter): (&String, &Arc<Meter>)| {
         let age_seconds = meter.started.elapsed().as_secs();
         let first = (age_seconds / 60).saturating_sub(WINDOW_MINUTES);
-        let requests = lock(&meter.minutes).iter().filter(|(minute, _)| *minute >= first).map(|(_, count)| count).sum();
+        let requests = meter.minutes.lock().iter().filter(|(minute, _)| *minute >= first).map(|(_, count)| count).sum();
         RequestRate {
             endpoint: storage_engine::config::redact_url(url),
             requests,
             seconds: (age_seconds - first * 60).max(1),
         }
     };
-    lock(&METERS).iter().map(rate).filter(|rate| rate.requests > 0).collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    METERS.lock().iter().map(rate).filter(|rate| rate.requests > 0).collect()
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@
 //! bucket can refuse the ACL too, so a refused write is repeated without it. That affects only the one write, because the
 //! refusal may have had another cause.
 use super::{Dialect, Error, Target};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The most refused writes that are remembered. A forgotten one is sent with the ACL again.
 const REFUSED_MAX: usize = 4_096;
@@ -41,7 +41,7 @@ impl OwnerAcl {
     }
 
     fn refused(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refused.lock()
     }
 }
 

@@ -4,8 +4,9 @@ use super::distance::Distance;
 use aws_sdk_s3::primitives::SdkBody;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -41,12 +42,12 @@ impl Progress {
     }
 
     fn note(&self, waits_for_us: bool) {
-        *self.0.lock().expect("no panic while held") = Moved { at: Instant::now(), waits_for_us };
+        *self.0.lock() = Moved { at: Instant::now(), waits_for_us };
     }
 
     /// When the request has stood still for this long.
     fn ends(&self, patience: Duration) -> Instant {
-        let moved = *self.0.lock().expect("no panic while held");
+        let moved = *self.0.lock();
         if moved.waits_for_us { Instant::now() + patience } else { moved.at + patience }
     }
 

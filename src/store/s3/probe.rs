@@ -13,8 +13,9 @@ use aws_sdk_s3::config::interceptors::BeforeDeserializationInterceptorContextRef
 use aws_sdk_s3::config::{ConfigBag, Intercept, RuntimeComponents};
 use aws_sdk_s3::error::BoxError;
 use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockEnabled};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use storage_engine::version::guard::{Retention, RetentionMode};
 use storage_engine::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
 
@@ -265,7 +266,7 @@ impl Target {
         let name = ServerName::default();
         let request = self.client.head_bucket().bucket(&self.bucket).customize().interceptor(name.clone());
         request.send().await.map_err(of)?;
-        let name = name.0.lock().expect("no panic while held").clone();
+        let name = name.0.lock().clone();
         Ok(name)
     }
 }
@@ -301,7 +302,7 @@ impl Intercept for ServerName {
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         if let Some(server) = context.response().headers().get("server") {
-            *self.0.lock().expect("no panic while held") = server.into();
+            *self.0.lock() = server.into();
         }
         Ok(())
     }

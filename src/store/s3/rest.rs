@@ -18,10 +18,11 @@ use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::OnceLock;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::object::Body;
@@ -203,8 +204,7 @@ impl Request {
     pub fn stream(self, body: Body, size_bytes: u64) -> Self {
         // The mutex only makes the stream `Sync`, as `SdkBody` requires.
         let mut frames = Mutex::new(body.map_ok(Frame::data));
-        let frames =
-            futures::stream::poll_fn(move |cx| frames.get_mut().expect("it is never locked").poll_next_unpin(cx));
+        let frames = futures::stream::poll_fn(move |cx| frames.get_mut().poll_next_unpin(cx));
         self.body(SdkBody::from_body_1_x(StreamBody::new(frames)), size_bytes)
     }
 

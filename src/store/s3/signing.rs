@@ -2,7 +2,7 @@
 //!
 //! A refusal does not say whether that was its reason. Signed bodies are held in memory, which allows few at once, so
 //! unsigned ones are tried again after a pause.
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,11 +16,11 @@ pub(super) struct Signing(Mutex<Option<(Instant, Duration)>>);
 
 impl Signing {
     pub fn is_required(&self) -> bool {
-        self.0.lock().expect("the lock is not poisoned").is_some_and(|(since, pause)| since.elapsed() < pause)
+        self.0.lock().is_some_and(|(since, pause)| since.elapsed() < pause)
     }
 
     pub fn record_refusal(&self) {
-        let mut last = self.0.lock().expect("the lock is not poisoned");
+        let mut last = self.0.lock();
         let pause = match *last {
             // Uploads that were in flight together count once.
             Some((since, pause)) if since.elapsed() < pause => pause,

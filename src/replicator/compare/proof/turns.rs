@@ -1,8 +1,9 @@
 //! Paces the background verification of all links of a site together, so that its cost does not grow with their number.
 //! A link that waits for its turn has no timer.
 use super::REST_MAX;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
@@ -29,7 +30,7 @@ impl Turns {
     /// Waits until a link may compare a page, and delays the next turn by `rest`. Hold the permit during the page.
     pub(super) async fn take(&self, peer: &str, has_begun: bool, rest: Duration) -> OwnedSemaphorePermit {
         let new_queue = || Arc::new(Semaphore::new(PAGES_PER_QUEUE));
-        let queue = self.state().queues.entry((peer.into(), has_begun)).or_insert_with(new_queue).clone();
+        let queue = self.state.lock().queues.entry((peer.into(), has_begun)).or_insert_with(new_queue).clone();
         let permit = queue.acquire_owned().await.expect("the semaphore is never closed");
         let _front = self.front.lock().await;
         while let Some(at) = self.resting_until() {
@@ -42,17 +43,13 @@ impl Turns {
     /// Delays the next turn of any link.
     pub(super) fn delay(&self, rest: Duration) {
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let from = state.next_at.map_or(now, |at| at.max(now));
         state.next_at = Some((from + rest).min(now + REST_MAX));
     }
 
     fn resting_until(&self) -> Option<Instant> {
-        self.state().next_at.filter(|at| *at > Instant::now())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
+        self.state.lock().next_at.filter(|at| *at > Instant::now())
     }
 }
 

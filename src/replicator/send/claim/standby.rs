@@ -1,7 +1,6 @@
 //! Watches the owners of all links that other processes run, with one query per second in place of one per link.
 use crate::journal::{Journal, LinkId};
-use crate::replicator::signals::lock;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -22,7 +21,7 @@ impl Standby {
     /// Waits until `owner` may no longer hold the link's lease.
     pub async fn wait(&self, link: LinkId, owner: String) {
         let (waits, ended) = oneshot::channel();
-        lock(&self.0).push(Waiter { link, owner, waits });
+        self.0.lock().push(Waiter { link, owner, waits });
         _ = ended.await;
     }
 
@@ -31,7 +30,7 @@ impl Standby {
         let (mut waiters, mut revision) = (Vec::new(), String::new());
         loop {
             tokio::time::sleep(EVERY).await;
-            let new = std::mem::take(&mut *lock(&self.0));
+            let new = std::mem::take(&mut *self.0.lock());
             if !new.is_empty() {
                 revision.clear();
             }

@@ -2,8 +2,9 @@
 //!
 //! The link keeps to that by itself, but `isthmus verify --repair` and background verification send versions beside it. Two
 //! senders of one version would both find it missing, and then duplicate it or complete each other's upload.
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// The lock of each key that is in use, with the number of its holders and waiters.
@@ -40,7 +41,7 @@ impl KeyLocks {
     }
 
     fn all(&self) -> MutexGuard<'_, Locks> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 }
 
@@ -68,6 +69,6 @@ mod tests {
         assert!(locks.lock("b").now_or_never().is_some());
         drop(held);
         let _again = locks.lock("a").await;
-        assert_eq!(locks.0.lock().unwrap().len(), 1);
+        assert_eq!(locks.0.lock().len(), 1);
     }
 }

@@ -1,7 +1,7 @@
 //! Writes a link's version ID mappings to the journal with group commit: concurrent writes share one transaction and
 //! one sync.
 use crate::journal::{Error, Journal, LinkId, Mapped};
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Batches one link's version ID mappings into journal transactions.
@@ -25,7 +25,7 @@ impl MapWriter {
     /// # Errors
     /// Returns the errors of [`Journal::remap`].
     pub async fn write(&self, journal: &dyn Journal, link: &LinkId, epoch: u64, row: &Mapped) -> Result<(), Error> {
-        let waiting = || self.waiting.lock().expect("the lock is not poisoned");
+        let waiting = || self.waiting.lock();
         let (written, mut was_written) = oneshot::channel();
         waiting().push(WaitingRow { epoch, row: row.clone(), written });
         let _turn = self.turn.lock().await;

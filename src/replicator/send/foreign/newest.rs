@@ -4,8 +4,8 @@
 //! Each attempt removes the key's entry, and only a success adds one. An entry therefore proves that no request for the
 //! key has an unknown outcome.
 use crate::journal::Mapped;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::Mutex;
 use storage_engine::version::Version;
 
 /// Keys kept for one link. Beyond it all are dropped, and each costs one list again.
@@ -18,7 +18,7 @@ pub struct NewestSent(Mutex<HashMap<String, (u64, Mapped)>>);
 
 impl NewestSent {
     pub fn keep(&self, epoch: u64, row: Mapped) {
-        let mut all = self.0.lock().expect("the lock is not poisoned");
+        let mut all = self.0.lock();
         if all.len() >= KEYS_MAX {
             all.clear();
         }
@@ -28,7 +28,7 @@ impl NewestSent {
     /// Removes the cache entry for the key of `version`. Returns the entry if it was cached in the same lease `epoch`, and
     /// `version` is not deleted and directly follows the cached version.
     pub fn take_before(&self, epoch: u64, version: &Version) -> Option<Mapped> {
-        let (kept_under, row) = self.0.lock().expect("the lock is not poisoned").remove(&version.key)?;
+        let (kept_under, row) = self.0.lock().remove(&version.key)?;
         let birth = version.birth.as_ref().filter(|_| version.is_live() && !version.id.is_null())?;
         let follows = birth.base.as_ref()?.version_id == row.version_id && birth.order.hlc.bits() > row.born;
         (follows && kept_under == epoch).then_some(row)

@@ -3,9 +3,9 @@
 //! A key is unused if a listing covered it without showing it, and no attempt on the key has ended since that listing was
 //! requested. Every other key is listed on its own before a version is sent.
 use crate::store::s3::Error;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -97,7 +97,7 @@ impl UnusedKeys {
     }
 
     fn listing(&self) -> MutexGuard<'_, Option<Listing>> {
-        self.listing.lock().expect("the lock is not poisoned")
+        self.listing.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Widens the send window of a link to a distant S3 target, within a memory budget for the process.
 use crate::link::Settings;
 use crate::store::s3::distance::{CONNECTIONS_MAX, CONNECTIONS_MIN};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The connections that all links together may add to their own `CONNECTIONS_MIN`. Each takes about 1 MiB.
@@ -26,19 +26,15 @@ impl Drop for Upload<'_> {
 }
 
 impl Window {
-    fn borrowed(&self) -> MutexGuard<'_, Vec<SemaphorePermit<'static>>> {
-        self.borrowed.lock().expect("the lock is not poisoned")
-    }
-
     fn connections(&self) -> usize {
-        CONNECTIONS_MIN + self.borrowed().len()
+        CONNECTIONS_MIN + self.borrowed.lock().len()
     }
 
     /// Borrows or returns spare connections, and says whether their number has changed. It never waits, so a target
     /// that hangs cannot block the others.
     pub fn resize(&self, connections: usize) -> bool {
         let wanted = connections.saturating_sub(CONNECTIONS_MIN);
-        let mut borrowed = self.borrowed();
+        let mut borrowed = self.borrowed.lock();
         let before = borrowed.len();
         borrowed.truncate(wanted);
         borrowed.extend((before..wanted).map_while(|_| SPARE_CONNECTIONS.try_acquire().ok()));

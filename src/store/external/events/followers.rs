@@ -1,6 +1,7 @@
 //! The buckets whose events this process follows, and the state of their feeds.
 use super::record::Hint;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -42,18 +43,18 @@ pub(super) struct Follower {
 
 impl Follower {
     pub fn status(&self) -> FeedStatus {
-        let status = lock(&self.status).clone();
-        let is_rejecting = lock(&self.rejected_at).is_some_and(|at| at.elapsed() < REJECTION_SHOWN);
+        let status = self.status.lock().clone();
+        let is_rejecting = self.rejected_at.lock().is_some_and(|at| at.elapsed() < REJECTION_SHOWN);
         FeedStatus { error: status.error.or_else(|| is_rejecting.then(|| WRONG_TOKEN.into())), ..status }
     }
 
     /// Records the feed's state. A feed that starts to work asks for a scan, which finds what it has missed.
     pub fn set_state(&self, source: Option<&'static str>, error: Option<String>) {
         let works = |status: &FeedStatus| status.source.is_some() && status.error.is_none();
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         let worked = works(&status);
         *status = FeedStatus { source, error, received: status.received };
-        let mut read_at = lock(&self.read_at);
+        let mut read_at = self.read_at.lock();
         let has_started = works(&status) && !worked && read_at.is_none_or(|at| at.elapsed() >= QUEUE_RETENTION_MIN);
         if status.error.is_none() {
             *read_at = (source == Some("sqs")).then(Instant::now);
@@ -65,13 +66,13 @@ impl Follower {
     }
 
     pub fn deliver(&self, hint: Hint) {
-        lock(&self.status).received += 1;
-        *lock(&self.rejected_at) = None;
+        self.status.lock().received += 1;
+        *self.rejected_at.lock() = None;
         self.hints.hint(hint);
     }
 
     pub fn note_wrong_token(&self) {
-        *lock(&self.rejected_at) = Some(Instant::now());
+        *self.rejected_at.lock() = Some(Instant::now());
     }
 }
 
@@ -95,25 +96,21 @@ impl Followers {
             read_at: None.into(),
         };
         let follower = Arc::new(follower);
-        lock(&self.0).push(follower.clone());
+        self.0.lock().push(follower.clone());
         Registration { all: self, follower }
     }
 
     pub fn all(&self) -> Vec<Arc<Follower>> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 
     pub fn of(&self, bucket: &str) -> Vec<Arc<Follower>> {
-        lock(&self.0).iter().filter(|follower| follower.bucket == bucket).cloned().collect()
+        self.0.lock().iter().filter(|follower| follower.bucket == bucket).cloned().collect()
     }
 }
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        lock(&self.all.0).retain(|other| !Arc::ptr_eq(other, &self.follower));
+        self.all.0.lock().retain(|other| !Arc::ptr_eq(other, &self.follower));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,8 +4,9 @@ use crate::store::Error;
 use crate::store::external::ExternalStore;
 use crate::store::s3::probe::{self, Canary};
 use crate::store::s3::{self, Dialect, Endpoint, Target};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use storage_engine::version::VersionId;
 
 /// The time between checks of a bucket's versioning and Object Lock.
@@ -25,7 +26,7 @@ struct Probed {
 impl Targets {
     /// Returns the bucket's target, and probes it first if it is new or has changed.
     pub async fn get(&self, store: &ExternalStore, bucket: &str) -> Result<Arc<Target>, Error> {
-        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(bucket.into()).or_default().clone();
+        let slot = self.0.lock().entry(bucket.into()).or_default().clone();
         let mut slot = slot.lock().await;
         let settings = (store.rest().endpoint().clone(), store.settings().dialect);
         let now_millis = store.clock().now_millis();
@@ -43,7 +44,7 @@ impl Targets {
 
     /// Makes the next write to the bucket probe it again.
     pub fn forget(&self, bucket: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(bucket);
+        self.0.lock().remove(bucket);
     }
 }
 
