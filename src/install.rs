@@ -90,7 +90,7 @@ impl ClusterSite {
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
     pub fn rendered(&self) -> Result<Vec<Json>, String> {
-        let mut all = kustomize::render(&self.files(), &self.folder())?;
+        let mut all = kustomize::render(&self.files(), &self.folder()).map_err(|e| e.to_string())?;
         all.sort_by_key(|document| document["kind"] != "Namespace");
         Ok(all)
     }

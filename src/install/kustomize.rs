@@ -3,6 +3,7 @@
 //! It supports only the fields that `manifests/` uses and rejects all others. `tests/manifests/install.rs` compares its
 //! output with that of `kubectl kustomize`.
 use super::manifests::Files;
+use anyhow::{Context, anyhow, bail, ensure};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use sha2::{Digest, Sha256};
@@ -124,7 +125,7 @@ struct Object {
 ///
 /// # Errors
 /// A file is missing, invalid or uses an unsupported feature.
-pub fn render(files: &Files, folder: &str) -> Result<Vec<Json>, String> {
+pub fn render(files: &Files, folder: &str) -> anyhow::Result<Vec<Json>> {
     let mut all = Vec::new();
     accumulate(files, folder, &mut all)?;
     let mut names = BTreeMap::new();
@@ -140,23 +141,23 @@ pub fn render(files: &Files, folder: &str) -> Result<Vec<Json>, String> {
 }
 
 /// Parses YAML as Kubernetes tools do, where a number with a leading 0 is octal.
-pub fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+pub fn parse<T: serde::de::DeserializeOwned>(text: &str) -> anyhow::Result<Vec<T>> {
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(|e| e.to_string())
+    Ok(serde_saphyr::from_multiple_with_options(text, options)?)
 }
 
-fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> Result<(), String> {
+fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> anyhow::Result<()> {
     let place = join(folder, "kustomization.yaml");
-    let read = |path: &str| files.get(path).ok_or_else(|| format!("{place}: file {path} not found"));
-    let wrong = |why: String| format!("{place}: {why}");
+    let read = |path: &str| files.get(path).with_context(|| format!("{place}: file {path} not found"));
+    let wrong = |why: anyhow::Error| anyhow!("{place}: {why}");
     let mut one: Vec<Kustomization> = parse(read(&place)?).map_err(wrong)?;
-    let kustomization = one.pop().ok_or_else(|| wrong("the file is empty".into()))?;
+    let kustomization = one.pop().with_context(|| format!("{place}: the file is empty"))?;
 
     for resource in &kustomization.resources {
         let path = join(folder, resource);
         match files.get(&path) {
             Some(text) => {
-                let documents = parse::<Json>(text).map_err(|e| format!("{path}: {e}"))?;
+                let documents = parse::<Json>(text).map_err(|e| anyhow!("{path}: {e}"))?;
                 all.extend(documents.into_iter().map(|json| Object { json, is_hashed: false }));
             }
             None => {
@@ -178,9 +179,7 @@ fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> Result<(), 
     for Patch { target, patch, .. } in &kustomization.patches {
         let operations: Vec<Vec<Operation>> = parse(patch).map_err(wrong)?;
         let mut meant = all.iter_mut().filter(|object| target.matches(&object.json)).peekable();
-        if meant.peek().is_none() {
-            return Err(wrong(format!("no object matches the patch for {target:?}")));
-        }
+        ensure!(!meant.peek().is_none(), "{place}: no object matches the patch for {target:?}");
         for object in meant {
             for operation in operations.iter().flatten() {
                 apply(&mut object.json, operation).map_err(wrong)?;
@@ -193,9 +192,7 @@ fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> Result<(), 
             put_into(json, namespace);
         }
         for label in &kustomization.labels {
-            if label.include_selectors {
-                return Err(wrong("labels in selectors are not supported".into()));
-            }
+            ensure!(!label.include_selectors, "{place}: labels in selectors are not supported");
             add_labels(json, label);
         }
         for image in &kustomization.images {
@@ -226,8 +223,8 @@ fn generate(
     generator: &Generator,
     options: &GeneratorOptions,
     all: &mut Vec<Object>,
-    read: impl Fn(&str) -> Result<String, String>,
-) -> Result<(), String> {
+    read: impl Fn(&str) -> anyhow::Result<String>,
+) -> anyhow::Result<()> {
     let mut data = Map::new();
     for file in &generator.files {
         let key = file.rsplit('/').next().unwrap_or(file);
@@ -249,18 +246,18 @@ fn generate(
         (Behavior::Merge, Some(object)) => {
             object.json["data"].as_object_mut().expect("it was made here").append(&mut data);
         }
-        (Behavior::Create, Some(_)) => return Err(format!("ConfigMap {} already exists", generator.name)),
-        (_, None) => return Err(format!("cannot merge or replace ConfigMap {}: not found", generator.name)),
+        (Behavior::Create, Some(_)) => bail!("ConfigMap {} already exists", generator.name),
+        (_, None) => bail!("cannot merge or replace ConfigMap {}: not found", generator.name),
     }
     Ok(())
 }
 
 /// Applies one JSON Patch operation: add, replace or remove.
-fn apply(json: &mut Json, operation: &Operation) -> Result<(), String> {
+fn apply(json: &mut Json, operation: &Operation) -> anyhow::Result<()> {
     let Operation { op, path, value } = operation;
-    let (parent, key) = path.rsplit_once('/').ok_or_else(|| format!("invalid patch path {path}"))?;
+    let (parent, key) = path.rsplit_once('/').with_context(|| format!("invalid patch path {path}"))?;
     let key = key.replace("~1", "/").replace("~0", "~");
-    let nothing = || format!("cannot {op} {path}: path not found");
+    let nothing = || anyhow!("cannot {op} {path}: path not found");
     let parent = json.pointer_mut(parent).ok_or_else(nothing)?;
     match (op.as_str(), parent) {
         ("add" | "replace", Json::Object(map)) if op == "add" || map.contains_key(&key) => {
@@ -275,8 +272,8 @@ fn apply(json: &mut Json, operation: &Operation) -> Result<(), String> {
             let at = key.parse::<usize>().ok().filter(|at| *at < list.len()).ok_or_else(nothing)?;
             list.remove(at);
         }
-        ("add" | "replace" | "remove", _) => return Err(nothing()),
-        _ => return Err(format!("patch operation {op} is not supported")),
+        ("add" | "replace" | "remove", _) => bail!(nothing()),
+        _ => bail!("patch operation {op} is not supported"),
     }
     Ok(())
 }

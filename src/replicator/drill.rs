@@ -34,6 +34,7 @@ use crate::peer::frame::drill::Act;
 use crate::report::LastDrill;
 use crate::rule::watch_directory::Snapshot;
 use answer::Responder;
+use anyhow::anyhow;
 use conduct::Conductor;
 use live::LiveLinks;
 use observer::Observer;
@@ -211,14 +212,14 @@ impl DrillRunner {
         let now = self.shared.clock.now_millis();
         let running = self.driven_report().filter(|report| !report.is_over());
         let fits = match running {
-            Some(other) => Err(format!("drill {} is already running", other.plan.id)),
+            Some(other) => Err(anyhow!("drill {} is already running", other.plan.id)),
             None => {
                 check_peer(&self.rules.borrow().rules, &plan.peer)?;
                 self.preflight.check(&plan).await
             }
         };
         if let Err(why) = fits {
-            return Ok(Report::refused(plan, &self.site_id, now, why));
+            return Ok(Report::refused(plan, &self.site_id, now, why.to_string()));
         }
         let (show, shown) = watch::channel(Report::begun(plan.clone(), &self.site_id, now));
         let abort = CancellationToken::new();

@@ -104,7 +104,7 @@ pub(super) trait StepHandler: Send + Sync {
     ///
     /// # Errors
     /// Returns a message for the peer that says why the step was rejected.
-    async fn perform(&self, peer: &PeerDoc, ask: &DrillAsk) -> Result<DrillState, String>;
+    async fn perform(&self, peer: &PeerDoc, ask: &DrillAsk) -> anyhow::Result<DrillState>;
 }
 
 /// Tracks all failover drills in which this site takes part.

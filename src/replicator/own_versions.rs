@@ -22,6 +22,7 @@ use crate::rule::allow::{Permission, Refusal, may_apply, returning};
 use crate::rule::plan::{LinkName, LinkView};
 use crate::rule::{FarDoc, PeerDoc};
 use crate::store::{Applied, Store};
+use anyhow::{anyhow, bail, ensure};
 use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,7 +133,7 @@ impl OwnVersions {
         for ActiveLink { name, view, watch } in links {
             match self.fetch_over(&view, watch).await {
                 Ok(()) => self.refill.set_fetched(&link_key(&name), loss).await,
-                Err(why) => failed.push((name, (Instant::now(), why))),
+                Err(why) => failed.push((name, (Instant::now(), why.to_string()))),
             }
         }
         failed
@@ -165,27 +166,25 @@ impl OwnVersions {
     ///
     /// # Errors
     /// A sentence for people. What was fetched stays.
-    async fn fetch_over(&self, view: &LinkView, link: LinkWatch) -> Result<(), String> {
+    async fn fetch_over(&self, view: &LinkView, link: LinkWatch) -> anyhow::Result<()> {
         let FarDoc::Site(peer) = &view.peer else { return Ok(()) };
         let (bucket, name) = (view.rule.bucket.clone(), &peer.name);
         if link.route.borrow().is_none() {
             let report = link.report.borrow();
             let blocked = report.last_error.clone().filter(|_| report.blocked_reason.is_some());
-            return Err(blocked.unwrap_or_else(|| {
+            bail!(blocked.unwrap_or_else(|| {
                 format!("this process does not own the link that resyncs bucket {bucket} from {name}")
             }));
         }
         if !peer.inbound.iter().any(|grant| grant.bucket == bucket) {
-            return Err(format!(
+            bail!(
                 "cannot resync bucket {bucket} from Peer {name}; add the bucket to that Peer's inbound list, at least \
                  until the resync finishes"
-            ));
+            );
         }
         let far_end = link.far_end.borrow().clone();
-        let Some(FarEnd::Site(line)) = far_end else { return Err(format!("{name} is down")) };
-        if !line.returns_versions() {
-            return Err(format!("{name} does not support resync after data loss; upgrade it"));
-        }
+        let Some(FarEnd::Site(line)) = far_end else { bail!("{name} is down") };
+        ensure!(line.returns_versions(), "{name} does not support resync after data loss; upgrade it");
         let own = Origin::new(&self.site_id);
         let comparison = self.comparer.comparison(view, link, false);
         let projection = Arc::new(Projection::of_own(&comparison.settings));
@@ -199,7 +198,7 @@ impl OwnVersions {
             bucket,
             peer_bucket: view.destination.bucket.clone(),
         };
-        fetcher.all(&sides).await.map_err(|why| format!("cannot resync bucket {} from {name}: {why}", fetcher.bucket))
+        fetcher.all(&sides).await.map_err(|why| anyhow!("cannot resync bucket {} from {name}: {why}", fetcher.bucket))
     }
 }
 
@@ -218,21 +217,21 @@ enum FetchError {
 
 impl Fetcher<'_> {
     /// Fetches page after page. A version that cannot be fetched does not hold up the others.
-    async fn all(&self, sides: &Sides) -> Result<(), String> {
+    async fn all(&self, sides: &Sides) -> anyhow::Result<()> {
         let (mut after, mut left_out) = (None, None);
         loop {
-            let page = sides.page(after, PAGE_ITEMS).await.map_err(|e| e.to_string())?;
-            let mut is_complete = sides.is_alike(&page).await.map_err(|e| e.to_string())?;
+            let page = sides.page(after, PAGE_ITEMS).await?;
+            let mut is_complete = sides.is_alike(&page).await?;
             let mut behind = None;
             while !is_complete {
-                let lacking = sides.lacking(&page, behind).await.map_err(|e| e.to_string())?;
+                let lacking = sides.lacking(&page, behind).await?;
                 let fetched = stream::iter(lacking.versions).map(|version| self.one(version));
                 let mut fetched = fetched.buffer_unordered(VERSIONS_AT_ONCE);
                 while let Some(fetched) = fetched.next().await {
                     match fetched {
                         Ok(()) => {}
                         Err(FetchError::Skipped(why)) => left_out = left_out.or(Some(why)),
-                        Err(FetchError::Interrupted(why)) => return Err(why),
+                        Err(FetchError::Interrupted(why)) => bail!(why),
                     }
                 }
                 is_complete = lacking.behind.is_none();
@@ -240,7 +239,7 @@ impl Fetcher<'_> {
             }
             after = page.range.upto;
             if after.is_none() {
-                return left_out.map_or(Ok(()), Err);
+                return left_out.map_or(Ok(()), |why| Err(anyhow!(why)));
             }
         }
     }

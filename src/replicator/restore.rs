@@ -11,6 +11,7 @@ use super::read::ReadSources;
 use crate::report::lost::{LostReport, LostVersionReport};
 use crate::store::source::Source as _;
 use crate::store::{Error, LostEntry, Store};
+use anyhow::{Context, anyhow, bail, ensure};
 use attempts::Attempts;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -105,7 +106,7 @@ impl Restorer {
         let started = Instant::now();
         let is_due = self.attempts.lock().is_due(&lost, started);
         let failure = if is_due {
-            let failure = self.restore(&lost).await.err();
+            let failure = self.restore(&lost).await.err().map(|error| error.to_string());
             self.attempts.lock().record(&lost, started..Instant::now(), failure.clone());
             failure
         } else {
@@ -122,20 +123,18 @@ impl Restorer {
     ///
     /// # Errors
     /// A message with the reason for each peer.
-    async fn restore(&self, lost: &LostEntry) -> Result<(), String> {
+    async fn restore(&self, lost: &LostEntry) -> anyhow::Result<()> {
         let LostEntry { bucket, key, version_id, .. } = lost;
-        if bucket.is_empty() {
-            return Err("internal data is not replicated".into());
-        }
-        let id: VersionId = version_id.parse().map_err(|_| format!("invalid version ID {version_id:?}"))?;
+        ensure!(!bucket.is_empty(), "internal data is not replicated");
+        let id: VersionId = version_id.parse().map_err(|_| anyhow!("invalid version ID {version_id:?}"))?;
         let is_cut = |link: &_| self.peers.drills.cut_by(link).is_some();
         let sources = sources::of(&self.peers.links.applied(), &self.peers.site, bucket, key, is_cut);
         let importer = self.peers.links.importer_of(bucket, key);
         if sources.is_empty() && importer.is_none() {
-            return Err("the key is not replicated to or from a peer site".into());
+            bail!("the key is not replicated to or from a peer site");
         }
         let version =
-            self.store.stat(bucket, key, id).await.map_err(|e| format!("cannot read the local store: {e}"))?;
+            self.store.stat(bucket, key, id).await.map_err(|e| anyhow!("cannot read the local store: {e}"))?;
         let Some(version) = version.filter(Version::is_live) else { return Ok(()) };
         let mut reasons = Vec::new();
         for source in &sources {
@@ -153,15 +152,13 @@ impl Restorer {
             };
             reasons.push(format!("the source of the import: {error}"));
         }
-        Err(reasons.join("; "))
+        bail!(reasons.join("; "))
     }
 
-    async fn restore_from(&self, source: &Source, bucket: &str, version: &Version) -> Result<(), String> {
-        if source.is_paused {
-            return Err("replication is suspended".into());
-        }
+    async fn restore_from(&self, source: &Source, bucket: &str, version: &Version) -> anyhow::Result<()> {
+        ensure!(!source.is_paused, "replication is suspended");
         let connection = self.peers.connections.get(&source.peer).and_then(|peer| peer.connection());
-        let body = fetch::data(&connection.ok_or("the peer is unreachable")?, source, version).await?;
+        let body = fetch::data(&connection.context("the peer is unreachable")?, source, version).await?;
         match self.store.restore_data(bucket, &version.key, version.id, body).await {
             Ok(()) => {
                 let (key, version_id, peer) = (&version.key, version.id, &source.peer);
@@ -169,9 +166,9 @@ impl Restorer {
                 Ok(())
             }
             Err(Error::NoSuchVersion) => Ok(()),
-            Err(Error::BadDigest(what)) => Err(format!("the peer's data does not match {what}")),
-            Err(Error::Body(e)) => Err(format!("the transfer failed: {e}")),
-            Err(e) => Err(format!("cannot store the data: {e}")),
+            Err(Error::BadDigest(what)) => Err(anyhow!("the peer's data does not match {what}")),
+            Err(Error::Body(e)) => Err(anyhow!("the transfer failed: {e}")),
+            Err(e) => Err(anyhow!("cannot store the data: {e}")),
         }
     }
 }

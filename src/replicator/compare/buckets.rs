@@ -18,6 +18,7 @@ use crate::report::ConditionReport;
 use crate::report::link::PEER_LOST_DATA;
 use crate::store::BucketInfo;
 use crate::words::utc;
+use anyhow::{anyhow, bail};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::object::BucketDocument;
@@ -107,7 +108,7 @@ impl BucketWatcher {
         link: &Comparison,
         Checked { brought, destination, settled }: &mut Checked,
         schedule: &Schedule,
-    ) -> Result<Option<Vec<ConditionReport>>, String> {
+    ) -> anyhow::Result<Option<Vec<ConditionReport>>> {
         let (route, line) = (link.watch.route.borrow().clone(), link.watch.far_end.borrow().clone());
         let (Some(route), Some(far_end)) = (route, line) else {
             worker::postpone("until this process owns the link and the peer is connected");
@@ -115,10 +116,10 @@ impl BucketWatcher {
         };
         let FarEnd::Site(line) = far_end else {
             // The bucket is looked at by the link's gate (`replicator/send/foreign/gate.rs`).
-            self.refill.follow(&route, 0).await.map_err(|e| e.to_string())?;
+            self.refill.follow(&route, 0).await?;
             return Ok(None);
         };
-        let own = link.store.bucket(&link.bucket).await.map_err(|e| e.to_string())?;
+        let own = link.store.bucket(&link.bucket).await?;
         let documents = if link.documents { to_send(link, &own) } else { Vec::new() };
         let is_already_sent = brought.as_ref().is_some_and(|last| {
             let is_recent = last.refused.is_none() || last.at.elapsed() < REFUSED_AGAIN;
@@ -141,8 +142,8 @@ impl BucketWatcher {
         }
         let answer = timeout(PEER_TIMEOUT, line.ask_bucket(ask))
             .await
-            .map_err(|_| "the peer did not respond in time".to_string())?;
-        let there = match answer.map_err(|e| e.to_string())? {
+            .map_err(|_| anyhow!("the peer did not respond in time"))?;
+        let there = match answer? {
             Answer::Bucket(there) => there,
             Answer::Refused(why) => {
                 worker::fail_quietly(format_args!("the peer refused the request: {why}"));
@@ -153,10 +154,10 @@ impl BucketWatcher {
                 worker::postpone(format_args!("until the peer is available: {why}"));
                 return Ok(None);
             }
-            _ => return Err("the peer sent an unexpected response".into()),
+            _ => bail!("the peer sent an unexpected response"),
         };
         if there.is_some() && *destination == Destination::Deleted && !is_canary(&link.bucket) {
-            self.refill.compare_again(&route, link.settings.peer_origin.as_str()).await.map_err(|e| e.to_string())?;
+            self.refill.compare_again(&route, link.settings.peer_origin.as_str()).await?;
         }
         *destination = match (&there, *destination) {
             (Some(_), _) => Destination::Exists,

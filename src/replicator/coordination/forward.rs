@@ -3,6 +3,7 @@
 use super::{Coordination, OptionLink};
 use crate::peer::{Ack, Outgoing, Portion};
 use crate::store::Body;
+use anyhow::{Context, anyhow, ensure};
 use futures::StreamExt;
 use futures::stream;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ impl Coordination {
         };
         let forward = |(proposal, data): (Proposal, Option<Body>)| async move {
             let number = proposal.number;
-            let outcome = self.forward(proposal, data).await.unwrap_or_else(Outcome::Failed);
+            let outcome = self.forward(proposal, data).await.unwrap_or_else(|e| Outcome::Failed(e.to_string()));
             if let Err(error) = self.store.coordinate(Request::Resolve { number, outcome }, None).await {
                 tracing::warn!(%error, "Cannot return the outcome of a conditional write to the store.");
             }
@@ -44,15 +45,13 @@ impl Coordination {
     }
 
     /// Sends one write to the deciding site. The error is the reason for the client.
-    async fn forward(&self, proposal: Proposal, data: Option<Body>) -> Result<Outcome, String> {
+    async fn forward(&self, proposal: Proposal, data: Option<Body>) -> anyhow::Result<Outcome> {
         let Proposal { rule, site, version, terms, traceparent, .. } = proposal;
         let links = self.option_links.borrow().clone();
         let link = links.iter().find(|link| link.view.rule.name == rule && link.view.peer.site_id() == site);
-        let link = link.ok_or_else(|| format!("rule {rule} no longer replicates to site {site}"))?;
-        if link.view.settings().suspend {
-            return Err(format!("replication to site {site} is suspended"));
-        }
-        let connection = self.connection(link).ok_or_else(|| format!("site {site} is unreachable"))?;
+        let link = link.with_context(|| format!("rule {rule} no longer replicates to site {site}"))?;
+        ensure!(!link.view.settings().suspend, "replication to site {site} is suspended");
+        let connection = self.connection(link).with_context(|| format!("site {site} is unreachable"))?;
         let outgoing = Outgoing {
             link: self.owned_name(link).unwrap_or_default(),
             epoch: 0,
@@ -64,11 +63,11 @@ impl Coordination {
             traceparent,
             relayed: false,
         };
-        match connection.propose(outgoing, terms).await.map_err(|error| format!("site {site}: {error}"))? {
+        match connection.propose(outgoing, terms).await.map_err(|error| anyhow!("site {site}: {error}"))? {
             Ack::Decided(outcome) => Ok(*outcome),
-            Ack::Refused(why) | Ack::Retry { why, .. } => Err(format!("site {site} refused it: {}", why.message)),
-            Ack::ClockAhead { .. } => Err(format!("the clock of this site is ahead of the clock of site {site}")),
-            _ => Err(format!("site {site} gave an unexpected answer")),
+            Ack::Refused(why) | Ack::Retry { why, .. } => Err(anyhow!("site {site} refused it: {}", why.message)),
+            Ack::ClockAhead { .. } => Err(anyhow!("the clock of this site is ahead of the clock of site {site}")),
+            _ => Err(anyhow!("site {site} gave an unexpected answer")),
         }
     }
 }

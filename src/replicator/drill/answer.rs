@@ -10,6 +10,7 @@ use crate::replicator::drill_registry::{Busy, DrillPrefix, Drills, LivePart, Ste
 use crate::replicator::tasks::Tasks;
 use crate::report::guarantee::RoleMove;
 use crate::rule::PeerDoc;
+use anyhow::{Context, anyhow, ensure};
 use async_trait::async_trait;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,17 +28,15 @@ pub(super) struct Responder {
 #[async_trait]
 #[isthmus_macros::outline]
 impl StepHandler for Responder {
-    async fn perform(&self, peer: &PeerDoc, ask: &DrillAsk) -> Result<DrillState, String> {
-        if !is_id(&ask.id) {
-            return Err(format!("invalid drill ID {:?}", ask.id));
-        }
+    async fn perform(&self, peer: &PeerDoc, ask: &DrillAsk) -> anyhow::Result<DrillState> {
+        ensure!(is_id(&ask.id), "invalid drill ID {:?}", ask.id);
         let is_of_peer = self.drills.with_part(&ask.id, |part| part.peer == peer.name && !part.is_driven_here);
         match (is_of_peer, &ask.act) {
             (_, Act::Check) => self.participant.check(),
             (None, Act::Prepare { ttl_millis }) => {
                 let made =
                     self.participant.make_canary(&ask.id, &peer.name, Duration::from_millis(*ttl_millis), false).await;
-                made.map(|()| DrillState::default()).map_err(|e| e.to_string())
+                Ok(made.map(|()| DrillState::default())?)
             }
             (None | Some(true), Act::Stage { ttl_millis, links }) => {
                 let joined = self.join_live(&ask.id, peer, Duration::from_millis(*ttl_millis), links).await;
@@ -46,7 +45,7 @@ impl StepHandler for Responder {
             (None, Act::End) => Ok(DrillState { is_gone: true, ..DrillState::default() }),
             (Some(true), act) => self.step(&ask.id, act).await,
             (None | Some(false), _) => {
-                Err(format!("the remote site has no running drill {} started by {}", ask.id, peer.name))
+                Err(anyhow!("the remote site has no running drill {} started by {}", ask.id, peer.name))
             }
         }
     }
@@ -54,7 +53,7 @@ impl StepHandler for Responder {
 
 impl Responder {
     /// Performs a step for the peer that drives the drill.
-    async fn step(&self, id: &str, act: &Act) -> Result<DrillState, String> {
+    async fn step(&self, id: &str, act: &Act) -> anyhow::Result<DrillState> {
         match act {
             Act::Fault { cut, is_fenced, ttl_millis } => {
                 let ttl = Duration::from_millis(*ttl_millis);
@@ -76,26 +75,28 @@ impl Responder {
                 self.tasks.spawn(async move { participant.remove_or_log(&id).await });
                 Ok(DrillState::default())
             }
-            Act::Prepare { .. } | Act::Stage { .. } => Err(Busy(id.into()).to_string()),
-            Act::Check | Act::Unknown(_) => Err("the remote site does not support this drill step; upgrade it".into()),
+            Act::Prepare { .. } | Act::Stage { .. } => Err(anyhow!(Busy(id.into()))),
+            Act::Check | Act::Unknown(_) => {
+                Err(anyhow!("the remote site does not support this drill step; upgrade it"))
+            }
         }
     }
 
     /// Takes the role of the deciding site for a prefix of one of the drill's links by force.
-    async fn take_over(&self, id: &str, bucket: &str, prefix: &str) -> Result<(), String> {
+    async fn take_over(&self, id: &str, bucket: &str, prefix: &str) -> anyhow::Result<()> {
         let (reports, links) = (self.coordination.reports(), self.drills.drilled_links(id));
         let of_scope = reports.iter().filter(|it| it.bucket == bucket && it.prefix == prefix);
         let found =
             of_scope.filter_map(|report| Some((report, links.iter().find(|it| it.rule == report.rule)?))).next();
         let (report, link) =
-            found.ok_or_else(|| format!("the remote site has no deciding site for bucket {bucket}"))?;
+            found.with_context(|| format!("the remote site has no deciding site for bucket {bucket}"))?;
         if report.deciding_site.as_ref() != Some(&self.live.site_id) {
             let moved = self.coordination.move_roles(&link.name.peer, Some(&link.rule), RoleMove::Force).await;
-            moved.map_err(|e| e.to_string())?.into_iter().find_map(|role| role.refusal).map_or(Ok(()), Err)?;
+            moved?.into_iter().find_map(|role| role.refusal).map_or(Ok(()), |why| Err(anyhow!(why)))?;
         }
         match self.coordination.deciding_now(&link.rule) {
             Some(site) if site == self.live.site_id => Ok(()),
-            _ => Err(format!("the remote site does not decide for bucket {bucket} yet")),
+            _ => Err(anyhow!("the remote site does not decide for bucket {bucket} yet")),
         }
     }
 
@@ -109,7 +110,7 @@ impl Responder {
         peer: &PeerDoc,
         ttl: Duration,
         peer_links: &[LiveLink],
-    ) -> Result<Vec<LiveLink>, String> {
+    ) -> anyhow::Result<Vec<LiveLink>> {
         for link in peer_links {
             self.live.accepts(peer, id, link).await?;
         }

@@ -20,6 +20,7 @@ use crate::report::LinkReport;
 use crate::report::LinkState;
 use crate::report::lateness::Judged;
 use crate::report::verification::Outcome;
+use anyhow::{Context, anyhow, bail};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -74,7 +75,7 @@ impl Conductor {
             let event = tokio::select! {
                 done = self.perform(step) => match done {
                     Ok(found) => Event::Done(found),
-                    Err(why) => Event::Failed(why),
+                    Err(why) => Event::Failed(why.to_string()),
                 },
                 () = abort.cancelled(), if may_stop => Event::Abort,
                 () = sleep_until(deadline), if may_stop => Event::Deadline,
@@ -112,7 +113,7 @@ impl Conductor {
         DrillPeer::new(&self.runner.connections, &self.plan)
     }
 
-    async fn perform(&mut self, step: Step) -> Result<Found, String> {
+    async fn perform(&mut self, step: Step) -> anyhow::Result<Found> {
         match step {
             Step::Prepare => {
                 self.plan_for_options();
@@ -125,7 +126,7 @@ impl Conductor {
                 self.client = Some(Client::start(target, &self.plan, tasks));
                 sleep(BASELINE).await;
                 match self.counted() {
-                    counts if counts.puts == 0 => Err("none of the drill's test writes succeeded".into()),
+                    counts if counts.puts == 0 => Err(anyhow!("none of the drill's test writes succeeded")),
                     _ => {
                         let [here, there] = self.both().await;
                         self.before = Some([here.judged, there.judged]);
@@ -156,7 +157,7 @@ impl Conductor {
         }
     }
 
-    async fn prepare(&self) -> Result<Found, String> {
+    async fn prepare(&self) -> anyhow::Result<Found> {
         match self.plan.is_live() {
             true => self.prepare_live().await,
             false => self.prepare_canary().await,
@@ -164,7 +165,7 @@ impl Conductor {
     }
 
     /// Has both sites find the links of the drill; nothing is changed yet.
-    async fn prepare_live(&self) -> Result<Found, String> {
+    async fn prepare_live(&self) -> anyhow::Result<Found> {
         let (id, peer, ttl_millis) = (&self.plan.id, &self.plan.peer, self.plan.deadline_millis);
         let own = self.runner.live.named_links(&self.plan)?;
         let links: Vec<_> = own.iter().map(|own| own.live_link.clone()).collect();
@@ -172,7 +173,7 @@ impl Conductor {
             links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
         let back = self.peer().ask(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
         let doc = self.runner.connections.get(peer).map(|handle| handle.doc.clone());
-        let doc = doc.ok_or_else(|| format!("Peer {peer} is no longer active"))?;
+        let doc = doc.with_context(|| format!("Peer {peer} is no longer active"))?;
         for link in &back {
             self.runner.live.accepts(&doc, id, link).await?;
         }
@@ -182,14 +183,14 @@ impl Conductor {
         Ok(Found::Nothing)
     }
 
-    async fn prepare_canary(&self) -> Result<Found, String> {
+    async fn prepare_canary(&self) -> anyhow::Result<Found> {
         let (id, peer) = (&self.plan.id, &self.plan.peer);
         let ttl = Duration::from_millis(self.plan.deadline_millis);
         self.runner
             .participant
             .make_canary(id, peer, ttl, true)
             .await
-            .map_err(|e| format!("cannot create the canary bucket at this site: {e}"))?;
+            .map_err(|e| anyhow!("cannot create the canary bucket at this site: {e}"))?;
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
         let up = async {
@@ -202,7 +203,7 @@ impl Conductor {
             }
             Ok(())
         };
-        let late = |_| "the links of the canary bucket did not start within 30s".to_string();
+        let late = |_| anyhow!("the links of the canary bucket did not start within 30s");
         timeout(LINKS_UP, up).await.map_err(late)?.map(|()| Found::Nothing)
     }
 
@@ -225,7 +226,7 @@ impl Conductor {
         Duration::from_millis(self.plan.duration_millis) + FAULT_SPARE
     }
 
-    async fn cut(&self) -> Result<Found, String> {
+    async fn cut(&self) -> anyhow::Result<Found> {
         let cut = self.plan.direction.cut();
         let fence = if self.plan.kind == Type::SiteLoss { Fence::All } else { Fence::None };
         let ttl = self.fault_ttl();
@@ -236,7 +237,7 @@ impl Conductor {
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
-    async fn fence(&self) -> Result<Found, String> {
+    async fn fence(&self) -> anyhow::Result<Found> {
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
         // Nobody knows how long draining takes, so the fence may stay for as long as the canary.
         let ttl = Duration::from_millis(self.plan.deadline_millis);
@@ -265,7 +266,7 @@ impl Conductor {
     /// Waits until nothing is under way from here, and with `both` from the peer either, by measurements made after
     /// this call. In a live drill clients keep writing: there it waits until everything that existed at the call has
     /// arrived.
-    async fn drained(&self, both: bool) -> Result<(), String> {
+    async fn drained(&self, both: bool) -> anyhow::Result<()> {
         if self.plan.is_live() {
             let began = Instant::now();
             self.brought_since(began, Side::Here).await?;
@@ -285,7 +286,7 @@ impl Conductor {
     }
 
     /// Waits until the links of one side have sent everything that existed at `moment`.
-    async fn brought_since(&self, moment: Instant, side: Side) -> Result<(), String> {
+    async fn brought_since(&self, moment: Instant, side: Side) -> anyhow::Result<()> {
         loop {
             let passed = moment.elapsed();
             let state = match side {
@@ -301,13 +302,13 @@ impl Conductor {
     }
 
     /// Waits until everything is at the peer, for as long as the plan allows.
-    async fn drain(&self) -> Result<Found, String> {
+    async fn drain(&self) -> anyhow::Result<Found> {
         let most = Duration::from_millis(self.plan.drain_millis.unwrap_or(self.plan.deadline_millis));
         let drained = timeout(most, self.drained(false)).await;
-        drained.unwrap_or_else(|_| Err(format!("the backlog did not drain within {most:?}"))).map(|()| Found::Nothing)
+        drained.unwrap_or_else(|_| Err(anyhow!("the backlog did not drain within {most:?}"))).map(|()| Found::Nothing)
     }
 
-    async fn take_over(&self) -> Result<Found, String> {
+    async fn take_over(&self) -> anyhow::Result<Found> {
         if self.plan.kind == Type::SiteLoss && !self.plan.is_live() {
             // The client turns to the peer after it was refused here.
             while self.counted().refused == 0 {
@@ -334,7 +335,7 @@ impl Conductor {
     }
 
     /// Lets the fault last while the peer serves.
-    async fn hold(&self) -> Result<Found, String> {
+    async fn hold(&self) -> anyhow::Result<Found> {
         let began = self.machine.figures.fault_at.unwrap_or_else(|| self.now());
         // A planned switch counts from here on, since draining took an unknown time.
         let began = if self.plan.kind.is_planned() { self.now() } else { began };
@@ -352,7 +353,7 @@ impl Conductor {
     }
 
     /// How long the direction that is not cut takes to send everything that exists now; `None` if both are cut.
-    async fn other_way(&self) -> Result<Option<u64>, String> {
+    async fn other_way(&self) -> anyhow::Result<Option<u64>> {
         let side = match self.plan.direction {
             Direction::Both => return Ok(None),
             Direction::Outbound => Side::There,
@@ -360,13 +361,13 @@ impl Conductor {
         };
         let began = Instant::now();
         let late = |_| {
-            format!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
+            anyhow!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
         };
         timeout(OTHER_WAY, self.brought_since(began, side)).await.map_err(late)??;
         Ok(Some(began.elapsed().as_millis() as u64))
     }
 
-    async fn fail_back(&mut self) -> Result<Found, String> {
+    async fn fail_back(&mut self) -> anyhow::Result<Found> {
         let began = self.now();
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
@@ -377,7 +378,7 @@ impl Conductor {
         Ok(Found::ServedHere { millis: self.now().saturating_sub(began) })
     }
 
-    async fn heal(&self) -> Result<Found, String> {
+    async fn heal(&self) -> anyhow::Result<Found> {
         self.lift().await?;
         if let Some(client) = &self.client {
             client.stop();
@@ -387,7 +388,7 @@ impl Conductor {
     }
 
     /// Lifts the fault here, and fails unless its fence has held. A fence that cannot be lifted ends by its own deadline.
-    async fn lift_here(&self) -> Result<(), String> {
+    async fn lift_here(&self) -> anyhow::Result<()> {
         if self.runner.drills.with_part(&self.plan.id, |part| part.is_ending) != Some(false) {
             return Ok(());
         }
@@ -395,13 +396,13 @@ impl Conductor {
     }
 
     /// Lifts the fault at both sites, first here.
-    async fn lift(&self) -> Result<(), String> {
+    async fn lift(&self) -> anyhow::Result<()> {
         self.lift_here().await?;
         let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
         self.peer().ask(act, PEER_TIMEOUT).await.map(drop)
     }
 
-    async fn verify(&self) -> Result<Found, String> {
+    async fn verify(&self) -> anyhow::Result<Found> {
         self.runner.observer.compare(&self.plan.id)?;
         self.peer().ask(Act::Verify, PEER_TIMEOUT).await?;
         let (here, there) = loop {
@@ -417,7 +418,7 @@ impl Conductor {
             let outcome = state.verdict.as_deref().map(Outcome::of);
             if !matches!(outcome, Some(Outcome::Equal | Outcome::Different | Outcome::Behind)) {
                 let verdict = state.verdict.as_deref().unwrap_or("none");
-                return Err(format!("the comparison {whose} was inconclusive: {verdict}"));
+                bail!("the comparison {whose} was inconclusive: {verdict}");
             }
         }
         let versions = here.versions + there.versions;
@@ -427,14 +428,14 @@ impl Conductor {
 
     /// Removes what the drill made. A canary goes at the peer first, so that nothing is sent to a missing bucket.
     /// What a live drill wrote goes first where it was written, so that no copy arrives afterwards.
-    async fn clean_up(&mut self) -> Result<Found, String> {
+    async fn clean_up(&mut self) -> anyhow::Result<Found> {
         if let Some(client) = &self.client {
             client.stop();
         }
         if let Err(why) = self.lift_here().await {
             tracing::warn!(
                 drill = self.plan.id,
-                why,
+                why = why.to_string(),
                 "A drill's injected fault did not end cleanly; whatever remains of it will expire at its deadline."
             );
         }
@@ -456,7 +457,7 @@ impl Conductor {
                 .participant
                 .clear_places(&places)
                 .await
-                .map_err(|e| format!("cannot remove the drill's test objects at this site: {e}"));
+                .map_err(|e| anyhow!("cannot remove the drill's test objects at this site: {e}"));
         }
         let there = async {
             while !self.peer().ask(Act::End, PEER_TIMEOUT).await?.is_gone {
@@ -465,18 +466,18 @@ impl Conductor {
             Ok(())
         };
         let there =
-            timeout(GONE, there).await.unwrap_or_else(|_| Err("the peer has not finished cleaning up".to_string()));
+            timeout(GONE, there).await.unwrap_or_else(|_| Err(anyhow!("the peer has not finished cleaning up")));
         let here = self
             .runner
             .participant
             .remove_part(&self.plan.id)
             .await
-            .map_err(|e| format!("cleanup failed at this site: {e}"));
+            .map_err(|e| anyhow!("cleanup failed at this site: {e}"));
         cleared.and(there).and(here)?;
         match places.is_empty() {
             true => Ok(Found::Nothing),
             false => {
-                let versions = self.runner.participant.left_in(&places).await.map_err(|e| e.to_string())?;
+                let versions = self.runner.participant.left_in(&places).await?;
                 Ok(Found::Left { versions })
             }
         }

@@ -11,6 +11,7 @@ use crate::report::LinkState;
 use crate::rule::plan::{LinkName, LinkView};
 use crate::rule::{Filter, PeerDoc};
 use crate::store::Store;
+use anyhow::{Context, anyhow, bail, ensure};
 use std::sync::Arc;
 
 /// A link of this site in a live drill.
@@ -33,16 +34,16 @@ impl LiveLinks {
     ///
     /// # Errors
     /// Returns a message that names the rule that is not ready.
-    pub(super) fn named_links(&self, plan: &Plan) -> Result<Vec<OwnLink>, String> {
+    pub(super) fn named_links(&self, plan: &Plan) -> anyhow::Result<Vec<OwnLink>> {
         let views = self.links.views();
         let mut all = Vec::new();
         for rule in &plan.rules {
             let view = views.values().find(|view| view.rule.name == *rule && view.peer.name() == plan.peer);
-            let view = view.ok_or_else(|| match views.values().any(|view| view.rule.name == *rule) {
+            let view = view.with_context(|| match views.values().any(|view| view.rule.name == *rule) {
                 true => format!("rule {rule} does not replicate to peer {}", plan.peer),
                 false => format!("rule {rule} is not active at this site"),
             })?;
-            self.check_drillable(view).map_err(|why| format!("rule {rule} {why}"))?;
+            self.check_drillable(view).map_err(|why| anyhow!("rule {rule} {why}"))?;
             all.push(self.own_link(view)?);
         }
         Ok(all)
@@ -52,7 +53,7 @@ impl LiveLinks {
     ///
     /// # Errors
     /// Returns a message that names the rule that is not ready for the drill.
-    pub(super) fn links_back(&self, peer: &str, peer_links: &[LiveLink]) -> Result<Vec<OwnLink>, String> {
+    pub(super) fn links_back(&self, peer: &str, peer_links: &[LiveLink]) -> anyhow::Result<Vec<OwnLink>> {
         let leads_back = |view: &&LinkView| {
             view.peer.name() == peer
                 && peer_links.iter().any(|there| {
@@ -66,54 +67,50 @@ impl LiveLinks {
     }
 
     /// Checks that a rule works as it should and would replicate the drill's own objects.
-    fn check_drillable(&self, view: &LinkView) -> Result<(), String> {
+    fn check_drillable(&self, view: &LinkView) -> anyhow::Result<()> {
         let reports = self.status.reports();
         let is_this_link = |rule: &str, peer: &str| rule == view.rule.name && peer == view.peer.name();
-        let link = reports.iter().find(|l| is_this_link(&l.rule, &l.peer)).ok_or("has no running link")?;
+        let link = reports.iter().find(|l| is_this_link(&l.rule, &l.peer)).context("has no running link")?;
         if let Some(suspended) = &link.suspended {
-            return Err(format!("is suspended by {}", suspended.by));
+            bail!("is suspended by {}", suspended.by);
         }
-        if link.state() != LinkState::Live {
-            return Err(format!("is in state {}, but must be live", link.state));
-        }
+        ensure!(link.state() == LinkState::Live, "is in state {}, but must be live", link.state);
         match link.lag_seconds {
-            None => return Err("has an unknown lag at the moment".into()),
+            None => bail!("has an unknown lag at the moment"),
             Some(lag) if link.is_late() => {
                 let most = link.objective_seconds();
-                return Err(format!("already lags by {lag:.1}s, more than its objective of {most:.0}s"));
+                bail!("already lags by {lag:.1}s, more than its objective of {most:.0}s");
             }
             Some(_) => {}
         }
         if !view.rule.filter.tags.is_empty() {
-            return Err("filters by tags, so it would not replicate the drill's untagged test objects".into());
+            bail!("filters by tags, so it would not replicate the drill's untagged test objects");
         }
         let prefix = &view.rule.filter.prefix;
         let is_covered = |higher: &&Filter| higher.tags.is_empty() && place(prefix, "").starts_with(&higher.prefix);
         if let Some(higher) = view.yields_to.iter().find(is_covered) {
             let by = &higher.prefix;
-            return Err(format!(
-                "is overridden for prefix {by:?} by a rule with higher priority; run the drill on that rule"
-            ));
+            bail!("is overridden for prefix {by:?} by a rule with higher priority; run the drill on that rule");
         }
         Ok(())
     }
 
     /// Describes a link of this site, for the drill and for the peer.
-    fn own_link(&self, view: &LinkView) -> Result<OwnLink, String> {
+    fn own_link(&self, view: &LinkView) -> anyhow::Result<OwnLink> {
         let (rule, replicate) = (&view.rule.name, &view.rule.replicate);
         let name = LinkName { rule: view.rule.uid.clone(), peer: view.peer.name().into() };
         let route = self.links.watch(&name).and_then(|link| link.route.borrow().clone());
-        let route = route.ok_or_else(|| {
+        let route = route.with_context(|| {
             let site = &self.site_id;
             format!("the contacted replicator at site {site} does not own the link of rule {rule}; use the replicator that does")
         })?;
         let sends_deletes = replicate.delete_markers || replicate.version_deletes;
         if sends_deletes && view.rule.brake.versions_min < LIVE_DELETES_MAX {
             let most = view.rule.brake.versions_min;
-            return Err(format!(
+            bail!(
                 "the brake of rule {rule} engages at {most} deletes, and a live drill deletes up to \
                  {LIVE_DELETES_MAX} test objects; raise brake.minVersions, or run a canary drill"
-            ));
+            );
         }
         let live_link = LiveLink {
             link: link_name(&route.id),
@@ -128,28 +125,24 @@ impl LiveLinks {
 
     /// Checks that the `inbound` list of `peer` allows the drill's test writes, which arrive on the peer's `link`. Without
     /// this check, this site would reject them and they would stay parked at the peer until an operator retries them.
-    pub(super) async fn accepts(&self, peer: &PeerDoc, id: &str, link: &LiveLink) -> Result<(), String> {
+    pub(super) async fn accepts(&self, peer: &PeerDoc, id: &str, link: &LiveLink) -> anyhow::Result<()> {
         let (site, bucket) = (&self.site_id, &link.to);
         let grant = peer
             .grant(bucket)
-            .ok_or_else(|| format!("Peer {} at site {site} has no inbound grant for bucket {bucket}", peer.name))?;
+            .with_context(|| format!("Peer {} at site {site} has no inbound grant for bucket {bucket}", peer.name))?;
         if !place(&link.prefix, id).starts_with(&grant.prefix) {
             let (peer, granted) = (&peer.name, &grant.prefix);
-            return Err(format!(
-                "Peer {peer} at site {site} may write to bucket {bucket} only under prefix {granted:?}"
-            ));
+            bail!("Peer {peer} at site {site} may write to bucket {bucket} only under prefix {granted:?}");
         }
         if link.markers && !grant.deletes || link.purges && !grant.version_deletes {
             let peer = &peer.name;
-            return Err(format!(
+            bail!(
                 "Peer {peer} at site {site} does not allow the deletes that the rule replicates to bucket {bucket}, \
                  so the drill's deletes would be parked"
-            ));
+            );
         }
-        let info = self.store.bucket(bucket).await.map_err(|e| format!("bucket {bucket} at site {site}: {e}"))?;
-        if !info.versioned {
-            return Err(format!("bucket {bucket} at site {site} is not versioned"));
-        }
+        let info = self.store.bucket(bucket).await.map_err(|e| anyhow!("bucket {bucket} at site {site}: {e}"))?;
+        ensure!(info.versioned, "bucket {bucket} at site {site} is not versioned");
         Ok(())
     }
 }

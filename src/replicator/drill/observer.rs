@@ -11,6 +11,7 @@ use crate::report::LinkReport;
 use crate::report::LinkState;
 use crate::report::lateness::Judged;
 use crate::report::verification::Outcome;
+use anyhow::Context;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
@@ -31,11 +32,11 @@ pub(super) struct Observer {
 
 impl Observer {
     /// Starts comparing the data replicated by the drill's outgoing links with the peer.
-    pub(super) fn compare(&self, id: &str) -> Result<(), String> {
+    pub(super) fn compare(&self, id: &str) -> anyhow::Result<()> {
         for DrilledLink { name, rule } in self.drills.drilled_links(id) {
             self.verifications
                 .start(&rule, Some(&name.peer), Default::default())
-                .ok_or_else(|| format!("the link of rule {rule} is not running"))?;
+                .with_context(|| format!("the link of rule {rule} is not running"))?;
         }
         Ok(())
     }
@@ -140,11 +141,12 @@ impl Observer {
 
     /// Returns the two sides of a comparison of one link, over the peer's connection itself: the link's view of that
     /// connection appears broken during the drill.
-    pub(super) fn sides(&self, drilled: &DrilledLink) -> Result<Sides, String> {
+    pub(super) fn sides(&self, drilled: &DrilledLink) -> anyhow::Result<Sides> {
         let (rule, views) = (&drilled.rule, self.links.views());
-        let view = views.get(&drilled.name).ok_or_else(|| format!("rule {rule} is not active"))?;
-        let link = self.links.watch(&drilled.name).ok_or_else(|| format!("the link of rule {rule} is not running"))?;
-        let peer = self.connections.get(&drilled.name.peer).ok_or("no connection to the peer")?;
+        let view = views.get(&drilled.name).with_context(|| format!("rule {rule} is not active"))?;
+        let link =
+            self.links.watch(&drilled.name).with_context(|| format!("the link of rule {rule} is not running"))?;
+        let peer = self.connections.get(&drilled.name.peer).context("no connection to the peer")?;
         Ok(self.comparer.comparison(view, LinkWatch { far_end: peer.watch(), ..link }, false).sides())
     }
 }

@@ -15,6 +15,7 @@ use crate::replicator::run::removal::{self, claim_and_forget};
 use crate::replicator::verifications::Verifications;
 use crate::report::labels::LinkLabels;
 use crate::store;
+use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -234,7 +235,11 @@ impl Participant {
             return Ok(());
         }
         if let Err(why) = self.fence(id, Fence::None, Duration::ZERO).await {
-            tracing::warn!(drill = id, why, "Cannot remove a drill's write fence; it will expire at its deadline.");
+            tracing::warn!(
+                drill = id,
+                why = why.to_string(),
+                "Cannot remove a drill's write fence; it will expire at its deadline."
+            );
         }
         match places {
             Some(places) => self.clear_places(&places).await?,
@@ -291,16 +296,14 @@ impl Participant {
     }
 
     /// Checks whether this site can take part in a drill now.
-    pub(super) fn check(&self) -> Result<DrillState, String> {
+    pub(super) fn check(&self) -> anyhow::Result<DrillState> {
         if let Some((id, _)) = self.drills.any() {
-            return Err(Busy(id).to_string());
+            bail!(Busy(id));
         }
         if let Some(why) = self.shared.store.trouble() {
-            return Err(why);
+            bail!(why);
         }
-        if self.shared.store.client().is_none() {
-            return Err(Error::NoClient.to_string());
-        }
+        ensure!(!self.shared.store.client().is_none(), Error::NoClient);
         let valid = self.listener.valid_millis();
         let certificate_millis = valid.map(|(_, until)| until.saturating_sub(self.shared.clock.now_millis()));
         Ok(DrillState { certificate_millis, ..DrillState::default() })
@@ -308,22 +311,22 @@ impl Participant {
 
     /// Tests that this site can serve clients, by writing, reading, listing and deleting an object under each of the drill's
     /// prefixes.
-    pub(super) async fn probe(&self, id: &str, key: &str) -> Result<(), String> {
+    pub(super) async fn probe(&self, id: &str, key: &str) -> anyhow::Result<()> {
         if self.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
-            return Err("cannot write the probe object: the drill blocks writes at that site, or has ended".into());
+            bail!("cannot write the probe object: the drill blocks writes at that site, or has ended");
         }
         let store = &self.shared.store;
-        let client = store.client().ok_or_else(|| Error::NoClient.to_string())?;
-        let failed_to = |what: &'static str| move |e: store::Error| format!("cannot {what} the probe object: {e}");
+        let client = store.client().ok_or(Error::NoClient)?;
+        let failed_to = |what: &'static str| move |e: store::Error| anyhow!("cannot {what} the probe object: {e}");
         for DrillPrefix { bucket, prefix } in &self.drills.places(id) {
             let key = format!("{prefix}{key}");
             let written = client.put(bucket, &key, Bytes::from_static(PROBE)).await.map_err(failed_to("write"))?;
             if client.read(bucket, &key).await.map_err(failed_to("read"))? != PROBE {
-                return Err("the probe object that was read back differs from what was written".into());
+                bail!("the probe object that was read back differs from what was written");
             }
             let listed = store.versions_of(bucket, &key).await.map_err(failed_to("list"))?;
             if !listed.iter().any(|version| version.id == written) {
-                return Err("the probe object is missing from the version listing".into());
+                bail!("the probe object is missing from the version listing");
             }
             client.delete(bucket, &key).await.map(drop).map_err(failed_to("delete"))?;
         }
@@ -341,19 +344,19 @@ impl Participant {
         ttl: Duration,
         is_driven_here: bool,
         mut live: LivePart,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         live.places.sort_by(|a, b| (&a.bucket, &a.prefix).cmp(&(&b.bucket, &b.prefix)));
         live.places.dedup();
         if self.drills.with_part(id, |part| part.live.as_ref() == Some(&live) && part.peer == peer) == Some(true) {
             return Ok(());
         }
-        let client = self.shared.store.client().ok_or_else(|| Error::NoClient.to_string())?;
+        let client = self.shared.store.client().ok_or(Error::NoClient)?;
         for place in &live.places {
             // There is nothing to remove yet. This finds out whether the store is able to remove objects.
             let cleared = client.clear(&place.bucket, &place.prefix).await;
-            cleared.map_err(|e| format!("the store cannot remove a drill's test objects: {e}"))?;
+            cleared.map_err(|e| anyhow!("the store cannot remove a drill's test objects: {e}"))?;
         }
-        self.keep_part(id, peer, ttl, is_driven_here, Some(live)).await.map_err(|e| e.to_string())?;
+        self.keep_part(id, peer, ttl, is_driven_here, Some(live)).await?;
         tracing::info!(drill = id, peer, "This site is taking part in a live drill.");
         Ok(())
     }
@@ -364,10 +367,8 @@ impl Participant {
     /// # Errors
     /// Returns a message if the drill is being stopped, if the store cannot block client requests, or if it may have lost
     /// the fence.
-    pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> Result<(), String> {
-        if !self.drills.set_fault(id, cut, fence, ttl) {
-            return Err("the drill is being stopped".into());
-        }
+    pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> anyhow::Result<()> {
+        ensure!(self.drills.set_fault(id, cut, fence, ttl), "the drill is being stopped");
         self.fence(id, fence, ttl).await?;
         // The store has just answered, so any takeover before this call has ended the session.
         let held = self.check_fence(id);
@@ -378,10 +379,10 @@ impl Participant {
     }
 
     /// Checks that a drill's fence, if it has one, has held so far. The store keeps fences only in memory.
-    pub(super) fn check_fence(&self, id: &str) -> Result<(), String> {
+    pub(super) fn check_fence(&self, id: &str) -> anyhow::Result<()> {
         let session = self.drills.with_part(id, |part| part.fence_session).flatten();
         if session.is_some() && session != self.shared.store.session() {
-            return Err(self.fence_lost());
+            bail!(self.fence_lost());
         }
         Ok(())
     }
@@ -396,7 +397,7 @@ impl Participant {
 
     /// Makes the local store reject the client requests that `fence` selects, on the real buckets that a drill uses, for at
     /// most `ttl`. `Fence::None` allows all requests again.
-    async fn fence(&self, id: &str, fence: Fence, ttl: Duration) -> Result<(), String> {
+    async fn fence(&self, id: &str, fence: Fence, ttl: Duration) -> anyhow::Result<()> {
         let to_fence = self.drills.with_part(id, |part| {
             let live = part.live.as_ref().filter(|_| fence != Fence::None || part.is_door_fenced)?;
             part.is_door_fenced = fence != Fence::None;
@@ -405,13 +406,13 @@ impl Participant {
         });
         let Some((buckets, left)) = to_fence.flatten() else { return Ok(()) };
         let ttl = if fence == Fence::None { Duration::ZERO } else { left };
-        let client = self.shared.store.client().ok_or_else(|| Error::NoClient.to_string())?;
+        let client = self.shared.store.client().ok_or(Error::NoClient)?;
         for bucket in &buckets {
             let fenced = client.fence(bucket, id, fence == Fence::All, ttl).await;
             fenced
-                .map_err(|e| format!("cannot set the write fence of bucket {bucket} at site {}: {e}", self.site_id))?;
+                .map_err(|e| anyhow!("cannot set the write fence of bucket {bucket} at site {}: {e}", self.site_id))?;
             if fence != Fence::None {
-                let session = self.shared.store.session().ok_or_else(|| self.fence_lost())?;
+                let session = self.shared.store.session().with_context(|| self.fence_lost())?;
                 self.drills.with_part(id, |part| part.fence_session = part.fence_session.or(Some(session)));
             }
         }

@@ -4,6 +4,7 @@ use crate::peer::client;
 use crate::peer::frame::drill::{Act, DrillAsk, DrillState};
 use crate::peer::frame::reconcile::Answer;
 use crate::replicator::connections::Connections;
+use anyhow::bail;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -34,16 +35,16 @@ impl<'a> DrillPeer<'a> {
 
     /// Asks the peer to perform one drill step, retrying for up to `timeout` while it is disconnected. Every step is
     /// idempotent.
-    pub(super) async fn ask(&self, act: Act, timeout: Duration) -> Result<DrillState, String> {
+    pub(super) async fn ask(&self, act: Act, timeout: Duration) -> anyhow::Result<DrillState> {
         let by = Instant::now() + timeout;
         loop {
             let failed = match self.ask_once(act.clone(), by).await {
                 Ok(state) => return Ok(state),
-                Err(AttemptError::Permanent(why)) => return Err(why),
+                Err(AttemptError::Permanent(why)) => bail!(why),
                 Err(AttemptError::Temporary(why)) => why,
             };
             if Instant::now() + RETRY_PAUSE >= by {
-                return Err(failed);
+                bail!(failed);
             }
             sleep(RETRY_PAUSE).await;
         }

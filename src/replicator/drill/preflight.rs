@@ -10,6 +10,7 @@ use crate::replicator::connections::Connections;
 use crate::replicator::link_status::LinkStatus;
 use crate::replicator::links::Links;
 use crate::rule::FarDoc;
+use anyhow::{anyhow, bail};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
@@ -38,23 +39,21 @@ impl Preflight {
     ///
     /// # Errors
     /// Returns the reason for the drill's report.
-    pub(super) async fn check(&self, plan: &Plan) -> Result<(), String> {
+    pub(super) async fn check(&self, plan: &Plan) -> anyhow::Result<()> {
         let peer = &plan.peer;
         let far_end = self.links.applied().far(peer);
         match far_end {
             Some(FarDoc::Site(_)) => {}
             Some(FarDoc::S3(_)) => {
-                return Err(format!("{peer} is an external S3 target; a drill needs an isthmus site as its peer"));
+                bail!("{peer} is an external S3 target; a drill needs an isthmus site as its peer");
             }
-            None => return Err(format!("Peer {peer} is not active yet")),
+            None => bail!("Peer {peer} is not active yet"),
         }
         if far_end.is_some_and(|far_end| far_end.is_suspended()) {
-            return Err(format!("Peer {peer} is suspended"));
+            bail!("Peer {peer} is suspended");
         }
         if plan.is_live() && plan.kind != Type::Partition && self.participant.shared.store.external().is_some() {
-            return Err(
-                "the clients of an external store cannot be blocked; run a canary drill, or a live partition".into()
-            );
+            bail!("the clients of an external store cannot be blocked; run a canary drill, or a live partition");
         }
         let here = self.participant.check()?;
         self.check_lags(peer)?;
@@ -62,10 +61,10 @@ impl Preflight {
         if let Some(drills) = DrillPeer::new(&self.connections, plan).connection().map(|connection| connection.drills())
         {
             if plan.direction != Direction::Both && !drills.one_way {
-                return Err(Error::NoDrills(Drilling::ONE_WAY).to_string());
+                bail!(Error::NoDrills(Drilling::ONE_WAY));
             }
             if plan.is_live() && !drills.live {
-                return Err(Error::NoDrills(Drilling::LIVE).to_string());
+                bail!(Error::NoDrills(Drilling::LIVE));
             }
         }
         if plan.is_live() {
@@ -78,19 +77,17 @@ impl Preflight {
         let apart = (asked_at.saturating_sub(there.now_millis)).max(there.now_millis.saturating_sub(answered_at));
         if apart > CLOCK_MILLIS_MAX {
             let apart = apart as f64 / 1000.0;
-            return Err(format!(
-                "the clocks of the two sites are {apart:.1}s apart; fix time synchronization (NTP) first"
-            ));
+            bail!("the clocks of the two sites are {apart:.1}s apart; fix time synchronization (NTP) first");
         }
         check_certificate(there.certificate_millis, plan, &format!("peer {peer}"))
     }
 
     /// Checks that no rule to the peer is behind its objective already.
-    fn check_lags(&self, peer: &str) -> Result<(), String> {
+    fn check_lags(&self, peer: &str) -> anyhow::Result<()> {
         let connection = self.connections.get(peer).map(|handle| handle.report(self.clock.now_millis()));
         if let Some(down) = connection.filter(|report| !report.is_up) {
             let why = down.last_error.as_deref().unwrap_or("it has not responded yet");
-            return Err(format!("peer {peer} is down: {why}"));
+            bail!("peer {peer} is down: {why}");
         }
         for link in self.status.reports().iter().filter(|l| l.peer == peer && !l.is_standby()) {
             let Some(rpo) = link.rpo_seconds else { continue };
@@ -98,19 +95,19 @@ impl Preflight {
                 Some(lag) if lag <= rpo => {}
                 Some(lag) => {
                     let rule = &link.rule;
-                    return Err(format!("rule {rule} already lags by {lag:.1}s, more than its objective of {rpo:.0}s"));
+                    bail!("rule {rule} already lags by {lag:.1}s, more than its objective of {rpo:.0}s");
                 }
-                None => return Err(format!("the lag of rule {} is currently unknown", link.rule)),
+                None => bail!("the lag of rule {} is currently unknown", link.rule),
             }
         }
         Ok(())
     }
 }
 
-fn check_certificate(left_millis: Option<u64>, plan: &Plan, whose: &str) -> Result<(), String> {
+fn check_certificate(left_millis: Option<u64>, plan: &Plan, whose: &str) -> anyhow::Result<()> {
     match left_millis {
         Some(left) if left < plan.deadline_millis + CERTIFICATE_SPARE_MILLIS => {
-            Err(format!("the certificate of {whose} expires in {} minutes; renew it first", left / 60_000))
+            Err(anyhow!("the certificate of {whose} expires in {} minutes; renew it first", left / 60_000))
         }
         _ => Ok(()),
     }

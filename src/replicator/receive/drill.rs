@@ -35,6 +35,6 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
     };
     match handler.perform(&doc, &ask).await {
         Ok(state) => Answer::Drill(Box::new(DrillState { now_millis: receive.clock.now_millis(), ..state })),
-        Err(why) => refused(why),
+        Err(why) => refused(why.to_string()),
     }
 }

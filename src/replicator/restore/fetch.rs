@@ -4,6 +4,7 @@ use crate::peer::client::Connection;
 use crate::peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
 use crate::replicator::read::neighbour::body;
 use crate::store::Body;
+use anyhow::{anyhow, bail};
 use futures::{StreamExt, stream};
 use std::io;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ const TIMED_OUT: &str = "the peer did not respond in time";
 ///
 /// # Errors
 /// A message that says why the peer does not supply it.
-pub(super) async fn data(connection: &Arc<Connection>, source: &Source, version: &Version) -> Result<Body, String> {
+pub(super) async fn data(connection: &Arc<Connection>, source: &Source, version: &Version) -> anyhow::Result<Body> {
     let size_bytes = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
     let mut why = "the peer does not have the version, or does not share it with this site".to_owned();
     // After a conflict, one site can hold a null version under a derived ID while the other still holds it as null.
@@ -35,18 +36,18 @@ pub(super) async fn data(connection: &Arc<Connection>, source: &Source, version:
             unknown: Fields::default(),
         };
         let read = if source.is_sender { read.naming_destination() } else { read };
-        let answer = timeout(PEER_TIMEOUT, connection.read(read.clone())).await.map_err(|_| TIMED_OUT)?;
-        match answer.map_err(|e| e.to_string())? {
+        let answer = timeout(PEER_TIMEOUT, connection.read(read.clone())).await.map_err(|_| anyhow!(TIMED_OUT))?;
+        match answer? {
             ReadAnswer::Version { version: found, bytes } if is_same_write(&found, version) => {
                 let rest = body(connection, &read, (bytes.len() as u64).min(size_bytes)..size_bytes);
                 return Ok(stream::iter([Ok(bytes)]).chain(with_timeout(rest)).boxed());
             }
             ReadAnswer::Version { .. } | ReadAnswer::Nothing => {}
-            ReadAnswer::Refused(reason) => return Err(reason),
+            ReadAnswer::Refused(reason) => bail!(reason),
             ReadAnswer::Unavailable(reason) => why = format!("the peer cannot read the version: {reason}"),
         }
     }
-    Err(why)
+    bail!(why)
 }
 
 /// Whether two versions of a key come from the same write. The ID does not tell, because every null version has the same.

@@ -9,6 +9,7 @@ use crate::drill::machine::RoleRehearsal;
 use crate::peer::frame::drill::Act;
 use crate::report::guarantee::RoleMove;
 use crate::rule::Rule;
+use anyhow::{anyhow, bail};
 use std::future::ready;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -54,7 +55,7 @@ impl Conductor {
     }
 
     /// Moves the roles to the peer, and waits until it decides.
-    pub(super) async fn move_roles_away(&mut self) -> Result<(), String> {
+    pub(super) async fn move_roles_away(&mut self) -> anyhow::Result<()> {
         let (began, roles) = (Instant::now(), self.machine.figures.roles.clone());
         let is_forced = |rule: &Rule| roles.iter().any(|role| role.is_forced && role.rule == rule.name);
         for rule in self.drilled_rules().into_iter().filter(is_forced) {
@@ -71,7 +72,7 @@ impl Conductor {
     }
 
     /// Checks that this site has given up the roles that the peer got, and takes them back. The links must be up.
-    pub(super) async fn move_roles_back(&mut self) -> Result<(), String> {
+    pub(super) async fn move_roles_back(&mut self) -> anyhow::Result<()> {
         let (began, peer_site) = (Instant::now(), self.peer_site());
         for (place, role) in self.machine.figures.roles.clone().into_iter().enumerate() {
             if role.back_seconds.is_some() {
@@ -90,29 +91,29 @@ impl Conductor {
         self.runner.connections.get(&self.plan.peer).map(|peer| peer.doc.site_id.clone()).unwrap_or_default()
     }
 
-    async fn move_role(&self, rule: &str, how: RoleMove, to: &str) -> Result<(), String> {
+    async fn move_role(&self, rule: &str, how: RoleMove, to: &str) -> anyhow::Result<()> {
         let moved = self.runner.coordination.move_roles(&self.plan.peer, Some(rule), how).await;
-        match moved.map_err(|e| e.to_string())?.pop() {
-            Some(role) if role.refusal.is_some() => Err(role.refusal.unwrap_or_default()),
+        match moved?.pop() {
+            Some(role) if role.refusal.is_some() => bail!(role.refusal.unwrap_or_default()),
             Some(role) if role.from.as_deref() == Some(to) => self.check_decides(rule, to),
-            _ => Err(format!("the role of rule {rule} is moving to site {to}")),
+            _ => Err(anyhow!("the role of rule {rule} is moving to site {to}")),
         }
     }
 
-    fn check_decides(&self, rule: &str, site: &str) -> Result<(), String> {
+    fn check_decides(&self, rule: &str, site: &str) -> anyhow::Result<()> {
         let decides = self.runner.coordination.deciding_now(rule).is_some_and(|now| now == site);
-        if decides { Ok(()) } else { Err(format!("site {site} does not decide the conditional writes of rule {rule}")) }
+        if decides { Ok(()) } else { Err(anyhow!("site {site} does not decide the conditional writes of rule {rule}")) }
     }
 }
 
 /// Repeats an attempt until it succeeds, and returns its last error after [`MOVE_TIMEOUT`].
-async fn retry<F: Future<Output = Result<(), String>>>(attempt: impl Fn() -> F) -> Result<(), String> {
-    let mut last = "the attempt timed out".to_owned();
+async fn retry<F: Future<Output = anyhow::Result<()>>>(attempt: impl Fn() -> F) -> anyhow::Result<()> {
+    let mut last = anyhow!("the attempt timed out");
     let repeat = async {
         while let Err(why) = attempt().await {
             last = why;
             sleep(RETRY_PAUSE).await;
         }
     };
-    timeout(MOVE_TIMEOUT, repeat).await.map_err(|_| format!("cannot move the deciding site: {last}"))
+    timeout(MOVE_TIMEOUT, repeat).await.map_err(|_| anyhow!("cannot move the deciding site: {last}"))
 }
