@@ -1,4 +1,4 @@
-//! Signs requests to an isthmus store with Signature Version 4, for the CLI and the console.
+//! Signs requests with Signature Version 4, for every client that does not use the AWS SDK.
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SignatureLocation, SigningInstructions,
@@ -28,14 +28,12 @@ impl Keys {
     /// # Errors
     /// The URL, a header or the access key contains invalid characters.
     pub fn sign<B>(&self, request: &mut Request<B>, body: Option<&[u8]>) -> anyhow::Result<()> {
-        let mut settings = SigningSettings::default();
-        settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
         let headers = request.headers().iter().map(|(name, value)| Ok((name.as_str(), value.to_str()?)));
         let headers = headers.collect::<anyhow::Result<Vec<_>>>()?;
         let body = body.map_or(SignableBody::UnsignedPayload, SignableBody::Bytes);
         let signable =
             SignableRequest::new(request.method().as_str(), request.uri().to_string(), headers.into_iter(), body)?;
-        for (name, value) in self.signature(signable, settings)?.headers() {
+        for (name, value) in self.signature(signable, SigningSettings::default())?.headers() {
             request.headers_mut().insert(HeaderName::try_from(name)?, value.parse()?);
         }
         Ok(())
@@ -59,7 +57,7 @@ impl Keys {
     fn signature(
         &self,
         request: SignableRequest<'_>,
-        mut settings: SigningSettings,
+        settings: SigningSettings,
     ) -> anyhow::Result<SigningInstructions> {
         // The library panics on a key or token that is not a header value.
         let mut sent = self.access_key.bytes().chain(self.session_token.iter().flat_map(|token| token.bytes()));
@@ -67,13 +65,31 @@ impl Keys {
             sent.all(|byte| byte.is_ascii_graphic()),
             "the access key or session token has invalid characters"
         );
-        settings.percent_encoding_mode = PercentEncodingMode::Single;
-        settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
-        let identity =
-            Credentials::new(&self.access_key, &self.secret_key, self.session_token.clone(), None, "isthmus").into();
-        let now = UNIX_EPOCH + Duration::from_millis(SystemClock.now_millis());
-        let params = aws_sigv4::sign::v4::SigningParams::builder().identity(&identity).settings(settings);
-        let params = params.region(REGION).name("s3").time(now).build()?.into();
-        Ok(sign(request, &params)?.into_parts().0)
+        let credentials =
+            Credentials::new(&self.access_key, &self.secret_key, self.session_token.clone(), None, "isthmus");
+        signature(request, settings, credentials, REGION, "s3")
     }
+}
+
+/// Signs a request as of now. Its path is taken as it is, as S3 requires.
+///
+/// # Errors
+/// The URL or a header is invalid.
+pub fn signature(
+    request: SignableRequest<'_>,
+    mut settings: SigningSettings,
+    credentials: Credentials,
+    region: &str,
+    service: &str,
+) -> anyhow::Result<SigningInstructions> {
+    if settings.signature_location == SignatureLocation::Headers {
+        settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
+    }
+    settings.percent_encoding_mode = PercentEncodingMode::Single;
+    settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
+    let identity = credentials.into();
+    let now = UNIX_EPOCH + Duration::from_millis(SystemClock.now_millis());
+    let params = aws_sigv4::sign::v4::SigningParams::builder().identity(&identity).settings(settings);
+    let params = params.region(region).name(service).time(now).build()?.into();
+    Ok(sign(request, &params)?.into_parts().0)
 }

@@ -6,13 +6,11 @@ use super::error::{Error, credentials_missing, judge, root};
 use super::http::Hyper;
 use super::patience::Answer;
 use super::vendor::Vendor;
+use crate::https::signing::signature;
 use aws_config::SdkConfig;
 use aws_sdk_s3::config::{Credentials, ProvideCredentials};
 use aws_sdk_s3::primitives::SdkBody;
-use aws_sigv4::http_request::{
-    PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningSettings, UriPathNormalizationMode,
-    sign,
-};
+use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
@@ -258,20 +256,14 @@ impl Request {
     }
 
     fn signed(self, credentials: Credentials) -> anyhow::Result<hyper::Request<SdkBody>> {
-        let mut settings = SigningSettings::default();
-        settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
-        settings.percent_encoding_mode = PercentEncodingMode::Single;
-        settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
-        let identity = credentials.into();
-        let params = aws_sigv4::sign::v4::SigningParams::builder().identity(&identity).settings(settings);
-        let params = params.region(&self.rest.0.endpoint.region).name(self.service).time(now()).build()?.into();
         let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let has_trailer = headers.clone().any(|(name, _)| name == "x-amz-trailer");
         let stream =
             if has_trailer { SignableBody::StreamingUnsignedPayloadTrailer } else { SignableBody::UnsignedPayload };
         let body = self.body.bytes().filter(|_| !self.is_body_unsigned).map_or(stream, SignableBody::Bytes);
         let signable = SignableRequest::new(self.method.as_str(), self.url.as_str(), headers.clone(), body)?;
-        let (signature, _) = sign(signable, &params)?.into_parts();
+        let region = &self.rest.0.endpoint.region;
+        let signature = signature(signable, SigningSettings::default(), credentials, region, self.service)?;
         let mut request = hyper::Request::builder().method(&self.method).uri(&self.url);
         for (name, value) in headers.chain(signature.headers()) {
             request = request.header(name, value);
