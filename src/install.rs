@@ -142,8 +142,8 @@ impl ClusterSite {
         let mut resources = resources.to_vec();
         resources.extend((self.layout().nodes() > 1).then_some("nodes.yaml"));
         let standby = (self.layout().nodes() > 1 && !self.components.contains(&Component::Ha)).then_some(&"standby");
-        let folders = self.components.iter().flat_map(|component| component.folders()).chain(standby);
-        let components: Vec<String> = folders.map(|folder| format!("../../components/{folder}")).collect();
+        let directories = self.components.iter().flat_map(|component| component.folders()).chain(standby);
+        let components: Vec<String> = directories.map(|directory| format!("../../components/{directory}")).collect();
         json!({
             "apiVersion": "kustomize.config.k8s.io/v1beta1",
             "kind": "Kustomization",

@@ -8,7 +8,7 @@ mod brake;
 pub mod catalog;
 #[cfg(test)]
 pub mod conformance;
-mod foreign;
+mod id_map;
 pub mod memory;
 pub mod postgres;
 pub mod reach;
@@ -16,7 +16,7 @@ mod sql;
 pub mod sqlite;
 pub(crate) mod stored;
 
-pub use foreign::{Mapped, Upload};
+pub use id_map::{Mapped, Upload};
 
 use crate::link::{Checkpoint, Record, Row};
 use crate::report::JournalReport;

@@ -418,9 +418,9 @@ pub struct Link {
     queue: window::Queue,
     next_ticket: u64,
     flights: BTreeMap<PushId, machine::Flight>,
-    flying_bytes: u64,
+    in_flight_bytes: u64,
     /// Kept as a count, because every answer needs it and thousands of pushes may be in flight.
-    flying_rows: usize,
+    in_flight_rows: usize,
     next_push: PushId,
     /// Changes queued or in flight; rows are counted in `rows`.
     pending: lag::Pending,

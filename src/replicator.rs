@@ -354,7 +354,7 @@ impl Replicator {
         let observations = &*self.status.observations;
         let reloader = reload::Reloader { worker, shared, suspensions, jobs, observations, refill, health, replan };
         stop.run_until_cancelled(reloader.first_suspensions()).await;
-        self.refill.judge_start().await;
+        self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
             let Snapshot { rules: mut set, accepted, .. } = rules.borrow_and_update().clone();
             self.links.kms_keys.send_replace(crate::rule::kms_key::of_rules(&accepted));

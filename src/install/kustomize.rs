@@ -125,9 +125,9 @@ struct Object {
 ///
 /// # Errors
 /// A file is missing, invalid or uses an unsupported feature.
-pub fn render(files: &Files, folder: &str) -> anyhow::Result<Vec<Json>> {
+pub fn render(files: &Files, directory: &str) -> anyhow::Result<Vec<Json>> {
     let mut all = Vec::new();
-    accumulate(files, folder, &mut all)?;
+    accumulate(files, directory, &mut all)?;
     let mut names = BTreeMap::new();
     for object in all.iter_mut().filter(|object| object.is_hashed) {
         let name = text(&object.json["metadata"]["name"]);
@@ -146,15 +146,15 @@ pub fn parse<T: serde::de::DeserializeOwned>(text: &str) -> anyhow::Result<Vec<T
     Ok(serde_saphyr::from_multiple_with_options(text, options)?)
 }
 
-fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> anyhow::Result<()> {
-    let place = join(folder, "kustomization.yaml");
+fn accumulate(files: &Files, directory: &str, all: &mut Vec<Object>) -> anyhow::Result<()> {
+    let place = join(directory, "kustomization.yaml");
     let read = |path: &str| files.get(path).with_context(|| format!("{place}: file {path} not found"));
     let wrong = |why: anyhow::Error| anyhow!("{place}: {why}");
     let mut one: Vec<Kustomization> = parse(read(&place)?).map_err(wrong)?;
     let kustomization = one.pop().with_context(|| format!("{place}: the file is empty"))?;
 
     for resource in &kustomization.resources {
-        let path = join(folder, resource);
+        let path = join(directory, resource);
         match files.get(&path) {
             Some(text) => {
                 let documents = parse::<Json>(text).map_err(|e| anyhow!("{path}: {e}"))?;
@@ -169,12 +169,12 @@ fn accumulate(files: &Files, folder: &str, all: &mut Vec<Object>) -> anyhow::Res
     }
     for generator in &kustomization.config_map_generator {
         generate(generator, &kustomization.generator_options, all, |file| {
-            read(&join(folder, file)).map(|text| text.to_string())
+            read(&join(directory, file)).map(|text| text.to_string())
         })?;
     }
     // Components see what was generated, and patches see what components made.
     for component in &kustomization.components {
-        accumulate(files, &join(folder, component), all)?;
+        accumulate(files, &join(directory, component), all)?;
     }
     for Patch { target, patch, .. } in &kustomization.patches {
         let operations: Vec<Vec<Operation>> = parse(patch).map_err(wrong)?;
@@ -207,8 +207,8 @@ fn text(json: &Json) -> String {
 }
 
 /// Joins a relative path to a directory and resolves `..`.
-fn join(folder: &str, path: &str) -> String {
-    let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
+fn join(directory: &str, path: &str) -> String {
+    let mut parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty()).collect();
     for part in path.split('/') {
         match part {
             ".." => drop(parts.pop()),

@@ -268,10 +268,10 @@ impl Journal for MemoryJournal {
     async fn verb_states(&self) -> Result<Vec<(String, String)>, Error> {
         Ok(self.state.lock().verbs.iter().map(|(subject, state)| (subject.clone(), state.clone())).collect())
     }
-    async fn set_verb_state(&self, subject: &str, verb: Option<&str>) -> Result<(), Error> {
+    async fn set_verb_state(&self, subject: &str, command: Option<&str>) -> Result<(), Error> {
         let mut state = self.writing()?;
-        match verb {
-            Some(verb) => state.verbs.insert(subject.into(), verb.into()),
+        match command {
+            Some(command) => state.verbs.insert(subject.into(), command.into()),
             None => state.verbs.remove(subject),
         };
         Ok(())

@@ -4,7 +4,7 @@
 //! Link ownership is a lease that expires by the database's clock (`postgres/owner.rs`). Every write takes a share lock
 //! on the link's owner row, so it cannot overlap a change of owner (`postgres/rows.rs`). Cancelling a future rolls back
 //! its transaction. The password is read from a file, which is reloaded when the database rejects a connection.
-mod foreign;
+mod id_map;
 mod owner;
 mod rows;
 #[cfg(test)]
@@ -363,7 +363,7 @@ impl Journal for PostgresJournal {
         upto: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Mapped>, Error> {
-        self.attempt(|| foreign::mapped(&self.pool, link, from, upto, limit)).await
+        self.attempt(|| id_map::mapped(&self.pool, link, from, upto, limit)).await
     }
 
     async fn remap(
@@ -373,11 +373,11 @@ impl Journal for PostgresJournal {
         upserts: &[Mapped],
         deletes: &[(String, VersionId)],
     ) -> Result<(), Error> {
-        self.attempt(|| foreign::remap(&self.pool, link, epoch, upserts, deletes)).await
+        self.attempt(|| id_map::remap(&self.pool, link, epoch, upserts, deletes)).await
     }
 
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error> {
-        self.attempt(|| foreign::uploads(&self.pool, link)).await
+        self.attempt(|| id_map::uploads(&self.pool, link)).await
     }
 
     async fn set_upload(
@@ -387,7 +387,7 @@ impl Journal for PostgresJournal {
         version: (&str, VersionId),
         upload_id: Option<&str>,
     ) -> Result<(), Error> {
-        self.attempt(|| foreign::set_upload(&self.pool, link, epoch, version, upload_id)).await
+        self.attempt(|| id_map::set_upload(&self.pool, link, epoch, version, upload_id)).await
     }
 
     async fn see_epoch(&self, incoming: &str, epoch: u64) -> Result<u64, Error> {

@@ -81,8 +81,8 @@ mod tests {
     #[test]
     fn every_migration_file_is_run() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/journal/migrations");
-        for (folder, listed) in [("sqlite", &sqlite::MIGRATIONS[..]), ("postgres", &postgres::MIGRATIONS[..])] {
-            let files = std::fs::read_dir(root.join(folder)).unwrap();
+        for (directory, listed) in [("sqlite", &sqlite::MIGRATIONS[..]), ("postgres", &postgres::MIGRATIONS[..])] {
+            let files = std::fs::read_dir(root.join(directory)).unwrap();
             let mut found: Vec<String> =
                 files.map(|f| f.unwrap().file_name().to_string_lossy().trim_end_matches(".sql").into()).collect();
             found.sort();

@@ -3,7 +3,7 @@
 //! Because no second process can open the file, every ownership claim succeeds and renewals write nothing. Each write
 //! transaction still checks the link's epoch. Queries run on the connection's own thread and never block the async
 //! runtime. A cancelled call takes effect entirely or not at all.
-mod foreign;
+mod id_map;
 mod working_copy;
 mod writes;
 
@@ -365,7 +365,7 @@ impl Journal for SqliteJournal {
         limit: usize,
     ) -> Result<Vec<Mapped>, Error> {
         let mut db = self.connection.lock().await;
-        foreign::mapped(&mut db, link, from, upto, limit).await
+        id_map::mapped(&mut db, link, from, upto, limit).await
     }
 
     async fn remap(
@@ -375,13 +375,13 @@ impl Journal for SqliteJournal {
         upserts: &[Mapped],
         deletes: &[(String, VersionId)],
     ) -> Result<(), Error> {
-        foreign::remap(&mut *self.connection.lock().await, link, epoch, upserts, deletes).await?;
+        id_map::remap(&mut *self.connection.lock().await, link, epoch, upserts, deletes).await?;
         self.save().await
     }
 
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error> {
         let mut db = self.connection.lock().await;
-        foreign::uploads(&mut db, link).await
+        id_map::uploads(&mut db, link).await
     }
 
     async fn set_upload(
@@ -391,7 +391,7 @@ impl Journal for SqliteJournal {
         version: (&str, VersionId),
         upload_id: Option<&str>,
     ) -> Result<(), Error> {
-        foreign::set_upload(&mut *self.connection.lock().await, link, epoch, version, upload_id).await?;
+        id_map::set_upload(&mut *self.connection.lock().await, link, epoch, version, upload_id).await?;
         self.save().await
     }
 

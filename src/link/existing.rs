@@ -215,15 +215,15 @@ impl Existing {
             return None;
         }
         self.is_reading = wanted.is_some();
-        Some(wanted.map(|p| self.survey_of(p)))
+        Some(wanted.map(|p| self.backfill_of(p)))
     }
 
     /// Returns the backfill's read position while it has more to read, so that the caller can count the remaining versions.
     pub(super) fn survey(&self) -> Option<BackfillScan> {
         let pass = self.pass.as_ref().filter(|p| !p.is_read)?;
-        Some(self.survey_of(pass))
+        Some(self.backfill_of(pass))
     }
-    fn survey_of(&self, pass: &Pass) -> BackfillScan {
+    fn backfill_of(&self, pass: &Pass) -> BackfillScan {
         BackfillScan { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
     }
     /// Returns the commit time up to which the backfill is complete. It is `Millis::MAX` if no backfill is running, and

@@ -18,7 +18,7 @@ use storage_engine::feed::Cursor;
 
 mod flight;
 mod intake;
-mod shown;
+mod status;
 
 pub(super) use flight::{Flight, Load};
 
@@ -51,8 +51,8 @@ impl Link {
             queue: Queue::default(),
             next_ticket: 0,
             flights: BTreeMap::new(),
-            flying_bytes: 0,
-            flying_rows: 0,
+            in_flight_bytes: 0,
+            in_flight_rows: 0,
             next_push: 1,
             pending: Pending::default(),
             pacer: Pacer::default(),
@@ -155,7 +155,7 @@ impl Link {
         let was_ahead = self.is_reading || self.progress.taken() != self.progress.cursor().as_ref();
         self.queue = Queue::default();
         self.flights.clear();
-        (self.flying_bytes, self.flying_rows) = (0, 0);
+        (self.in_flight_bytes, self.in_flight_rows) = (0, 0);
         self.pending = Pending::default();
         self.brake.forget_waiting();
         self.is_caught_up = false;
@@ -233,7 +233,7 @@ impl Link {
             self.push_changes(now, out);
         }
         self.set_intake(out);
-        self.set_survey(out);
+        self.set_backfill(out);
         self.existing.close();
         self.record(now, out);
         if self.is_draining && self.flights.is_empty() && self.recorder.is_idle() {

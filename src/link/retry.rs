@@ -42,7 +42,7 @@ pub(super) struct Entry {
     pub(super) place: u64,
     /// Refusals in a row. A restart resets the count, which parks a version later, never sooner.
     refusals: u32,
-    is_flying: bool,
+    is_in_flight: bool,
 }
 
 /// A link's retry queue, with one row for each failed version.
@@ -64,7 +64,7 @@ impl Rows {
     pub(super) fn load(rows: Vec<Row>, place: u64, by_arrival: bool) -> Self {
         let mut loaded = Rows { by_arrival, ..Rows::default() };
         for row in rows {
-            loaded.put(Entry { row, place, refusals: 0, is_flying: false });
+            loaded.put(Entry { row, place, refusals: 0, is_in_flight: false });
         }
         loaded
     }
@@ -135,18 +135,18 @@ impl Rows {
 
     /// Marks a retry row as in flight. It is not due again until [`Rows::land`] or [`Rows::fail`] is called.
     pub(super) fn take_off(&mut self, id: &RowId) {
-        self.alter(id, |e| e.is_flying = true);
+        self.alter(id, |e| e.is_in_flight = true);
     }
     /// Marks a retry row as no longer in flight, without counting a failed attempt.
     pub(super) fn land(&mut self, id: &RowId) {
-        self.alter(id, |e| e.is_flying = false);
+        self.alter(id, |e| e.is_in_flight = false);
     }
 
     /// Records a failed attempt for a retry row, and either schedules the next attempt or parks the version.
     pub(super) fn fail(&mut self, id: &RowId, now: Millis, seed: u64, failure: &Failure) {
         self.touched.insert(id.clone());
         self.alter(id, |e| {
-            e.is_flying = false;
+            e.is_in_flight = false;
             e.row.attempts = e.row.attempts.saturating_add(1);
             let pause = backoff_ms(id.1, e.row.attempts, seed);
             let (why, pause) = match failure {
@@ -187,7 +187,7 @@ impl Rows {
             floor,
             traceparent,
         };
-        self.put(Entry { row, place, refusals: 0, is_flying: false });
+        self.put(Entry { row, place, refusals: 0, is_in_flight: false });
     }
 
     /// Merges another failed change into a version's existing retry row, keeping the older commit time and the newer traceparent.
@@ -218,7 +218,7 @@ impl Rows {
     /// Makes the selected retry rows due now, at an operator's request. Their attempt counts are reset, so they are not
     /// parked again immediately.
     pub(super) fn release(&mut self, now: Millis, which: &RetryRequest) {
-        let selected = self.rows.iter().filter(|(_, e)| !e.is_flying && which.matches(&e.row));
+        let selected = self.rows.iter().filter(|(_, e)| !e.is_in_flight && which.matches(&e.row));
         let ids: Vec<RowId> = selected.map(|(id, _)| id.clone()).collect();
         for id in ids {
             self.alter(&id, |e| {
@@ -254,7 +254,7 @@ impl Rows {
 
     /// Marks all retry rows as no longer in flight, after the link has abandoned its transfers.
     pub(super) fn land_all(&mut self) {
-        let flying: Vec<RowId> = self.rows.iter().filter(|(_, e)| e.is_flying).map(|(id, _)| id.clone()).collect();
+        let flying: Vec<RowId> = self.rows.iter().filter(|(_, e)| e.is_in_flight).map(|(id, _)| id.clone()).collect();
         flying.iter().for_each(|id| self.land(id));
     }
     /// Moves the retry rows of discarded batches to the first of those batches. `places` is the range of their batch numbers.
@@ -293,7 +293,7 @@ impl Rows {
             RowState::Parked => *self.parked.entry(entry.row.reason).or_default() += 1,
             RowState::Pending => self.clock_ahead += u64::from(entry.row.reason == Reason::ClockAhead),
         }
-        if entry.row.state == RowState::Pending && !entry.is_flying && !self.by_arrival {
+        if entry.row.state == RowState::Pending && !entry.is_in_flight && !self.by_arrival {
             self.due.insert((entry.row.next_attempt, id.clone()));
         }
         let key = id.0.clone();
@@ -309,7 +309,7 @@ impl Rows {
         let age = |e: &&Entry| (e.row.pending_since, e.row.version_id);
         let first = self.of_key(key).min_by_key(age).map(|e| e.row.version_id);
         let place = |e: &Entry| {
-            let is_due = e.row.state == RowState::Pending && !e.is_flying && Some(e.row.version_id) == first;
+            let is_due = e.row.state == RowState::Pending && !e.is_in_flight && Some(e.row.version_id) == first;
             (is_due, (e.row.next_attempt, (e.row.key.clone(), e.row.version_id)))
         };
         let places: Vec<_> = self.of_key(key).map(place).collect();
@@ -348,8 +348,8 @@ impl Rows {
 pub(super) fn backoff_ms(version_id: VersionId, attempts: u32, seed: u64) -> Millis {
     let ceiling = BACKOFF_MIN_MS.saturating_mul(1 << attempts.min(16)).min(BACKOFF_MAX_MS);
     let id = u128::from_be_bytes(*version_id.as_bytes());
-    let dice = mix(seed ^ mix((id >> 64) as u64) ^ mix((id as u64).wrapping_add(u64::from(attempts))));
-    BACKOFF_MIN_MS + dice % (ceiling - BACKOFF_MIN_MS + 1)
+    let random = mix(seed ^ mix((id >> 64) as u64) ^ mix((id as u64).wrapping_add(u64::from(attempts))));
+    BACKOFF_MIN_MS + random % (ceiling - BACKOFF_MIN_MS + 1)
 }
 
 /// SplitMix64's finalizer: every input bit reaches every output bit.

@@ -19,7 +19,7 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 struct Lane {
     waiting: VecDeque<Item>,
-    is_flying: bool,
+    is_in_flight: bool,
 }
 
 impl Queue {
@@ -35,7 +35,7 @@ impl Queue {
         let lane = self.lanes.entry(key.clone()).or_default();
         let is_before = |waiting: &Item| if by_arrival { waiting.is_older(&item) } else { waiting.ticket < ticket };
         let at = lane.waiting.iter().rposition(is_before).map_or(0, |last| last + 1);
-        if !lane.is_flying && at == 0 {
+        if !lane.is_in_flight && at == 0 {
             if let Some(first) = lane.waiting.front() {
                 self.ready.remove(&first.ticket);
             }
@@ -65,7 +65,7 @@ impl Queue {
     pub(super) fn pop(&mut self) -> Option<Item> {
         let (_, key) = self.ready.pop_first()?;
         let lane = self.lanes.get_mut(&key).expect("a ready key has a lane");
-        lane.is_flying = true;
+        lane.is_in_flight = true;
         self.len -= 1;
         Some(lane.waiting.pop_front().expect("a ready lane is not empty"))
     }
@@ -74,10 +74,10 @@ impl Queue {
     /// in flight.
     pub(super) fn take_off(&mut self, key: &str) -> bool {
         let lane = self.lanes.entry(key.to_string()).or_default();
-        if lane.is_flying {
+        if lane.is_in_flight {
             return false;
         }
-        lane.is_flying = true;
+        lane.is_in_flight = true;
         if let Some(first) = lane.waiting.front() {
             self.ready.remove(&first.ticket);
         }
@@ -90,7 +90,7 @@ impl Queue {
             self.push(item, by_arrival);
         }
         let Some(lane) = self.lanes.get_mut(key) else { return };
-        lane.is_flying = false;
+        lane.is_in_flight = false;
         match lane.waiting.front() {
             Some(first) => {
                 self.ready.insert(first.ticket, key.to_string());

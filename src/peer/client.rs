@@ -44,7 +44,7 @@ use tokio_util::task::TaskTracker;
 /// How long a stopped connection may take to send its last frames.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of chunks of large versions that are held in memory for one peer.
-const PIECES_AT_ONCE: usize = 4;
+const CHUNKS_AT_ONCE: usize = 4;
 /// The ranges of half a MiB that all readers of a distant peer together may request ahead, beyond a few each.
 const EXTRA_READS: usize = 88;
 /// A peer may be silent for this many round trips, in which TCP retransmits a packet about three times.
@@ -168,7 +168,7 @@ enum Waiter {
 
 impl Connection {
     fn start(
-        (reader, mut line): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
+        (reader, mut connection): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
         greeting: Greeting,
         meter: Arc<Meter>,
         pool: Option<Pool>,
@@ -187,7 +187,7 @@ impl Connection {
             release,
             endpoint,
             has_nodes,
-            pieces: Arc::new(Semaphore::new(PIECES_AT_ONCE)),
+            pieces: Arc::new(Semaphore::new(CHUNKS_AT_ONCE)),
             extra_reads: Arc::new(Semaphore::new(EXTRA_READS)),
             pooling: OnceLock::new(),
             pool,
@@ -202,7 +202,7 @@ impl Connection {
         let writing = shared.clone();
         tasks.spawn(async move {
             let written = AtomicU64::new(0);
-            match writing.stop.run_until_cancelled(outgoing.write_to(&mut line, &written)).await {
+            match writing.stop.run_until_cancelled(outgoing.write_to(&mut connection, &written)).await {
                 Some(result) => {
                     // The other end may have sent acks before it closed: give the reader time to read them.
                     let read = async { writing.ended.subscribe().wait_for(Option::is_some).await.map(drop) };
@@ -210,7 +210,8 @@ impl Connection {
                     writing.end(result.err().unwrap_or(Ended::Stopped));
                 }
                 None => {
-                    let farewell = async { outgoing.flush_to(&mut line).await.ok().map(|()| line.shutdown()) };
+                    let farewell =
+                        async { outgoing.flush_to(&mut connection).await.ok().map(|()| connection.shutdown()) };
                     if let Ok(Some(shutdown)) = tokio::time::timeout(FAREWELL_MAX, farewell).await {
                         let _ = tokio::time::timeout(FAREWELL_MAX, shutdown).await;
                     }
@@ -253,7 +254,7 @@ impl Connection {
     }
 
     /// Waits like [`Connection::piece_turn`], for a permit that can be kept with the chunk's data.
-    pub(crate) async fn owned_piece_turn(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub(crate) async fn owned_chunk_turn(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.shared.pieces.clone().acquire_owned().await.map_err(|_| self.shared.gone())
     }
 

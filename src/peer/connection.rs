@@ -177,12 +177,16 @@ impl Outbox {
 }
 
 impl Outgoing {
-    /// Writes queued frames to the connection `line` until it fails or every [`Outbox`] is dropped, coalescing frames into
+    /// Writes queued frames to the connection `connection` until it fails or every [`Outbox`] is dropped, coalescing frames into
     /// one write. Adds the number of bytes written to `written`. Cancel-safe: the next call resumes a partial write.
     ///
     /// # Errors
     /// [`Ended`]: the connection broke.
-    pub async fn write_to<W: AsyncWrite + Unpin>(&mut self, line: &mut W, written: &AtomicU64) -> Result<(), Ended> {
+    pub async fn write_to<W: AsyncWrite + Unpin>(
+        &mut self,
+        connection: &mut W,
+        written: &AtomicU64,
+    ) -> Result<(), Ended> {
         loop {
             if self.unwritten() == 0 {
                 let first = tokio::select! {
@@ -198,7 +202,7 @@ impl Outgoing {
             }
             self.gather();
             let count = self.unwritten();
-            self.write_buffer(line).await?;
+            self.write_buffer(connection).await?;
             written.fetch_add(count as u64, Ordering::Relaxed);
         }
     }
@@ -207,10 +211,10 @@ impl Outgoing {
     ///
     /// # Errors
     /// [`Ended`]: the connection broke.
-    pub async fn flush_to<W: AsyncWrite + Unpin>(&mut self, line: &mut W) -> Result<(), Ended> {
+    pub async fn flush_to<W: AsyncWrite + Unpin>(&mut self, connection: &mut W) -> Result<(), Ended> {
         self.gather();
         while self.unwritten() > 0 {
-            self.write_buffer(line).await?;
+            self.write_buffer(connection).await?;
             self.gather();
         }
         Ok(())
@@ -221,9 +225,9 @@ impl Outgoing {
     }
 
     /// Writes all frames that were taken from the lanes.
-    async fn write_buffer<W: AsyncWrite + Unpin>(&mut self, line: &mut W) -> Result<(), Ended> {
-        line.write_all_buf(&mut (&mut self.buffer).chain(&mut self.large)).await?;
-        line.flush().await?;
+    async fn write_buffer<W: AsyncWrite + Unpin>(&mut self, connection: &mut W) -> Result<(), Ended> {
+        connection.write_all_buf(&mut (&mut self.buffer).chain(&mut self.large)).await?;
+        connection.flush().await?;
         // A consumed `Bytes` keeps its memory until it is dropped.
         self.large = Bytes::new();
         Ok(())

@@ -311,9 +311,9 @@ impl Server {
             Ok(Opened::Session(session, reader)) => self.run_session(session, reader, stop).await,
             Ok(Opened::Pool(session, reader, _registration)) => self.run_session(session, reader, stop).await,
             Ok(Opened::Member) => {}
-            Ok(Opened::Visitor(line, peer)) => {
+            Ok(Opened::Visitor(connection, peer)) => {
                 let Some(reception) = &self.reception else { return };
-                let visit = visit::receive(line, from, peer, &**reception);
+                let visit = visit::receive(connection, from, peer, &**reception);
                 let visit = tokio::time::timeout(visit::VISIT_MAX, visit);
                 if let Some(Ok(Err(err))) = stop.run_until_cancelled(visit).await {
                     tracing::info!(%from, error = %err, "Failed to answer a join or setup request from another site.");
@@ -367,12 +367,12 @@ impl Server {
     ) -> Result<Opened<S>, RefusedCaller> {
         let refused = |why, detail: String| RefusedCaller { why, from: from.to_string(), detail };
         let caller = self.authenticate(stream).await.map_err(|(why, detail)| refused(why, detail))?;
-        let Authenticated { mut line, named, known } = match caller {
+        let Authenticated { mut connection, named, known } = match caller {
             Caller::Peer(peer) => peer,
-            Caller::Visitor(line, peer) => return Ok(Opened::Visitor(line, peer)),
+            Caller::Visitor(connection, peer) => return Ok(Opened::Visitor(connection, peer)),
         };
         let failed = |err: Ended| refused(Refusal::Handshake, err.to_string());
-        let (first, bytes) = read_first_frame(&mut line).await.map_err(failed)?;
+        let (first, bytes) = read_first_frame(&mut connection).await.map_err(failed)?;
         self.counters.bytes_in.fetch_add(bytes, Ordering::Relaxed);
         let Message::Hello(hello) = first.message else {
             return Err(refused(Refusal::Handshake, "the first frame is not a Hello frame".into()));
@@ -384,7 +384,7 @@ impl Server {
         let (low, high) = hello.versions;
         if !(low..=high).contains(&PROTOCOL_VERSION) {
             let goodbye = Message::Goodbye(format!("this site supports only protocol version {PROTOCOL_VERSION}"));
-            write_first_frame(&mut line, goodbye).await.map_err(failed)?;
+            write_first_frame(&mut connection, goodbye).await.map_err(failed)?;
             return Err(refused(
                 Refusal::ProtocolVersion,
                 format!("the client supports only versions {low} to {high}"),
@@ -396,18 +396,18 @@ impl Server {
         let caller = (known, named.uri);
         match PoolRole::among(&hello.features) {
             None => {
-                write_first_frame(&mut line, Message::Hello(answer)).await.map_err(failed)?;
-                let (reader, writer) = tokio::io::split(line);
+                write_first_frame(&mut connection, Message::Hello(answer)).await.map_err(failed)?;
+                let (reader, writer) = tokio::io::split(connection);
                 Ok(Opened::Session(Session::start(self, caller, writer, None, lifetime, tasks), reader))
             }
             Some(PoolRole::New) => {
                 // TLS has just produced a value that no other replicator or restart of this one will have.
-                let id = line.get_ref().1.export_keying_material([0; 16], b"EXPORTER-isthmus-pool", None);
+                let id = connection.get_ref().1.export_keying_material([0; 16], b"EXPORTER-isthmus-pool", None);
                 let id = hex::encode(id.map_err(|err| refused(Refusal::Handshake, err.to_string()))?);
                 answer.features.push(PoolRole::Member(id.clone()).to_feature());
                 answer.windows = Some(self.settings.windows_of(true));
-                write_first_frame(&mut line, Message::Hello(answer)).await.map_err(failed)?;
-                let (registration, reader, writer) = pools.start(id, caller.clone(), line, tasks);
+                write_first_frame(&mut connection, Message::Hello(answer)).await.map_err(failed)?;
+                let (registration, reader, writer) = pools.start(id, caller.clone(), connection, tasks);
                 let session = Session::start(self, caller, writer, Some(registration.pool.clone()), lifetime, tasks);
                 Ok(Opened::Pool(session, reader, registration))
             }
@@ -415,9 +415,9 @@ impl Server {
                 let full = || refused(Refusal::ConnectionLimit, "too many pooled connections".into());
                 let admission = pools.admit(&id, &caller).ok_or_else(full)?;
                 answer.features.extend(admission.pool.as_ref().map(|_| PoolRole::Member(id).to_feature()));
-                write_first_frame(&mut line, Message::Hello(answer)).await.map_err(failed)?;
+                write_first_frame(&mut connection, Message::Hello(answer)).await.map_err(failed)?;
                 // Its certificate may expire before that of the pool's first member.
-                tasks.spawn(tokio::time::timeout(lifetime + self.settings.drain, admission.serve(line)));
+                tasks.spawn(tokio::time::timeout(lifetime + self.settings.drain, admission.serve(connection)));
                 Ok(Opened::Member)
             }
         }

@@ -217,35 +217,35 @@ pub(crate) async fn ask_any(
 
 /// Reads one join or setup request from an accepted connection and sends the response.
 pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
-    mut line: tokio_rustls::server::TlsStream<S>,
+    mut connection: tokio_rustls::server::TlsStream<S>,
     from: SocketAddr,
     peer: Option<KnownPeer>,
     reception: &dyn Reception,
 ) -> io::Result<()> {
-    let channel = line.get_ref().1.export_keying_material(Channel::default(), EXPORTER, None);
+    let channel = connection.get_ref().1.export_keying_material(Channel::default(), EXPORTER, None);
     let channel = channel.map_err(io::Error::other)?;
     // The offer of a peer may carry the settings of a bucket.
     let bytes_max = if peer.is_some() { MESSAGE_BYTES_MAX } else { QUESTION_BYTES_MAX };
-    let question = tokio::time::timeout(HANDSHAKE_MAX, read_message(&mut line, bytes_max)).await??;
+    let question = tokio::time::timeout(HANDSHAKE_MAX, read_message(&mut connection, bytes_max)).await??;
     let answer = reception.answer(Visitor { from, peer, channel }, question).await;
-    write_message(&mut line, &answer, RESPONSE_BYTES_MAX).await?;
-    line.shutdown().await
+    write_message(&mut connection, &answer, RESPONSE_BYTES_MAX).await?;
+    connection.shutdown().await
 }
 
 /// A message is its length in four bytes, big-endian, and its bytes.
-async fn write_message(line: &mut (impl AsyncWrite + Unpin), message: &[u8], bytes_max: u32) -> io::Result<()> {
+async fn write_message(connection: &mut (impl AsyncWrite + Unpin), message: &[u8], bytes_max: u32) -> io::Result<()> {
     let length = u32::try_from(message.len()).ok().filter(|length| *length <= bytes_max);
-    line.write_u32(length.ok_or_else(|| io::Error::other("the message exceeds the size limit"))?).await?;
-    line.write_all(message).await?;
-    line.flush().await
+    connection.write_u32(length.ok_or_else(|| io::Error::other("the message exceeds the size limit"))?).await?;
+    connection.write_all(message).await?;
+    connection.flush().await
 }
 
-async fn read_message(line: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<Vec<u8>> {
-    let length = line.read_u32().await?;
+async fn read_message(connection: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<Vec<u8>> {
+    let length = connection.read_u32().await?;
     if length > bytes_max {
         return Err(io::Error::other("the message exceeds the size limit"));
     }
     let mut message = vec![0; length as usize];
-    line.read_exact(&mut message).await?;
+    connection.read_exact(&mut message).await?;
     Ok(message)
 }

@@ -3,7 +3,7 @@
 //! A response that does not list a bucket extends the last measurement of its links. Without responses those measurements age,
 //! and the lag becomes unknown. With a store that cannot list its changed buckets, each link polls.
 use super::refill::Refill;
-use super::signals::{Lanes, News, Signal, Subscribers, Subscription};
+use super::signals::{Lanes, Signal, Subscribers, Subscription, Updates};
 use crate::report::LinkReport;
 use crate::store::{self, Store};
 use parking_lot::Mutex;
@@ -79,7 +79,7 @@ struct Validity {
 }
 
 impl Interested {
-    fn raise(&self, news: News, confirmed_at: u64) {
+    fn raise(&self, news: Updates, confirmed_at: u64) {
         let mut validity = self.validity.lock();
         if std::mem::take(&mut validity.is_extended) {
             validity.until = validity.until.max(confirmed_at);
@@ -108,13 +108,13 @@ impl BucketWatch {
     /// Records a measurement that began at `at`. With `extends`, it stays valid until there is news. Returns whether it does.
     pub fn measured(&self, at: u64, extends: bool) -> bool {
         let mut validity = self.interested.validity.lock();
-        *validity = Validity { until: at, is_extended: extends && self.signal().unread() == News::NONE };
+        *validity = Validity { until: at, is_extended: extends && self.signal().unread() == Updates::NONE };
         validity.is_extended
     }
 
     /// Stops extending the last measurement.
     pub fn expire(&self) {
-        self.interested.raise(News::NONE, self.activity.confirmed());
+        self.interested.raise(Updates::NONE, self.activity.confirmed());
     }
 
     /// Returns the last time at which the last measurement is known to have held.
@@ -141,7 +141,7 @@ impl Activity {
         let interested = Arc::<Interested>::default();
         let _subscription = self.links.add(bucket, &interested);
         if self.early.lock().contains(bucket) {
-            interested.signal.raise(News::OBJECTS);
+            interested.signal.raise(Updates::OBJECTS);
         }
         Arc::new(BucketWatch { activity: self.clone(), interested, _subscription })
     }
@@ -213,7 +213,8 @@ impl Activity {
             self.raise_all();
         }
         let (objects, settings) = (found.objects.iter(), found.settings.iter());
-        for (bucket, news) in objects.map(|it| (it, News::OBJECTS)).chain(settings.map(|it| (it, News::SETTINGS))) {
+        for (bucket, news) in objects.map(|it| (it, Updates::OBJECTS)).chain(settings.map(|it| (it, Updates::SETTINGS)))
+        {
             self.others.visit(bucket, |signal| signal.raise(news));
             let mut early = self.early.lock();
             let has_link = self.links.visit(bucket, |link| link.raise(news, self.confirmed()));
@@ -224,8 +225,8 @@ impl Activity {
     }
 
     fn raise_all(&self) {
-        self.links.visit_all(|link| link.raise(News::ANYTHING, self.confirmed()));
-        self.others.visit_all(|signal| signal.raise(News::ANYTHING));
+        self.links.visit_all(|link| link.raise(Updates::ANYTHING, self.confirmed()));
+        self.others.visit_all(|signal| signal.raise(Updates::ANYTHING));
     }
 }
 

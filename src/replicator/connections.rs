@@ -150,13 +150,13 @@ impl Connections {
     }
 
     fn start(&self, set: &RuleSet, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {
-        let (trouble, trouble_watch) = watch::channel(None);
+        let (trouble, error_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let stop = CancellationToken::new();
         let handle = PeerHandle {
             doc: peer.clone(),
             state: state.clone(),
-            trouble: trouble_watch,
+            trouble: error_watch,
             ended: end_watch,
             stop: stop.clone(),
         };
@@ -178,8 +178,8 @@ impl Connections {
         let (tasks, dial) = (self.tasks.clone(), Arc::new(AnyNode::new(dial)));
         let following = dial.clone().follow(target.clone(), state.subscribe(), self.journal.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(following));
-        let line = Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble, ended };
-        self.tasks.spawn(worker::inherit(line::maintain(line, stop)));
+        let connection = Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble, ended };
+        self.tasks.spawn(worker::inherit(line::maintain(connection, stop)));
         handle
     }
 

@@ -74,8 +74,8 @@ pub(super) fn id_of(view: &LinkView) -> String {
 /// Returns the ID under which the store tracks a link's progress. It is a hash of the rule's UID, the destination and
 /// `scope`, the set of changes that the link replicates. A wider scope gets a new ID, so it does not inherit the earlier
 /// progress.
-pub(super) fn id(rule_uid: &str, far_end: &str, scope: &Scope) -> String {
-    let text = serde_json::to_string(&(rule_uid, far_end, scope)).expect("the value serializes to JSON");
+pub(super) fn id(rule_uid: &str, destination: &str, scope: &Scope) -> String {
+    let text = serde_json::to_string(&(rule_uid, destination, scope)).expect("the value serializes to JSON");
     STANDARD_NO_PAD.encode(&Sha256::digest(text)[..16])
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Part {
     pub until: Instant,
     pub fault: Fault,
     /// Whether a fence was set in the store, which refuses its clients.
-    pub is_door_fenced: bool,
+    pub is_s3_fenced: bool,
     /// The session with the store in which this process set the fence.
     pub fence_session: Option<u64>,
     /// The part is being removed: its rule, grant and fault no longer apply.
@@ -238,12 +238,17 @@ impl Drills {
     }
 
     /// Wraps a link's connection channel so that the peer appears unreachable while a drill disconnects the link.
-    pub(super) fn connection_with_cuts(self: &Arc<Self>, name: &LinkName, mut line: Far, tasks: &TaskTracker) -> Far {
+    pub(super) fn connection_with_cuts(
+        self: &Arc<Self>,
+        name: &LinkName,
+        mut connection: Far,
+        tasks: &TaskTracker,
+    ) -> Far {
         let turned = self.turned.subscribe();
         let is_cut = self.is_cut_off(name);
-        let far_end = line.borrow_and_update().clone().filter(|_| !is_cut);
-        let (show, shown) = watch::channel::<Option<FarEnd>>(far_end);
-        tasks.spawn(pass_on(self.clone(), name.clone(), line, is_cut, turned, show));
+        let destination = connection.borrow_and_update().clone().filter(|_| !is_cut);
+        let (show, shown) = watch::channel::<Option<FarEnd>>(destination);
+        tasks.spawn(pass_on(self.clone(), name.clone(), connection, is_cut, turned, show));
         shown
     }
 
@@ -344,7 +349,7 @@ impl Drills {
 async fn pass_on(
     drills: Arc<Drills>,
     name: LinkName,
-    mut line: Far,
+    mut connection: Far,
     mut was_cut: bool,
     mut turned: watch::Receiver<()>,
     show: watch::Sender<Option<FarEnd>>,
@@ -354,12 +359,12 @@ async fn pass_on(
         turned.mark_unchanged();
         let is_cut = drills.is_cut_off(&name);
         if !is_current || is_cut != was_cut {
-            let far_end = line.borrow_and_update().clone();
-            show.send_replace(far_end.filter(|_| !is_cut));
+            let destination = connection.borrow_and_update().clone();
+            show.send_replace(destination.filter(|_| !is_cut));
         }
         (is_current, was_cut) = (true, is_cut);
         tokio::select! {
-            changed = line.changed() => match changed {
+            changed = connection.changed() => match changed {
                 Ok(()) => is_current = false,
                 Err(_) => return,
             },

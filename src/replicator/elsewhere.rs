@@ -6,7 +6,7 @@ use super::link_status::LinkStatus;
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::run::{consumer_name, recreated};
-use super::signals::{News, Signal, Subscription};
+use super::signals::{Signal, Subscription, Updates};
 use crate::drill::is_canary;
 use crate::journal::LinkId;
 use crate::link::{Checkpoint, RowState};
@@ -106,7 +106,7 @@ impl Elsewhere {
 
 impl Idle {
     fn holds(&self, view: &LinkView, checkpoints: &Checkpoints) -> bool {
-        self.signal.unread() == News::NONE
+        self.signal.unread() == Updates::NONE
             && self.report.rule_generation == Some(view.rule.generation)
             && self.id.peer == view.far_end()
             && checkpoints.get(&self.id) == self.checkpoint.as_ref()

@@ -295,7 +295,7 @@ impl Links {
     /// Returns the status of each external S3 target.
     pub fn external_targets(&self) -> Vec<PeerReport> {
         let state = self.state.lock();
-        state.applied.foreign.values().map(|doc| foreign_report(doc, &state.links)).collect()
+        state.applied.foreign.values().map(|doc| s3_target_report(doc, &state.links)).collect()
     }
 
     /// Sends an admin request to a running link. Returns `None` if this process does not own the link or the request timed
@@ -449,16 +449,16 @@ impl Links {
     fn open_gate(&self, view: &LinkView, importer: Option<Arc<Importer>>, stop: CancellationToken) -> Gateway {
         let (far, far_end) = watch::channel(None);
         let not_reached = Failure::new(PeerCause::Unreachable, "the S3 target has not been reached yet");
-        let (tell_trouble, trouble) = watch::channel(Some(not_reached));
+        let (report_error, trouble) = watch::channel(Some(not_reached));
         let (gate, view) = watch::channel(view.clone());
         let (unfit, conditions) = watch::channel(Vec::new());
         if let Some(importer) = importer {
-            self.tasks.spawn_until(stop, import::Gate { importer, view, far, trouble: tell_trouble, unfit }.run());
+            self.tasks.spawn_until(stop, import::Gate { importer, view, far, trouble: report_error, unfit }.run());
             return Gateway { far_end, trouble, gate, conditions };
         }
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
-            Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: tell_trouble, unfit };
+            Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
         self.tasks.spawn_until(stop, gate_task.check_forever(self.kms_keys.subscribe()));
         Gateway { far_end, trouble, gate, conditions }
     }
@@ -480,7 +480,7 @@ async fn run_after(former: Option<JoinHandle<()>>, mut owner: Box<Owner>, import
 }
 
 /// Returns the status of an external S3 target. The target counts as up while all links to it can send.
-fn foreign_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) -> PeerReport {
+fn s3_target_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) -> PeerReport {
     let its_links: Vec<&LinkHandle> = links.iter().filter(|(name, _)| name.peer == doc.name).map(|(_, l)| l).collect();
     PeerReport {
         peer: doc.name.clone(),

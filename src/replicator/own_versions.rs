@@ -182,8 +182,8 @@ impl OwnVersions {
                  until the resync finishes"
             );
         }
-        let far_end = link.far_end.borrow().clone();
-        let Some(FarEnd::Site(line)) = far_end else { bail!("{name} is down") };
+        let destination = link.far_end.borrow().clone();
+        let Some(FarEnd::Site(line)) = destination else { bail!("{name} is down") };
         ensure!(line.returns_versions(), "{name} does not support resync after data loss; upgrade it");
         let own = Origin::new(&self.site_id);
         let comparison = self.comparer.comparison(view, link, false);

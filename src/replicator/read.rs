@@ -10,7 +10,7 @@ use super::links::Links;
 use super::refill::Refill;
 use crate::rule::plan::LinkName;
 use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
-use neighbour::Lender;
+use neighbour::ReadProxy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) struct ReadSources {
 impl ReadSources {
     /// The peers that can be asked for a version that is not here yet: those that are connected and whose rules allow
     /// it.
-    fn lenders(&self, bucket: &str, key: &str) -> Vec<Lender> {
+    fn lenders(&self, bucket: &str, key: &str) -> Vec<ReadProxy> {
         let applied = self.links.applied();
         let applied = self.drills.grants.index_of(&applied).subset(&applied, bucket);
         let covers = |r: &Rule| key.starts_with(&r.filter.prefix);
@@ -35,12 +35,12 @@ impl ReadSources {
         let link = |r: &Rule, d: &Destination| LinkName { rule: r.uid.clone(), peer: d.peer.clone() };
         let is_cut = |r: &Rule, d: &Destination| self.drills.cut_by(&link(r, d)).is_some();
         let links = self.lending(&applied).filter(|(rule, d)| covers(rule) && !is_cut(rule, d));
-        let lender = |(_, d): (&Rule, &Destination)| {
+        let read_proxy = |(_, d): (&Rule, &Destination)| {
             let peer = self.connections.get(&d.peer)?;
             let (site, bucket) = (peer.doc.site_id.clone(), d.bucket.clone());
-            peer.connection().map(|line| Lender { site, bucket, line })
+            peer.connection().map(|line| ReadProxy { site, bucket, line })
         };
-        links.filter_map(lender).collect()
+        links.filter_map(read_proxy).collect()
     }
 
     /// Whether this site has lost data and does not have all of it back.
@@ -65,10 +65,10 @@ impl ReadSources {
     /// contain the patterns of grants.
     fn readable_buckets(&self) -> Vec<String> {
         let applied = self.links.applied();
-        let lent = self.lending(&applied).map(|(rule, _)| &rule.bucket);
+        let proxied = self.lending(&applied).map(|(rule, _)| &rule.bucket);
         let peers = self.connections.all();
         let granted = peers.iter().filter(|_| self.is_incomplete()).flat_map(|peer| &peer.doc.inbound);
-        let buckets: BTreeSet<_> = lent.chain(granted.map(|grant| &grant.bucket)).cloned().collect();
+        let buckets: BTreeSet<_> = proxied.chain(granted.map(|grant| &grant.bucket)).cloned().collect();
         buckets.into_iter().collect()
     }
 

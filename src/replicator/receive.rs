@@ -203,7 +203,7 @@ impl SiteReceiver {
         let applied = match portion {
             Portion::Whole => self.take_whole(&bucket, version, body, traceparent).await,
             Portion::Piece { piece_bytes, number, crc64nvme } => {
-                self.take_piece(&bucket, &version, piece_bytes, (number, crc64nvme), body).await
+                self.take_chunk(&bucket, &version, piece_bytes, (number, crc64nvme), body).await
             }
             Portion::Assemble { piece_bytes } => self.assemble(&bucket, version, piece_bytes, traceparent).await,
         };
@@ -228,7 +228,7 @@ impl SiteReceiver {
     }
 
     /// Stores one piece of a large version, durably before the ack. Readers do not see it.
-    async fn take_piece(
+    async fn take_chunk(
         &self,
         bucket: &str,
         version: &Version,
@@ -236,9 +236,9 @@ impl SiteReceiver {
         (number, crc64nvme): (u32, u64),
         body: Option<Body>,
     ) -> Result<Ack, Error> {
-        let (pieces, layout) = self.layout(version, piece_bytes)?;
+        let (chunks, layout) = self.layout(version, piece_bytes)?;
         let Some(body) = body else { return Ok(Ack::NeedsBody) };
-        pieces.put_piece(bucket, version.id, layout, number, crc64nvme, body).await?;
+        chunks.put_piece(bucket, version.id, layout, number, crc64nvme, body).await?;
         Ok(Ack::Applied)
     }
 
@@ -250,10 +250,10 @@ impl SiteReceiver {
         piece_bytes: u64,
         traceparent: Option<String>,
     ) -> Result<Ack, Error> {
-        let (pieces, layout) = self.layout(&version, piece_bytes)?;
+        let (chunks, layout) = self.layout(&version, piece_bytes)?;
         let born = version.clone();
-        match pieces.apply_pieces(bucket, version, layout, traceparent).await? {
-            Applied::NeedsBody => Ok(Ack::NeedsPieces { held: pieces.held_pieces(bucket, born.id, layout).await? }),
+        match chunks.apply_pieces(bucket, version, layout, traceparent).await? {
+            Applied::NeedsBody => Ok(Ack::NeedsPieces { held: chunks.held_pieces(bucket, born.id, layout).await? }),
             applied => Ok(self.ack_applied(bucket, &born, applied).await),
         }
     }
@@ -265,11 +265,11 @@ impl SiteReceiver {
         let layout = layout.map(|layout| layout.encrypted(is_encrypted).for_key(&version.key));
         let layout = layout
             .ok_or_else(|| Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")))?;
-        let pieces = self
+        let chunks = self
             .store
             .pieces()
             .ok_or_else(|| Error::Invalid("this store does not support chunked transfers".into()))?;
-        Ok((pieces, layout))
+        Ok((chunks, layout))
     }
 
     async fn ack_applied(&self, bucket: &str, born: &Version, applied: Applied) -> Ack {

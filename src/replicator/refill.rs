@@ -120,11 +120,11 @@ impl Refill {
 
     /// Checks the local store for data loss at startup. Data was lost if its change feed ends before the last position
     /// recorded in the journal. The check is skipped if the feed's end at startup is unknown.
-    pub(super) async fn judge_start(&self) {
+    pub(super) async fn evaluate_start(&self) {
         let _judging = self.judging.lock().await;
         let first_end = self.memory.lock().first_end.clone();
         if let Some((_, end)) = first_end {
-            self.judge_at(end, None).await;
+            self.evaluate_at(end, None).await;
         }
         self.is_started.send_replace(true);
     }
@@ -139,7 +139,7 @@ impl Refill {
     /// track its completeness.
     pub(super) async fn check_now(&self, bucket: Option<&str>) -> bool {
         let _judging = self.judging.lock().await;
-        self.judge_current_end(bucket, None).await
+        self.evaluate_current_end(bucket, None).await
     }
 
     /// Starts a resync, although no high-water mark shows a loss. Returns whether that is durable.
@@ -147,7 +147,7 @@ impl Refill {
         let _judging = self.judging.lock().await;
         let now = self.clock.now_millis();
         let mark = StoreMark { loss: now.max(self.last_loss.load(Ordering::Relaxed) + 1), at: now, end };
-        self.judge_at(mark.end.clone(), Some(&mark)).await
+        self.evaluate_at(mark.end.clone(), Some(&mark)).await
     }
 
     /// Whether the local store has been compared with what the peer with this site ID remembers of it.
@@ -198,8 +198,8 @@ impl Refill {
 
     /// Returns the change feed positions to send to the peer `site` with a bucket check. The two sites use them to detect
     /// that a store has lost data.
-    pub(super) async fn news_for(&self, site: &str, bucket: &str) -> StoreNews {
-        self.judge_store(bucket, None).await;
+    pub(super) async fn updates_for(&self, site: &str, bucket: &str) -> StoreNews {
+        self.evaluate_store(bucket, None).await;
         let memory = self.memory.lock();
         StoreNews {
             own: memory.own.as_ref().map(|own| own.mark.clone()),
@@ -217,7 +217,7 @@ impl Refill {
         let is_possible = |told: &&StoreMark| told.loss <= self.clock.now_millis();
         if let Some(told) =
             news.remembered.as_ref().filter(is_possible).filter(|_| !self.memory.lock().heard.contains(site))
-            && self.judge_store(bucket, Some(told)).await
+            && self.evaluate_store(bucket, Some(told)).await
         {
             self.memory.lock().heard.insert(site.into());
         }
@@ -289,12 +289,12 @@ impl Refill {
     }
 
     /// Compares the own store with what is remembered of it, and remembers how far it has come. Returns whether it could.
-    async fn judge_store(&self, bucket: &str, told: Option<&StoreMark>) -> bool {
+    async fn evaluate_store(&self, bucket: &str, told: Option<&StoreMark>) -> bool {
         let _judging = self.judging.lock().await;
         if self.is_judged(told) {
             return true;
         }
-        self.judge_current_end(Some(bucket), told).await
+        self.evaluate_current_end(Some(bucket), told).await
     }
 
     /// Reads the end of the local change feed, or returns `None` if the store tells it only for a bucket and has no such bucket.
@@ -313,9 +313,9 @@ impl Refill {
     }
 
     /// Checks the store at its current end. The caller holds `judging`, or a newer mark could make that end look like a loss.
-    async fn judge_current_end(&self, bucket: Option<&str>, told: Option<&StoreMark>) -> bool {
+    async fn evaluate_current_end(&self, bucket: Option<&str>, told: Option<&StoreMark>) -> bool {
         match self.read_end(bucket).await {
-            Ok(Some(end)) => self.judge_at(end, told).await,
+            Ok(Some(end)) => self.evaluate_at(end, told).await,
             Ok(None) => false,
             Err(e) => {
                 tracing::debug!(bucket, error = %e, "Cannot read the latest change feed position of the local store.");
@@ -326,7 +326,7 @@ impl Refill {
     }
 
     /// The same for a store that ends here now. The caller holds `judging`.
-    async fn judge_at(&self, now: Cursor, told: Option<&StoreMark>) -> bool {
+    async fn evaluate_at(&self, now: Cursor, told: Option<&StoreMark>) -> bool {
         // The cursors of some stores tell nothing of the order of their ends.
         if !now.has_passed(&now) {
             return true;

@@ -100,7 +100,7 @@ pub struct RunningLink<'a> {
     measures: Measures,
     idle: Idle,
     reports: ProgressReports,
-    troubles: Troubles,
+    troubles: LastErrors,
     /// The push that has just succeeded.
     brought: Brought,
     ending: Ending,
@@ -123,7 +123,7 @@ struct Place {
 
 /// Why something does not proceed. Shown until it does.
 #[derive(Default)]
-struct Troubles {
+struct LastErrors {
     /// The own store returned an error for its feed, and when.
     feed: Option<(String, Instant)>,
     /// The journal did not accept the last checkpoint.
@@ -165,11 +165,11 @@ impl RunningLink<'_> {
             self.idle.check(&self.place.cursor);
             self.start_reads();
             let input = self.next().await;
-            let is_new_far_end = matches!(input, LinkInput::FarEnd { .. });
+            let is_new_destination = matches!(input, LinkInput::FarEnd { .. });
             if let Err(ended) = self.apply(input) {
                 break ended;
             }
-            self.follow_window(is_new_far_end);
+            self.follow_window(is_new_destination);
         };
         self.idle.wake();
         self.metrics.stop_link(&self.labels);
@@ -199,11 +199,12 @@ impl RunningLink<'_> {
     }
 
     /// Passes on a change in the window of an external S3 target. A new far end starts with the default window.
-    fn follow_window(&mut self, is_new_far_end: bool) {
+    fn follow_window(&mut self, is_new_destination: bool) {
         if !self.settings.by_arrival {
             return;
         }
-        if is_new_far_end || matches!(&*self.far_end.borrow(), Some(FarEnd::S3(end)) if end.resize_window(&self.route))
+        if is_new_destination
+            || matches!(&*self.far_end.borrow(), Some(FarEnd::S3(end)) if end.resize_window(&self.route))
         {
             let altered = self.refresh_settings();
             self.step(altered);

@@ -6,21 +6,21 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// What may have changed in a bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct News {
+pub(crate) struct Updates {
     pub objects: bool,
     pub settings: bool,
     /// Nothing is known about this bucket in particular, and all others get the same news.
     pub anything: bool,
 }
 
-impl News {
-    pub const NONE: News = News { objects: false, settings: false, anything: false };
-    pub const OBJECTS: News = News { objects: true, ..News::NONE };
-    pub const SETTINGS: News = News { settings: true, ..News::NONE };
-    pub const ANYTHING: News = News { anything: true, ..News::NONE };
+impl Updates {
+    pub const NONE: Updates = Updates { objects: false, settings: false, anything: false };
+    pub const OBJECTS: Updates = Updates { objects: true, ..Updates::NONE };
+    pub const SETTINGS: Updates = Updates { settings: true, ..Updates::NONE };
+    pub const ANYTHING: Updates = Updates { anything: true, ..Updates::NONE };
 
-    fn and(self, other: News) -> News {
-        News {
+    fn and(self, other: Updates) -> Updates {
+        Updates {
             objects: self.objects || other.objects,
             settings: self.settings || other.settings,
             anything: self.anything || other.anything,
@@ -31,12 +31,12 @@ impl News {
 /// The unread news of one task.
 #[derive(Default)]
 pub(crate) struct Signal {
-    news: Mutex<News>,
+    news: Mutex<Updates>,
     raised: Notify,
 }
 
 impl Signal {
-    pub fn raise(&self, news: News) {
+    pub fn raise(&self, news: Updates) {
         let mut unread = self.news.lock();
         if unread.and(news) != *unread {
             *unread = unread.and(news);
@@ -44,17 +44,17 @@ impl Signal {
         }
     }
 
-    pub fn unread(&self) -> News {
+    pub fn unread(&self) -> Updates {
         *self.news.lock()
     }
 
     /// Marks the news as read. Call it before looking at the bucket, so that a later change raises the signal again.
-    pub fn take(&self) -> News {
+    pub fn take(&self) -> Updates {
         std::mem::take(&mut *self.news.lock())
     }
 
     /// Waits for unread news that is wanted. Cancel-safe.
-    pub async fn wait(&self, is_wanted: fn(News) -> bool) {
+    pub async fn wait(&self, is_wanted: fn(Updates) -> bool) {
         loop {
             let raised = self.raised.notified();
             if is_wanted(self.unread()) {

@@ -169,10 +169,10 @@ mod tests {
     async fn the_store_gets_the_users_with_their_secrets_and_keeps_those_whose_secret_is_gone() {
         let dir = tempfile::tempdir().unwrap();
         let refs = Refs::new(dir.path());
-        let folder = dir.path().join("secrets/airflow-s3");
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("accessKeyId"), "airflow\n").unwrap();
-        std::fs::write(folder.join("secretAccessKey"), "secret of airflow\n").unwrap();
+        let directory = dir.path().join("secrets/airflow-s3");
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("accessKeyId"), "airflow\n").unwrap();
+        std::fs::write(directory.join("secretAccessKey"), "secret of airflow\n").unwrap();
         let user = |name: &str, secret: &str| StoreUserDoc {
             name: name.into(),
             keys: vec![(secret.into(), None)],

@@ -113,18 +113,12 @@ impl SiteReport {
         self.add_drives(&mut all);
         self.add_keys(&mut all);
         self.add_scans(&mut all);
-        let troubles = self.store.as_ref().map(|store| &store.event_troubles[..]).unwrap_or_default();
-        all.add(
-            "EventsRefused",
-            troubles.len(),
-            "notification targets rejecting events",
-            status,
-            some_of(troubles, "; "),
-        );
-        let troubles = self.store.as_ref().map(|store| &store.tier_troubles[..]).unwrap_or_default();
-        all.add("TierFails", troubles.len(), "failing storage tiers", status, some_of(troubles, "; "));
-        let troubles = self.store.as_ref().map(|store| &store.inventory_troubles[..]).unwrap_or_default();
-        all.add("InventoryFails", troubles.len(), "failing inventory reports", status, some_of(troubles, "; "));
+        let errors = self.store.as_ref().map(|store| &store.event_troubles[..]).unwrap_or_default();
+        all.add("EventsRefused", errors.len(), "notification targets rejecting events", status, some_of(errors, "; "));
+        let errors = self.store.as_ref().map(|store| &store.tier_troubles[..]).unwrap_or_default();
+        all.add("TierFails", errors.len(), "failing storage tiers", status, some_of(errors, "; "));
+        let errors = self.store.as_ref().map(|store| &store.inventory_troubles[..]).unwrap_or_default();
+        all.add("InventoryFails", errors.len(), "failing inventory reports", status, some_of(errors, "; "));
         let down: Vec<&str> = self.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
         if let [first, ..] = down[..] {
             let (count, of, names) = (down.len(), self.peers.len(), down.join(", "));
@@ -201,12 +195,13 @@ impl SiteReport {
         let message =
             format!("{full} of {of} drives are full or nearly full: delete objects, enlarge the disks or add a pool");
         all.add("DriveFull", full, "drives full", status, message);
-        if let Some(trouble) = &store.accounts_trouble {
-            let message = format!("users, groups or policies are invalid or out of date: {trouble}");
+        if let Some(last_error) = &store.accounts_trouble {
+            let message = format!("users, groups or policies are invalid or out of date: {last_error}");
             all.add("AccountsBroken", 1, "invalid user, group or policy configurations", status, message);
         }
         // A file that cannot be read causes the same error for accounts and pools.
-        let is_reported = |error: &str| store.accounts_trouble.as_ref().is_some_and(|trouble| trouble.contains(error));
+        let is_reported =
+            |error: &str| store.accounts_trouble.as_ref().is_some_and(|last_error| last_error.contains(error));
         if let Some(error) = store.pool_configuration_error.as_ref().filter(|error| !is_reported(error)) {
             let message = format!("cannot apply the configured pools: {error}");
             all.add("PoolMisconfigured", 1, "invalid pool configurations", "isthmus store pool list", message);
@@ -214,14 +209,8 @@ impl SiteReport {
     }
 
     fn add_keys(&self, all: &mut Reasons) {
-        let troubles = self.store.as_ref().map(|store| &store.key_troubles[..]).unwrap_or_default();
-        all.add(
-            "KeyMissing",
-            troubles.len(),
-            "missing or unusable master keys",
-            "isthmus status",
-            some_of(troubles, "; "),
-        );
+        let errors = self.store.as_ref().map(|store| &store.key_troubles[..]).unwrap_or_default();
+        all.add("KeyMissing", errors.len(), "missing or unusable master keys", "isthmus status", some_of(errors, "; "));
     }
 
     /// The messages omit the store's errors, which may contain object keys.
@@ -283,9 +272,9 @@ impl SiteReport {
         let message = format!("{suspended} of {of} links suspended: isthmus resume --rule RULE");
         all.add("Suspended", suspended, "suspended links", "isthmus status", message);
 
-        let refilling = count(LinkReport::refills_peer);
-        let message = format!("{refilling} of {of} links are resyncing a peer that lost data: see the WHY column");
-        all.add("PeerLostData", refilling, "links resyncing a peer", "isthmus status", message);
+        let resyncing = count(LinkReport::refills_peer);
+        let message = format!("{resyncing} of {of} links are resyncing a peer that lost data: see the WHY column");
+        all.add("PeerLostData", resyncing, "links resyncing a peer", "isthmus status", message);
 
         let unfit = count(|l| l.conditions.iter().any(|c| c.reason != PEER_LOST_DATA));
         let message = format!("{unfit} of {of} links need manual action: see the WHY column");
@@ -394,7 +383,7 @@ mod tests {
         let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
         let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..StoreReport::default() };
         let condition = ConditionReport { reason: "BucketNotFound".into(), message: "x".into(), holds: true };
-        let refills = ConditionReport { reason: PEER_LOST_DATA.into(), message: "x".into(), holds: false };
+        let resyncs = ConditionReport { reason: PEER_LOST_DATA.into(), message: "x".into(), holds: false };
         let scanned = |scan| SiteReport { scans: vec![scan], ..SiteReport::default() };
         let option = |rule| SiteReport { guarantees: vec![rule], ..SiteReport::default() };
         let (unknown, broken) = (Some(OptionState::unknown("no answer")), Some(OptionState::store_too_old()));
@@ -444,7 +433,7 @@ mod tests {
             ),
             // A document suspends it, and another process pushes it.
             ("Suspended", link(|l| (l.suspended, l.state) = (Some(Suspended::default()), "standby".into()))),
-            ("PeerLostData", link(|l| l.conditions = vec![refills])),
+            ("PeerLostData", link(|l| l.conditions = vec![resyncs])),
             ("ConditionFailed", link(|l| l.conditions = vec![condition])),
             ("ClockAhead", link(|l| l.clock_ahead_versions = 253)),
             ("TargetFull", link(|l| (l.retry_versions, l.last_error) = (180, Some("the drives are full".into())))),

@@ -46,11 +46,11 @@ impl ErasureSet<'_> {
     }
 
     /// Returns how many drives the set is short of a quorum, and what follows from that.
-    fn shortage(&self, has_room_elsewhere: bool) -> Option<(usize, String)> {
+    fn shortage(&self, has_space_elsewhere: bool) -> Option<(usize, String)> {
         let ErasureSet { location, needed_to_read, write_quorum, .. } = self;
         let (of, online, answering) = (self.drives.len(), self.online(), self.answering(|_| true));
-        let needs_room = self.takes_new_data() && !has_room_elsewhere;
-        let writable = if needs_room { self.answering(|space| !space.is_full()) } else { answering };
+        let needs_space = self.takes_new_data() && !has_space_elsewhere;
+        let writable = if needs_space { self.answering(|space| !space.is_full()) } else { answering };
         let message = if self.is_readable() {
             let except = if answering >= *write_quorum { " except for deletes" } else { "" };
             format!(

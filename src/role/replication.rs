@@ -354,7 +354,7 @@ impl Bound {
             let joined = async move { joining.join_by_file(&file).await };
             tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(joined)));
         }
-        let door = Door::of(settings.page_token_file.clone());
+        let endpoint = Door::of(settings.page_token_file.clone());
         let server = Arc::new(Server {
             site: site.site_id,
             identity: identity.clone(),
@@ -388,7 +388,7 @@ impl Bound {
         };
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
         let listeners = AdminListeners { public, local, commands, node };
-        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, door, ended));
+        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
         replicator.run(stop).await;
         drained.cancel();
         if let Some(watching) = watching {

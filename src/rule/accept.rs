@@ -119,7 +119,7 @@ fn accept_external_store(store: &StoreS3) -> Result<ForeignDoc, UnusableField> {
         changes,
         probe: Default::default(),
     };
-    accept_foreign(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
+    accept_s3_target(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
 }
 
 fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
@@ -130,7 +130,7 @@ fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
     else {
         let missing = || UnusableField { field: "spec.s3", message: "a Peer of type S3 requires spec.s3".into() };
         let s3 = s3.as_ref().ok_or_else(missing)?;
-        return accept_foreign(name, s3, bandwidth, *suspend).map(Doc::Foreign);
+        return accept_s3_target(name, s3, bandwidth, *suspend).map(Doc::Foreign);
     };
     let (endpoint, host) = parse_authority("spec.replicator.endpoint", endpoint)?;
     Ok(Doc::Peer(PeerDoc {
@@ -156,7 +156,7 @@ fn file(kind: &CaKind, name: &str, key: &str) -> FileRef {
     FileRef { is_secret: *kind == CaKind::Secret, name: name.into(), key: key.into() }
 }
 
-fn accept_foreign(
+fn accept_s3_target(
     name: String,
     s3: &S3Peer,
     bandwidth: Option<u64>,

@@ -113,7 +113,7 @@ impl Refs {
         for site in set.sites.values() {
             self.check(&format!("Site/{}", site.name), "spec.listener.tlsSecretRef", &of_site(site), &mut problems);
             if let Some(store) = &site.external {
-                self.check(&format!("Site/{}", site.name), "spec.store.s3", &of_foreign(store), &mut problems);
+                self.check(&format!("Site/{}", site.name), "spec.store.s3", &of_s3_target(store), &mut problems);
             }
         }
         for peer in set.peers.values() {
@@ -123,7 +123,7 @@ impl Refs {
             self.check(&format!("StoreUser/{}", user.name), "spec.keys", &of_user(user), &mut problems);
         }
         for target in set.foreign.values() {
-            self.check(&format!("Peer/{}", target.name), "spec.s3", &of_foreign(target), &mut problems);
+            self.check(&format!("Peer/{}", target.name), "spec.s3", &of_s3_target(target), &mut problems);
         }
         problems
     }
@@ -155,13 +155,13 @@ pub const MISSING_REASONS: [&str; 2] = ["SecretNotFound", "ConfigMapNotFound"];
 /// client certificate for the local store.
 pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {
     let of_store = set.sites.values().flat_map(|site| match &site.external {
-        Some(store) => of_foreign(store),
+        Some(store) => of_s3_target(store),
         None => vec![secret(&site.api_secret, "tls.crt")],
     });
     let all = set.sites.values().flat_map(of_site).chain(set.peers.values().flat_map(of_peer)).chain(of_store);
-    let all = all.chain(set.foreign.values().flat_map(of_foreign)).chain(set.users.values().flat_map(of_user));
+    let all = all.chain(set.foreign.values().flat_map(of_s3_target)).chain(set.users.values().flat_map(of_user));
     let all =
-        all.chain(set.migrations.values().flat_map(|m| of_foreign(&m.from).into_iter().chain(m.iam_export.clone())));
+        all.chain(set.migrations.values().flat_map(|m| of_s3_target(&m.from).into_iter().chain(m.iam_export.clone())));
     all.map(|reference| (reference.is_secret, reference.name)).collect()
 }
 
@@ -171,7 +171,7 @@ fn secret(name: &str, key: &str) -> FileRef {
 fn of_site(site: &SiteDoc) -> Vec<FileRef> {
     ["tls.crt", "tls.key", "ca.crt"].map(|key| secret(&site.tls_secret, key)).to_vec()
 }
-fn of_foreign(target: &ForeignDoc) -> Vec<FileRef> {
+fn of_s3_target(target: &ForeignDoc) -> Vec<FileRef> {
     let keys = target.credentials_secret.iter().flat_map(|name| CREDENTIALS.map(|key| secret(name, key)));
     keys.chain(target.ca.clone()).chain(target.changes.secret()).collect()
 }

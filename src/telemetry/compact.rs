@@ -26,7 +26,7 @@ const OTHERS_WITH_RPO: &str = "*rpo";
 /// A link's claim to series of its own. It begins at a scrape, so Prometheus sees a counter before its first increase.
 #[derive(Clone, Copy)]
 pub(super) struct Name {
-    is_for_trouble: bool,
+    is_for_error: bool,
     renewed_at: u64,
     pub is_counting: bool,
 }
@@ -37,15 +37,15 @@ pub(super) struct Names([usize; 2]);
 impl Names {
     pub fn taken(names: impl Iterator<Item = Name>) -> Self {
         let mut taken = [0; 2];
-        names.for_each(|name| taken[usize::from(name.is_for_trouble)] += 1);
+        names.for_each(|name| taken[usize::from(name.is_for_error)] += 1);
         Names(taken)
     }
 
     /// Returns a link's name after a scrape. A link never loses it during a problem, which would restart its alerts.
     pub fn renew(&mut self, name: Option<Name>, is_troubled: bool, is_active: bool, now: u64) -> Option<Name> {
-        let renewed = |is_for_trouble| Some(Name { is_for_trouble, renewed_at: now, is_counting: true });
-        if let Some(name) = name.filter(|name| is_troubled || (is_active && !name.is_for_trouble)) {
-            return renewed(name.is_for_trouble);
+        let renewed = |is_for_error| Some(Name { is_for_error, renewed_at: now, is_counting: true });
+        if let Some(name) = name.filter(|name| is_troubled || (is_active && !name.is_for_error)) {
+            return renewed(name.is_for_error);
         }
         let taken = &mut self.0[usize::from(is_troubled)];
         if (is_troubled || is_active) && *taken < NAMED_MAX {

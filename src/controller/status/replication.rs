@@ -133,7 +133,7 @@ impl View<'_> {
     pub(crate) fn site_status(&self, object: &Object, causes: &Causes) -> SiteStatus {
         let mut all = self.documents(object);
         let doc = self.rules.sites.get(&object.name);
-        if let Some(why) = doc.and_then(|site| self.foreign_certificate(site))
+        if let Some(why) = doc.and_then(|site| self.certificate_of_other_site(site))
             && all[1].is_true()
         {
             all[1] = verdict("ResolvedRefs", "False", "InvalidCertificate", why);
@@ -181,7 +181,7 @@ impl View<'_> {
     }
 
     /// The message if the peer listener's certificate belongs to another site, since peers refuse it then.
-    fn foreign_certificate(&self, site: &SiteDoc) -> Option<String> {
+    fn certificate_of_other_site(&self, site: &SiteDoc) -> Option<String> {
         let own = crate::certificate::spiffe_id(&site.trust_domain, &site.site_id);
         let uri = self.report.certificate_uri.as_ref().filter(|uri| **uri != own)?;
         let secret = &site.tls_secret;

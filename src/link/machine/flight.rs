@@ -35,7 +35,7 @@ impl Flight {
 impl Link {
     /// Sends the retries that are due. They have priority over new changes, but use at most half of the send window.
     pub(super) fn push_rows(&mut self, now: Millis, out: &mut Vec<Action>) {
-        let most = (self.settings.window_versions / 2).max(1).saturating_sub(self.flying_rows);
+        let most = (self.settings.window_versions / 2).max(1).saturating_sub(self.in_flight_rows);
         for id in self.rows.due(now, most) {
             let weight = scope::weight(self.rows.get(&id).map_or(0, |r| r.bytes));
             if self.pacer.ready_at() > now || !self.has_room(weight) {
@@ -57,7 +57,7 @@ impl Link {
             let weight = scope::weight(next.bytes());
             // In commit order nothing overtakes a version that will be retried by itself.
             let waits_for_row = self.settings.commit_order && self.rows.retrying() > 0;
-            if next.is_existing() && !self.has_backfill_room(weight) {
+            if next.is_existing() && !self.has_backfill_capacity(weight) {
                 return;
             }
             let waits_for_count = self.is_counting && is_delete(&next.change.version);
@@ -91,9 +91,9 @@ impl Link {
     }
 
     /// A backfill leaves half of the window's versions and a sixteenth of its bytes to live changes.
-    fn has_backfill_room(&self, weight: u64) -> bool {
+    fn has_backfill_capacity(&self, weight: u64) -> bool {
         let Settings { window_versions, window_bytes, .. } = self.settings;
-        let fits = self.flying_bytes.saturating_add(scope::room(weight)) <= window_bytes - window_bytes / 16;
+        let fits = self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes - window_bytes / 16;
         self.existing.flying == 0 || (fits && self.existing.flying < window_versions / 2)
     }
 
@@ -101,7 +101,7 @@ impl Link {
         let Settings { window_versions, window_bytes, commit_order, .. } = self.settings;
         let fits = || {
             self.flights.len() < window_versions
-                && self.flying_bytes.saturating_add(scope::room(weight)) <= window_bytes
+                && self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes
         };
         self.flights.is_empty() || (!commit_order && fits())
     }
@@ -109,8 +109,8 @@ impl Link {
     fn fly(&mut self, now: Millis, flight: Flight) -> PushId {
         let id = self.next_push;
         self.next_push += 1;
-        self.flying_bytes += scope::room(flight.weight);
-        self.flying_rows += usize::from(flight.is_row());
+        self.in_flight_bytes += scope::room(flight.weight);
+        self.in_flight_rows += usize::from(flight.is_row());
         self.existing.flying += usize::from(flight.is_existing());
         self.pacer.spend(now, flight.weight, self.settings.bandwidth);
         self.flights.insert(id, flight);
@@ -222,8 +222,8 @@ impl Link {
     /// Takes a push out of flight; `None`: a rewind has forgotten it.
     fn land(&mut self, id: PushId) -> Option<Flight> {
         let flight = self.flights.remove(&id)?;
-        self.flying_bytes -= scope::room(flight.weight);
-        self.flying_rows -= usize::from(flight.is_row());
+        self.in_flight_bytes -= scope::room(flight.weight);
+        self.in_flight_rows -= usize::from(flight.is_row());
         self.existing.flying -= usize::from(flight.is_existing());
         Some(flight)
     }

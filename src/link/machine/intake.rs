@@ -88,7 +88,7 @@ impl Link {
 
     /// Starts or stops reading for the backfill. Reading stops when more backfill versions are waiting than the link
     /// may have in flight at once.
-    pub(super) fn set_survey(&mut self, out: &mut Vec<Action>) {
+    pub(super) fn set_backfill(&mut self, out: &mut Vec<Action>) {
         let bound = self.settings.window_versions.max(1) as u64;
         let waiting = self.existing.pending.versions;
         let has_room = if self.existing.is_reading() { waiting <= bound } else { waiting <= bound / 2 };

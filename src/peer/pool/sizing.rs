@@ -138,7 +138,7 @@ impl Sizing {
             self.without_backlog = Duration::ZERO;
             if measured.has_queue && measured.retransmitted_ratio > OVERLOAD_RATIO {
                 self.back_off(measured);
-            } else if self.judge_trial(measured) {
+            } else if self.evaluate_trial(measured) {
                 self.adjust(measured);
             }
         } else {
@@ -169,7 +169,7 @@ impl Sizing {
     }
 
     /// Keeps, undoes or extends the current trial. Returns whether the size may change again now.
-    fn judge_trial(&mut self, measured: Measurement) -> bool {
+    fn evaluate_trial(&mut self, measured: Measurement) -> bool {
         let Some(trial) = self.trial.take() else { return true };
         let rate = measured.bytes_per_second;
         let has_filled = measured.has_queue && !trial.had_queue;

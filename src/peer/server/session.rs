@@ -140,15 +140,15 @@ impl Session {
     }
 
     /// Writes frames until the connection ends, then flushes the queued frames and closes the TLS session.
-    async fn write(self: Arc<Self>, mut outgoing: Outgoing, mut line: impl AsyncWrite + Unpin) {
+    async fn write(self: Arc<Self>, mut outgoing: Outgoing, mut connection: impl AsyncWrite + Unpin) {
         let written = self.server.counters.bytes_out.clone();
-        if self.over.run_until_cancelled(outgoing.write_to(&mut line, &written)).await.is_some() {
+        if self.over.run_until_cancelled(outgoing.write_to(&mut connection, &written)).await.is_some() {
             self.over.cancel();
             return;
         }
         let farewell = async {
-            outgoing.flush_to(&mut line).await.ok();
-            line.shutdown().await.ok();
+            outgoing.flush_to(&mut connection).await.ok();
+            connection.shutdown().await.ok();
         };
         let _ = tokio::time::timeout(FAREWELL_MAX, farewell).await;
     }
@@ -330,7 +330,7 @@ impl Session {
             return Err(Ended::Protocol("too many concurrent reads"));
         }
         self.tasks.clone().spawn(async move {
-            let lent = async {
+            let proxied = async {
                 let _queued = self.resync_reads.acquire_many(read.returns.into()).await.ok()?;
                 let _turn = self.reads.acquire().await.ok()?;
                 let found = self.server.receiver.lend(&self.known.peer, read).await;
@@ -348,7 +348,7 @@ impl Session {
                 self.outbox.data(frame, room);
                 Some(())
             };
-            let _ = self.over.run_until_cancelled(lent).await;
+            let _ = self.over.run_until_cancelled(proxied).await;
             self.reads_waiting.fetch_sub(1, Ordering::AcqRel);
         });
         Ok(())
@@ -525,8 +525,8 @@ impl Stream for ArrivingBody {
 impl Drop for ArrivingBody {
     fn drop(&mut self) {
         self.pieces.close();
-        while let Ok(piece) = self.pieces.try_recv() {
-            if let Piece::Data(_, cost) = piece {
+        while let Ok(chunk) = self.pieces.try_recv() {
+            if let Piece::Data(_, cost) = chunk {
                 self.session.give_back(cost);
             }
         }

@@ -37,7 +37,7 @@ pub struct BucketWatcher {
 }
 
 /// The documents last sent over a connection, and why the peer did not take all of them.
-struct BroughtDocuments {
+struct SentConfigurations {
     line: Arc<Connection>,
     documents: Vec<BucketDocument>,
     refused: Option<String>,
@@ -54,7 +54,7 @@ enum Destination {
 
 /// What a link remembers between its checks.
 struct Checked {
-    brought: Option<BroughtDocuments>,
+    brought: Option<SentConfigurations>,
     destination: Destination,
     /// The connection of the last check, if only a change at one of the sites can alter its result.
     settled: Option<Arc<Connection>>,
@@ -77,8 +77,8 @@ impl BucketWatcher {
         loop {
             let turn = Box::pin(schedule.turn()).await;
             let link = links.borrow_and_update().clone();
-            let (mut line, mut route) = (link.watch.far_end.clone(), link.watch.route.clone());
-            let (is_up, is_owned) = (line.borrow_and_update().is_some(), route.borrow_and_update().is_some());
+            let (mut connection, mut route) = (link.watch.far_end.clone(), link.watch.route.clone());
+            let (is_up, is_owned) = (connection.borrow_and_update().is_some(), route.borrow_and_update().is_some());
             let warning = "Cannot check the link's source and destination buckets.";
             // Without a result, the last known conditions stay.
             let check = worker.try_pass(warning, self.compare(&link, &mut checked, &schedule));
@@ -92,11 +92,11 @@ impl BucketWatcher {
                 });
             }
             drop(turn);
-            let follows_news = schedule.follows_news();
+            let follows_updates = schedule.follows_updates();
             tokio::select! {
-                () = schedule.wait(checked.settled.take()), if is_up && is_owned || !follows_news => {}
-                Ok(()) = route.changed(), if follows_news => {}
-                Ok(()) = line.changed() => {}
+                () = schedule.wait(checked.settled.take()), if is_up && is_owned || !follows_updates => {}
+                Ok(()) = route.changed(), if follows_updates => {}
+                Ok(()) = connection.changed() => {}
                 changed = links.changed() => if changed.is_err() { return },
             }
         }
@@ -165,7 +165,7 @@ impl BucketWatcher {
             (None, _) => Destination::Deleted,
         };
         if let (Some(there), false) = (&there, is_already_sent) {
-            *brought = Some(BroughtDocuments {
+            *brought = Some(SentConfigurations {
                 line: line.clone(),
                 documents,
                 refused: there.refused.clone(),
@@ -201,7 +201,7 @@ impl BucketWatcher {
             return StoreNews::default();
         }
         let compared_after = Some(self.refill.compared(&consumer_name(&route.id)).there);
-        StoreNews { compared_after, ..self.refill.news_for(link.settings.peer_origin.as_str(), &link.bucket).await }
+        StoreNews { compared_after, ..self.refill.updates_for(link.settings.peer_origin.as_str(), &link.bucket).await }
     }
 
     /// Takes in what the peer tells of the stores. Returns the condition that is shown until a peer that has lost data

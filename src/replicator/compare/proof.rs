@@ -155,7 +155,7 @@ impl Proof {
             }
             let rest = self.pace.rest_after(started.elapsed());
             pause += rest;
-            let trouble = match compared {
+            let last_error = match compared {
                 Ok(true) => {
                     self.end(&current);
                     pause = pause.max(self.pace.after_pass);
@@ -170,13 +170,13 @@ impl Proof {
                     Some(error.to_string())
                 }
             };
-            if let Some(error) = &trouble
-                && self.show.borrow().as_ref().is_none_or(|shown| shown.last_error != trouble)
+            if let Some(error) = &last_error
+                && self.show.borrow().as_ref().is_none_or(|shown| shown.last_error != last_error)
             {
                 let LinkLabels { rule, peer, .. } = &self.labels;
                 tracing::warn!(%rule, %peer, error, "Background verification of the peer failed; will retry.");
             }
-            self.update(|shown| shown.last_error = trouble);
+            self.update(|shown| shown.last_error = last_error);
         }
     }
 

@@ -263,8 +263,8 @@ impl Sides {
     /// Any [`Error`]; no results are available then.
     pub(crate) async fn ask_contents(&self, ask: &ContentAsk) -> Result<Vec<Content>, Error> {
         let once = || async {
-            let Some(FarEnd::Site(line)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
-            self.answered(line.ask_contents(ask.clone())).await
+            let Some(FarEnd::Site(connection)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
+            self.answered(connection.ask_contents(ask.clone())).await
         };
         match self.ask_repeatedly(once).await? {
             Answer::Contents(contents) if contents.len() == ask.spans.len() => Ok(contents),
@@ -273,8 +273,8 @@ impl Sides {
     }
 
     async fn ask_once(&self, ask: &RangeQuestion) -> Result<Answer, Error> {
-        let Some(FarEnd::Site(line)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
-        self.answered(line.ask(self.question(ask.clone()))).await
+        let Some(FarEnd::Site(connection)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
+        self.answered(connection.ask(self.question(ask.clone()))).await
     }
 
     fn question(&self, ask: RangeQuestion) -> Question {
@@ -288,9 +288,9 @@ impl Sides {
             external.scan(&self.bucket, Depth::Attributes).await?;
         }
         let once = || async {
-            let far_end = self.line.borrow().clone().ok_or(Error::PeerDown)?;
-            let FarEnd::Site(line) = far_end else { return Ok(Answer::Digests(Vec::new())) };
-            let asking = line.ask(self.question(RangeQuestion::Digests(Vec::new())).after_scan());
+            let destination = self.line.borrow().clone().ok_or(Error::PeerDown)?;
+            let FarEnd::Site(connection) = destination else { return Ok(Answer::Digests(Vec::new())) };
+            let asking = connection.ask(self.question(RangeQuestion::Digests(Vec::new())).after_scan());
             let answered = tokio::time::timeout(SCAN_MAX, asking).await;
             Ok(answered.map_err(|_| Error::NoAnswer("the scan of its store did not finish".into()))??.0)
         };

@@ -5,7 +5,7 @@
 use crate::peer::client::Connection;
 use crate::peer::frame::bucket::ChangedBuckets;
 use crate::replicator::activity::{Activity, Mode};
-use crate::replicator::signals::{Lanes, News, Signal, Subscribers, Subscription, Turn};
+use crate::replicator::signals::{Lanes, Signal, Subscribers, Subscription, Turn, Updates};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl Schedule {
     }
 
     /// Whether the link waits for news instead of polling.
-    pub fn follows_news(&self) -> bool {
+    pub fn follows_updates(&self) -> bool {
         self.activity.has_many_links() && self.activity.mode() == Mode::Following
     }
 
@@ -71,13 +71,13 @@ impl Schedule {
     /// Makes all links check again when the peer's resync begins or ends.
     pub fn note_resync(&self, is_resyncing: bool) {
         if std::mem::replace(&mut *self.peer.is_resyncing.lock(), is_resyncing) != is_resyncing {
-            self.peer.links.visit_all(|link| link.raise(News::ANYTHING));
+            self.peer.links.visit_all(|link| link.raise(Updates::ANYTHING));
         }
     }
 
     /// Waits until the next check is due. `settled` is the connection, if only news can change the result of the last one.
     pub async fn wait(&self, settled: Option<Arc<Connection>>) {
-        if !self.follows_news() {
+        if !self.follows_updates() {
             return sleep(self.poll_interval()).await;
         }
         let otherwise = async {
@@ -100,8 +100,8 @@ impl Schedule {
         let changed = changed.unwrap_or_default();
         *token = changed.token;
         match changed.buckets {
-            Some(all) => all.iter().for_each(|it| _ = self.peer.links.visit(it, |link| link.raise(News::SETTINGS))),
-            None => self.peer.links.visit_all(|link| link.raise(News::ANYTHING)),
+            Some(all) => all.iter().for_each(|it| _ = self.peer.links.visit(it, |link| link.raise(Updates::SETTINGS))),
+            None => self.peer.links.visit_all(|link| link.raise(Updates::ANYTHING)),
         }
     }
 

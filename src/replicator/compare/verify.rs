@@ -450,12 +450,13 @@ impl Comparison {
             return Err(ResendError::Held(why));
         }
         let route = self.watch.route.borrow().clone().ok_or(ResendError::NotOwned)?;
-        let far_end = self.watch.far_end.borrow().clone().ok_or(ResendError::PeerGone)?;
+        let destination = self.watch.far_end.borrow().clone().ok_or(ResendError::PeerGone)?;
         let pushed = match route.current(key, id).await {
-            Ok(version) if matches!(&far_end, FarEnd::Site(peer) if is_too_old_for(peer, &self.settings, &version)) => {
+            Ok(version) if matches!(&destination, FarEnd::Site(peer) if is_too_old_for(peer, &self.settings, &version)) =>
+            {
                 return Err(ResendError::PeerTooOld);
             }
-            Ok(version) => far_end.push_current(&route, &self.settings, &version, None).await,
+            Ok(version) => destination.push_current(&route, &self.settings, &version, None).await,
             Err(pushed) => pushed,
         };
         match pushed {

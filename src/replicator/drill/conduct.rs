@@ -269,8 +269,8 @@ impl Conductor {
     async fn drained(&self, both: bool) -> anyhow::Result<()> {
         if self.plan.is_live() {
             let began = Instant::now();
-            self.brought_since(began, Side::Here).await?;
-            return if both { self.brought_since(began, Side::There).await } else { Ok(()) };
+            self.replicated_since(began, Side::Here).await?;
+            return if both { self.replicated_since(began, Side::There).await } else { Ok(()) };
         }
         loop {
             let here = self.runner.observer.state(&self.plan.id).await;
@@ -286,7 +286,7 @@ impl Conductor {
     }
 
     /// Waits until the links of one side have sent everything that existed at `moment`.
-    async fn brought_since(&self, moment: Instant, side: Side) -> anyhow::Result<()> {
+    async fn replicated_since(&self, moment: Instant, side: Side) -> anyhow::Result<()> {
         loop {
             let passed = moment.elapsed();
             let state = match side {
@@ -363,7 +363,7 @@ impl Conductor {
         let late = |_| {
             anyhow!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
         };
-        timeout(OTHER_WAY, self.brought_since(began, side)).await.map_err(late)??;
+        timeout(OTHER_WAY, self.replicated_since(began, side)).await.map_err(late)??;
         Ok(Some(began.elapsed().as_millis() as u64))
     }
 

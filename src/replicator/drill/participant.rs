@@ -150,7 +150,7 @@ impl Participant {
                 until: Instant::now() + Duration::from_millis(left),
                 fault: Fault::default(),
                 // The process that set it may be gone. The fence has its own deadline as well.
-                is_door_fenced: record.places.is_some(),
+                is_s3_fenced: record.places.is_some(),
                 fence_session: None,
                 is_ending: false,
                 // Only the objects to remove are known here; the process that cut the links is another one.
@@ -208,7 +208,7 @@ impl Participant {
             is_made_here: true,
             until: Instant::now() + ttl,
             fault: Fault::default(),
-            is_door_fenced: false,
+            is_s3_fenced: false,
             fence_session: None,
             is_ending: false,
             live,
@@ -399,8 +399,8 @@ impl Participant {
     /// most `ttl`. `Fence::None` allows all requests again.
     async fn fence(&self, id: &str, fence: Fence, ttl: Duration) -> anyhow::Result<()> {
         let to_fence = self.drills.with_part(id, |part| {
-            let live = part.live.as_ref().filter(|_| fence != Fence::None || part.is_door_fenced)?;
-            part.is_door_fenced = fence != Fence::None;
+            let live = part.live.as_ref().filter(|_| fence != Fence::None || part.is_s3_fenced)?;
+            part.is_s3_fenced = fence != Fence::None;
             let buckets: BTreeSet<_> = live.places.iter().map(|place| place.bucket.clone()).collect();
             Some((buckets, ttl.min(part.until.saturating_duration_since(Instant::now()))))
         });

@@ -41,15 +41,15 @@ impl Preflight {
     /// Returns the reason for the drill's report.
     pub(super) async fn check(&self, plan: &Plan) -> anyhow::Result<()> {
         let peer = &plan.peer;
-        let far_end = self.links.applied().far(peer);
-        match far_end {
+        let destination = self.links.applied().far(peer);
+        match destination {
             Some(FarDoc::Site(_)) => {}
             Some(FarDoc::S3(_)) => {
                 bail!("{peer} is an external S3 target; a drill needs an isthmus site as its peer");
             }
             None => bail!("Peer {peer} is not active yet"),
         }
-        if far_end.is_some_and(|far_end| far_end.is_suspended()) {
+        if destination.is_some_and(|destination| destination.is_suspended()) {
             bail!("Peer {peer} is suspended");
         }
         if plan.is_live() && plan.kind != Type::Partition && self.participant.shared.store.external().is_some() {

@@ -17,20 +17,20 @@ const REPORT_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct ReportDirectory(PathBuf);
 
 impl ReportDirectory {
-    pub(super) fn new(folder: PathBuf) -> Self {
-        ReportDirectory(folder)
+    pub(super) fn new(directory: PathBuf) -> Self {
+        ReportDirectory(directory)
     }
 
     /// Saves a drill report, and deletes the oldest reports if there are more than [`KEPT_MAX`].
     pub(super) async fn keep(&self, report: &Report) -> io::Result<()> {
-        let (folder, report) = (self.0.clone(), report.clone());
-        run_blocking(move || keep(&folder, &report)).await
+        let (directory, report) = (self.0.clone(), report.clone());
+        run_blocking(move || keep(&directory, &report)).await
     }
 
     /// The stored reports, newest first. Files that cannot be read are skipped.
     pub(super) async fn list(&self) -> io::Result<Vec<Report>> {
-        let folder = self.0.clone();
-        run_blocking(move || list(&folder)).await
+        let directory = self.0.clone();
+        run_blocking(move || list(&directory)).await
     }
 }
 
@@ -38,23 +38,23 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-fn keep(folder: &Path, report: &Report) -> io::Result<()> {
-    durable::create_dir_all(folder)?;
+fn keep(directory: &Path, report: &Report) -> io::Result<()> {
+    durable::create_dir_all(directory)?;
     let json = serde_json::to_vec_pretty(report).map_err(io::Error::other)?;
     for (ending, bytes) in [("md", report.markdown().into_bytes()), ("json", json)] {
-        let file = folder.join(format!("{}.{ending}", report.plan.id));
+        let file = directory.join(format!("{}.{ending}", report.plan.id));
         durable::write(&file, bytes, durable::ORDINARY)?;
     }
-    for old in list(folder)?.into_iter().skip(REPORTS_MAX) {
+    for old in list(directory)?.into_iter().skip(REPORTS_MAX) {
         for ending in ["json", "md"] {
-            durable::remove_file(&folder.join(format!("{}.{ending}", old.plan.id)))?;
+            durable::remove_file(&directory.join(format!("{}.{ending}", old.plan.id)))?;
         }
     }
     Ok(())
 }
 
-fn list(folder: &Path) -> io::Result<Vec<Report>> {
-    let entries = match fs::read_dir(folder) {
+fn list(directory: &Path) -> io::Result<Vec<Report>> {
+    let entries = match fs::read_dir(directory) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
@@ -99,14 +99,14 @@ mod tests {
     #[tokio::test]
     async fn the_newest_reports_are_kept_and_foreign_files_passed_over() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = ReportDirectory::new(dir.path().join("drills"));
-        assert_eq!(folder.list().await.unwrap(), []);
+        let directory = ReportDirectory::new(dir.path().join("drills"));
+        assert_eq!(directory.list().await.unwrap(), []);
         for number in 0..REPORTS_MAX as u64 + 2 {
-            folder.keep(&report(number)).await.unwrap();
+            directory.keep(&report(number)).await.unwrap();
         }
         fs::write(dir.path().join("drills/notes.json"), "mine").unwrap();
         fs::write(dir.path().join("drills/000000000099.json"), "half a rep").unwrap();
-        let listed = folder.list().await.unwrap();
+        let listed = directory.list().await.unwrap();
         assert_eq!((listed.len(), listed[0].began_at), (REPORTS_MAX, REPORTS_MAX as u64 + 1));
         assert!(!dir.path().join("drills/000000000001.md").exists() && dir.path().join("drills/notes.json").exists());
         assert!(fs::read_to_string(dir.path().join("drills/000000000002.md")).unwrap().contains("REFUSED"));

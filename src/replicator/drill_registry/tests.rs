@@ -17,7 +17,7 @@ fn drills(is_made_here: bool, lasts: Duration, live: Option<LivePart>) -> Arc<Dr
         is_made_here,
         until: Instant::now() + lasts,
         fault: Fault::default(),
-        is_door_fenced: false,
+        is_s3_fenced: false,
         fence_session: None,
         is_ending: false,
         live,

@@ -17,11 +17,11 @@ pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, rea
     let reader = reader.as_ref();
     let sources = reader.filter(|_| read.names_destination()).map(|reader| reader.sources_of(&read.bucket));
     let Some(sources) = sources.filter(|sources| !sources.is_empty()) else {
-        return lend_from(store, reader, peer, read).await;
+        return proxy_from(store, reader, peer, read).await;
     };
     let mut answer = ReadAnswer::Nothing;
     for bucket in sources {
-        match lend_from(store, reader, peer, ReadRequest { bucket, ..read.clone() }).await {
+        match proxy_from(store, reader, peer, ReadRequest { bucket, ..read.clone() }).await {
             found @ ReadAnswer::Version { .. } => return found,
             unavailable @ ReadAnswer::Unavailable(_) => answer = unavailable,
             ReadAnswer::Nothing | ReadAnswer::Refused(_) => {}
@@ -31,7 +31,7 @@ pub async fn lend(store: &dyn Store, reader: Option<PeerReader>, peer: &str, rea
 }
 
 /// Serves a read from the local bucket that the request names.
-async fn lend_from(store: &dyn Store, reader: Option<&PeerReader>, peer: &str, read: ReadRequest) -> ReadAnswer {
+async fn proxy_from(store: &dyn Store, reader: Option<&PeerReader>, peer: &str, read: ReadRequest) -> ReadAnswer {
     let Some(reader) = reader.filter(|reader| reader.may_ask(&read.bucket, &read.key)) else {
         return ReadAnswer::Refused(format!("{peer} is not allowed to read this key of bucket {}", read.bucket));
     };
@@ -147,7 +147,7 @@ async fn bytes(store: &dyn Store, read: &ReadRequest, mut version: Version) -> R
     let mut bytes = BytesMut::new();
     if read.offset < end {
         let mut body = match (store.pieces(), store.external()) {
-            (Some(pieces), _) => pieces.read_range(&read.bucket, &read.key, version.id, read.offset..end).await?,
+            (Some(chunks), _) => chunks.read_range(&read.bucket, &read.key, version.id, read.offset..end).await?,
             (_, Some(external)) => external.read_range(&read.bucket, &read.key, version.id, read.offset..end).await?,
             _ => return Err(Error::Unavailable("this store does not support range reads".into())),
         };

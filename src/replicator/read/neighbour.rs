@@ -24,7 +24,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const READS_AT_ONCE: usize = 4;
 
 /// A peer to which reads of a bucket can be proxied.
-pub(crate) struct Lender {
+pub(crate) struct ReadProxy {
     /// The peer's siteID.
     pub site: String,
     /// The name of the bucket at the peer.
@@ -68,7 +68,7 @@ impl Neighbour for Neighbours {
         let _ = timeout(PEER_TIMEOUT, self.attached()).await;
         let Some(sources) = self.sources() else { return Ok(None) };
         let mut unasked = if sources.is_incomplete() { sources.holders(bucket, key) } else { BTreeSet::new() };
-        for Lender { site, bucket, line } in sources.lenders(bucket, key) {
+        for ReadProxy { site, bucket, line } in sources.lenders(bucket, key) {
             let (key, unknown) = (key.to_owned(), Fields::default());
             let read = ReadRequest { bucket, key, version_id: version, offset: 0, bytes: 0, returns: false, unknown };
             match timeout(PEER_TIMEOUT, line.read(read.clone())).await {
@@ -98,37 +98,37 @@ impl Neighbour for Neighbours {
 }
 
 /// Streams a byte range of a version from the peer, with a read-ahead that is larger for a distant peer.
-pub(crate) fn body(line: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
-    let (line, read) = (line.clone(), read.clone());
+pub(crate) fn body(connection: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
+    let (connection, read) = (connection.clone(), read.clone());
     let starts = (range.start..range.end).step_by(READ_BYTES_MAX as usize);
-    let extra = line.extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
+    let extra = connection.extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
     let at_once = READS_AT_ONCE + extra.as_ref().map_or(0, |extra| extra.num_permits());
-    let pieces = futures::stream::iter(starts).map(move |offset| {
+    let chunks = futures::stream::iter(starts).map(move |offset| {
         let bytes = u32::try_from(range.end - offset).map_or(READ_BYTES_MAX, |left| left.min(READ_BYTES_MAX));
-        let (line, read) = (line.clone(), ReadRequest { offset, bytes, ..read.clone() });
+        let (connection, read) = (connection.clone(), ReadRequest { offset, bytes, ..read.clone() });
         async move {
-            match line.read(read).await {
+            match connection.read(read).await {
                 Ok(ReadAnswer::Version { bytes: found, .. }) if found.len() == bytes as usize => Ok(found),
                 Ok(_) => Err(io::Error::other("the peer no longer has the version")),
                 Err(e) => Err(io::Error::other(e)),
             }
         }
     });
-    holding(pieces.buffered(at_once).boxed(), extra)
+    holding(chunks.buffered(at_once).boxed(), extra)
 }
 
 /// Waits for a read, and gives up once the peer has answered no read at all for `silence_max`. On a slow link, a read can wait
 /// long behind others.
 pub(crate) async fn while_answering<T>(
-    line: &Connection,
+    connection: &Connection,
     silence_max: Duration,
     read: impl Future<Output = T>,
 ) -> Option<T> {
     tokio::pin!(read);
     loop {
-        let answered = line.answered_reads();
+        let answered = connection.answered_reads();
         let result = timeout(silence_max, &mut read).await.ok();
-        if result.is_some() || line.answered_reads() == answered {
+        if result.is_some() || connection.answered_reads() == answered {
             return result;
         }
     }

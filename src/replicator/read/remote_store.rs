@@ -28,7 +28,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
     let slots = Arc::new(Semaphore::new(AT_ONCE));
     let mut under_way = JoinSet::new();
     // The store may still remember what an earlier process told it, and may forget it between sessions.
-    let mut told_incomplete = None;
+    let mut reported_incomplete = None;
     let worker = Worker::start("proxied-reads");
     let mut patterns = PatternExpander::default();
     neighbours.attached().await;
@@ -40,7 +40,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
         }
         let (buckets, is_incomplete) = (neighbours.buckets(), neighbours.is_incomplete());
         let buckets = patterns.expand(&*store, buckets).await;
-        if buckets.is_empty() && told_incomplete == Some((store.session(), is_incomplete)) {
+        if buckets.is_empty() && reported_incomplete == Some((store.session(), is_incomplete)) {
             worker.wait("no rule reads from peers");
             sleep(PAUSE).await;
             continue;
@@ -49,7 +49,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
         let warning = "Cannot fetch pending proxied read requests from the store.";
         match worker.try_pass(warning, readers.wanted(buckets, is_incomplete, WAIT)).await {
             Some(Some(question)) => {
-                told_incomplete = Some((store.session(), is_incomplete));
+                reported_incomplete = Some((store.session(), is_incomplete));
                 let (store, neighbours) = (store.clone(), neighbours.clone());
                 let Some(session) = store.session() else { continue };
                 under_way.spawn(async move {
@@ -57,7 +57,7 @@ pub async fn answer(store: Arc<dyn Store>, neighbours: Arc<Neighbours>) {
                     answer_one(&*store, session, &neighbours, question).await
                 });
             }
-            Some(None) => told_incomplete = Some((store.session(), is_incomplete)),
+            Some(None) => reported_incomplete = Some((store.session(), is_incomplete)),
             None => sleep(RETRY_PAUSE).await,
         }
     }

@@ -79,7 +79,7 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
     }
     let stores = match is_canary(&ask.bucket) {
         true => StoreNews::default(),
-        false => receive.refill.news_for(site, &ask.bucket).await,
+        false => receive.refill.updates_for(site, &ask.bucket).await,
     };
     let state = BucketState { versioned: info.versioned, object_lock: info.object_lock, refused, stores };
     Answer::Bucket(Some(Box::new(state)))

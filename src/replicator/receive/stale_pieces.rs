@@ -20,7 +20,7 @@ pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clo
     let worker = Worker::start("stale-chunks");
     loop {
         tokio::time::sleep(EVERY).await;
-        let Some(pieces) = store.pieces() else { return worker.finish() };
+        let Some(chunks) = store.pieces() else { return worker.finish() };
         let inbound = |snapshot: &Snapshot| -> BTreeSet<String> {
             let grants =
                 snapshot.rules.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
@@ -39,7 +39,7 @@ pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clo
             }
             for bucket in buckets {
                 let before = clock.now_millis().saturating_sub(AGE_MAX_MS);
-                match pieces.forget_pieces(&bucket, before).await {
+                match chunks.forget_pieces(&bucket, before).await {
                     // A grant may name a bucket that does not exist yet.
                     Ok(0) | Err(Error::NoSuchBucket(_)) => {}
                     Ok(count) => tracing::info!(bucket, count, "Removed stale chunks of incomplete transfers."),

@@ -20,12 +20,12 @@ async fn store() -> Arc<dyn Store> {
 #[tokio::test]
 async fn a_loss_lasts_over_restarts_until_everything_is_back() {
     let (first, second, journal) = (store().await, store().await, MemoryJournal::default());
-    let told = start(&first, &journal).await.news_for("ams", BUCKET).await;
+    let told = start(&first, &journal).await.updates_for("ams", BUCKET).await;
     assert_eq!((told.own.expect("it is known").loss, told.is_refilled), (0, false));
-    assert!(!start(&first, &journal).await.news_for("ams", BUCKET).await.is_refilled, "the same store");
+    assert!(!start(&first, &journal).await.updates_for("ams", BUCKET).await.is_refilled, "the same store");
 
     let site = start(&second, &journal).await;
-    let told = site.news_for("ams", BUCKET).await;
+    let told = site.updates_for("ams", BUCKET).await;
     let loss = told.own.expect("it is known").loss;
     assert_eq!((told.is_refilled, site.open_loss()), (true, Some(loss)));
     let site = start(&second, &journal).await;
@@ -34,14 +34,14 @@ async fn a_loss_lasts_over_restarts_until_everything_is_back() {
     assert_eq!(site.open_loss(), Some(loss), "the end of another one");
     site.end(loss).await;
     let site = start(&second, &journal).await;
-    assert!(!site.news_for("ams", BUCKET).await.is_refilled);
+    assert!(!site.updates_for("ams", BUCKET).await.is_refilled);
     assert_eq!((site.open_loss(), site.last_loss().load(Ordering::Relaxed)), (None, loss));
 }
 
 #[tokio::test]
 async fn a_peer_that_remembers_another_store_is_believed_once() {
     let (first, second) = (store().await, store().await);
-    let former = start(&first, &MemoryJournal::default()).await.news_for("ams", BUCKET).await;
+    let former = start(&first, &MemoryJournal::default()).await.updates_for("ams", BUCKET).await;
     let remembers = |loss| {
         let remembered = former.own.clone().map(|mark| StoreMark { loss, ..mark });
         StoreNews { remembered, ..StoreNews::default() }

@@ -2,7 +2,7 @@
 //! here, and its result arrives as a later input.
 use super::batch::changes;
 use super::existing::{self, Surveyed};
-use super::feed::{FeedRead, FeedTrouble, PAUSE, SurveyError};
+use super::feed::{BackfillError, FeedError, FeedRead, PAUSE};
 use super::next::LinkInput;
 use super::perform::Landed;
 use super::{Command, Ended, RunningLink};
@@ -29,7 +29,7 @@ impl RunningLink<'_> {
             self.end_sleep();
         }
         let event = match input {
-            LinkInput::ClaimLost => {
+            LinkInput::LeaseLost => {
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
                 return Err(Ended::Lost);
             }
@@ -45,7 +45,7 @@ impl RunningLink<'_> {
                 self.under_way.flights = FuturesUnordered::new();
                 if is_up { Event::PeerUp } else { Event::PeerDown }
             }
-            LinkInput::FarEndGone => return Err(Ended::Drained),
+            LinkInput::DestinationGone => return Err(Ended::Drained),
             LinkInput::Conditions => self.refresh_settings(),
             LinkInput::Covered(scope) => self.covered(scope),
             // What the far end lacks now lies anywhere in the feed: only a comparison finds it.
@@ -55,8 +55,8 @@ impl RunningLink<'_> {
                 self.under_way.wake_at = None;
                 Event::Tick
             }
-            LinkInput::News => {
-                self.idle.take_news();
+            LinkInput::Updates => {
+                self.idle.take_updates();
                 self.measures.wake();
                 return Ok(());
             }
@@ -140,26 +140,26 @@ impl RunningLink<'_> {
                 self.place.cursor = Some(batch.cursor.clone());
                 Event::Changed { changes: changes(batch.events), cursor: batch.cursor }
             }
-            Err(trouble) => {
+            Err(last_error) => {
                 self.place.pause = PAUSE;
-                self.feed_trouble(trouble)
+                self.feed_error(last_error)
             }
         }
     }
 
     /// The own store returned no batch of its feed.
-    fn feed_trouble(&mut self, trouble: FeedTrouble) -> Event {
-        match trouble {
-            FeedTrouble::BucketGone => {
+    fn feed_error(&mut self, last_error: FeedError) -> Event {
+        match last_error {
+            FeedError::BucketGone => {
                 self.place.is_bucket_gone = true;
                 Event::Tick
             }
-            FeedTrouble::PlaceLost { head } => {
+            FeedError::PlaceLost { head } => {
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The link's position in the change feed is no longer available; comparing all keys with the peer.");
                 self.place.pause = Duration::ZERO;
                 Event::Expired { head }
             }
-            FeedTrouble::Error(e) => {
+            FeedError::Error(e) => {
                 tracing::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
                 self.troubles.feed = Some((e.to_string(), Instant::now()));
                 Event::Tick
@@ -167,30 +167,30 @@ impl RunningLink<'_> {
         }
     }
 
-    fn surveyed(&mut self, surveyed: Result<Surveyed, SurveyError>) -> Event {
+    fn surveyed(&mut self, surveyed: Result<Surveyed, BackfillError>) -> Event {
         match surveyed {
             Ok(Surveyed { changes, cursor, is_last }) => {
-                let Some(survey) = &mut self.place.survey else { return Event::Tick };
-                survey.cursor = Some(cursor.clone());
+                let Some(backfill) = &mut self.place.survey else { return Event::Tick };
+                backfill.cursor = Some(cursor.clone());
                 self.troubles.survey = None;
                 Event::Existing { changes, cursor, is_last }
             }
-            Err(SurveyError::Feed(trouble)) => {
-                self.survey_again(PAUSE);
-                self.feed_trouble(trouble)
+            Err(BackfillError::Feed(last_error)) => {
+                self.restart_backfill(PAUSE);
+                self.feed_error(last_error)
             }
-            Err(SurveyError::Compare(e)) => {
+            Err(BackfillError::Compare(e)) => {
                 let e = existing::Error::Compare(e);
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
                 self.troubles.survey = Some(e.to_string());
-                self.survey_again(COMPARE_PAUSE);
+                self.restart_backfill(COMPARE_PAUSE);
                 Event::Tick
             }
         }
     }
 
-    fn survey_again(&mut self, after: Duration) {
-        self.under_way.surveying = self.place.survey.clone().map(|survey| self.survey(survey, after));
+    fn restart_backfill(&mut self, after: Duration) {
+        self.under_way.surveying = self.place.survey.clone().map(|backfill| self.survey(backfill, after));
     }
 
     fn covered(&mut self, scope: Option<Scope>) -> Event {

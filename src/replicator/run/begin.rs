@@ -77,12 +77,12 @@ pub(super) async fn load(
     let floor = shared.store.register(bucket, &consumer_name(id), true).await?;
     // The far end of the rule may have changed while no process ran it. The store must not keep changes for the
     // former one.
-    let had_other_far_end = |other: &LinkId| {
+    let had_other_destination = |other: &LinkId| {
         let is_same_peer = other.peer.strip_prefix(view.peer.name()).is_some_and(|rest| rest.starts_with('@'));
         other.bucket == id.bucket && is_same_peer && other.peer != id.peer
     };
     let known = shared.journal.links(Some(&id.rule)).await?;
-    for (former, _) in known.iter().filter(|(other, _)| had_other_far_end(other)) {
+    for (former, _) in known.iter().filter(|(other, _)| had_other_destination(other)) {
         shared.store.deregister(bucket, &consumer_name(former)).await?;
     }
     let former_buckets = recreated::former(&known, id);
@@ -100,7 +100,7 @@ pub(super) async fn load(
             None if has_former && view.rule.replicate.existing_objects => {
                 Some(recreated::begin(shared, view, id, epoch, bucket, floor).await?)
             }
-            None => begin_anew(shared, view, id, epoch, bucket, floor).await?,
+            None => restart(shared, view, id, epoch, bucket, floor).await?,
         };
     }
     recreated::retire(shared, bucket, former_buckets).await;
@@ -164,7 +164,7 @@ async fn needs_backfill(shared: &SiteResources, view: &LinkView, bucket: &str) -
 /// behind the floor are read again. What lies before it is compared with the peer, since the rule may have been a
 /// different one. A new link begins at the end of the feed if its rule leaves existing objects where they are, or if it sends
 /// them as a backfill.
-async fn begin_anew(
+async fn restart(
     shared: &SiteResources,
     view: &LinkView,
     id: &LinkId,

@@ -38,26 +38,26 @@ pub enum Error {
 pub async fn read(
     route: Arc<Route>,
     settings: Arc<Settings>,
-    far_end: Far,
+    destination: Far,
     since: Option<u64>,
-    survey: BackfillScan,
+    backfill: BackfillScan,
 ) -> Result<Surveyed, Error> {
-    if survey.compares && route.is_import {
-        return compare_import(&settings, &far_end, survey).await;
+    if backfill.compares && route.is_import {
+        return compare_import(&settings, &destination, backfill).await;
     }
-    if survey.compares {
-        return compare(&route, &settings, far_end, since, survey).await;
+    if backfill.compares {
+        return compare(&route, &settings, destination, since, backfill).await;
     }
-    let batch = route.changes(survey.cursor.as_ref(), BATCH).await?;
-    let is_last = batch.cursor.has_passed(&survey.until);
+    let batch = route.changes(backfill.cursor.as_ref(), BATCH).await?;
+    let is_last = batch.cursor.has_passed(&backfill.until);
     Ok(Surveyed { changes: changes(batch.events), cursor: batch.cursor, is_last })
 }
 
-async fn compare_import(settings: &Settings, far_end: &Far, survey: BackfillScan) -> Result<Surveyed, Error> {
-    let Some(FarEnd::Import(importer)) = far_end.borrow().clone() else {
+async fn compare_import(settings: &Settings, destination: &Far, backfill: BackfillScan) -> Result<Surveyed, Error> {
+    let Some(FarEnd::Import(importer)) = destination.borrow().clone() else {
         return Err(reconcile::Error::PeerDown.into());
     };
-    let after = survey.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
+    let after = backfill.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
     let (page, end) = importer.compare_page(settings, after.as_deref()).await.map_err(reconcile::Error::from)?;
     let changes = page.differences.into_iter().filter_map(|difference| difference.wanted).map(|version| Change {
         pending_since: version.max_hlc().millis(),
@@ -65,28 +65,28 @@ async fn compare_import(settings: &Settings, far_end: &Far, survey: BackfillScan
         traceparent: None,
     });
     let is_last = end.is_none();
-    let cursor = end.map_or(survey.until, |key| Cursor(key.into_bytes().into()));
+    let cursor = end.map_or(backfill.until, |key| Cursor(key.into_bytes().into()));
     Ok(Surveyed { changes: changes.collect(), cursor, is_last })
 }
 
 async fn compare(
     route: &Route,
     settings: &Settings,
-    far_end: Far,
+    destination: Far,
     since: Option<u64>,
-    survey: BackfillScan,
+    backfill: BackfillScan,
 ) -> Result<Surveyed, Error> {
     let sides = Sides {
         store: route.store.clone(),
         bucket: route.bucket.clone(),
         peer_bucket: route.peer_bucket.clone(),
         projection: Arc::new(Projection { since, ..Projection::of(settings) }),
-        line: far_end,
+        line: destination,
         claim: Some(route.claim.clone()),
         wire_bytes: 0.into(),
         questions: 0.into(),
     };
-    let after = survey.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
+    let after = backfill.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
     let page = sides.page(after, PAGE_ITEMS).await?;
     let end = page.range.upto.clone();
     let mut changes = Vec::new();
@@ -103,6 +103,6 @@ async fn compare(
     }
     route.check_bucket().await?;
     let is_last = end.is_none();
-    let cursor = end.map_or_else(|| survey.until.clone(), |key| Cursor(key.into_bytes().into()));
+    let cursor = end.map_or_else(|| backfill.until.clone(), |key| Cursor(key.into_bytes().into()));
     Ok(Surveyed { changes, cursor, is_last })
 }

@@ -14,11 +14,11 @@ use std::time::Duration;
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
 
 /// The result of one read of the change feed.
-pub(super) type FeedRead = Result<FeedBatch, FeedTrouble>;
+pub(super) type FeedRead = Result<FeedBatch, FeedError>;
 
 /// Why the feed returned no batch.
 #[derive(Debug)]
-pub(super) enum FeedTrouble {
+pub(super) enum FeedError {
     /// The source bucket was deleted or recreated.
     BucketGone,
     /// The link's cursor has expired, so the change feed cannot be read from it. `head` is the current end of the feed.
@@ -29,23 +29,23 @@ pub(super) enum FeedTrouble {
 
 /// Why a backfill read failed.
 #[derive(Debug)]
-pub(super) enum SurveyError {
-    Feed(FeedTrouble),
+pub(super) enum BackfillError {
+    Feed(FeedError),
     /// The comparison with the peer failed. The same page will be compared again.
     Compare(reconcile::Error),
 }
 
-impl FeedTrouble {
-    async fn of(route: &Route, e: store::Error) -> FeedTrouble {
+impl FeedError {
+    async fn of(route: &Route, e: store::Error) -> FeedError {
         match e {
-            store::Error::NoSuchBucket(_) => FeedTrouble::BucketGone,
+            store::Error::NoSuchBucket(_) => FeedError::BucketGone,
             store::Error::Expired => match route.head().await {
-                Ok(head) => FeedTrouble::PlaceLost { head },
-                Err(store::Error::NoSuchBucket(_)) => FeedTrouble::BucketGone,
+                Ok(head) => FeedError::PlaceLost { head },
+                Err(store::Error::NoSuchBucket(_)) => FeedError::BucketGone,
                 // The next read asks again.
-                Err(_) => FeedTrouble::Error(e),
+                Err(_) => FeedError::Error(e),
             },
-            e => FeedTrouble::Error(e),
+            e => FeedError::Error(e),
         }
     }
 }
@@ -71,12 +71,12 @@ impl RunningLink<'_> {
                 };
                 match read {
                     Ok(batch) => Ok(batch),
-                    Err(e) => Err(FeedTrouble::of(&route, e).await),
+                    Err(e) => Err(FeedError::of(&route, e).await),
                 }
             }));
         }
-        if let (Some(survey), None) = (&self.place.survey, &self.under_way.surveying) {
-            self.under_way.surveying = Some(self.survey(survey.clone(), Duration::ZERO));
+        if let (Some(backfill), None) = (&self.place.survey, &self.under_way.surveying) {
+            self.under_way.surveying = Some(self.survey(backfill.clone(), Duration::ZERO));
         }
     }
 
@@ -84,17 +84,17 @@ impl RunningLink<'_> {
     /// begins after a delay.
     pub(super) fn survey(
         &self,
-        survey: BackfillScan,
+        backfill: BackfillScan,
         after: Duration,
-    ) -> BoxFuture<'static, Result<Surveyed, SurveyError>> {
-        let (route, settings, far_end) = (self.route.clone(), self.settings.clone(), self.far_end.clone());
+    ) -> BoxFuture<'static, Result<Surveyed, BackfillError>> {
+        let (route, settings, destination) = (self.route.clone(), self.settings.clone(), self.far_end.clone());
         let since = self.link.shown(self.clock.now_millis()).copies_since;
         Box::pin(async move {
             tokio::time::sleep(after).await;
-            match existing::read(route.clone(), settings, far_end, since, survey).await {
+            match existing::read(route.clone(), settings, destination, since, backfill).await {
                 Ok(surveyed) => Ok(surveyed),
-                Err(existing::Error::Store(e)) => Err(SurveyError::Feed(FeedTrouble::of(&route, e).await)),
-                Err(existing::Error::Compare(e)) => Err(SurveyError::Compare(e)),
+                Err(existing::Error::Store(e)) => Err(BackfillError::Feed(FeedError::of(&route, e).await)),
+                Err(existing::Error::Compare(e)) => Err(BackfillError::Compare(e)),
             }
         })
     }

@@ -2,7 +2,7 @@
 //! change feed, and waits for news from `replicator/activity.rs`.
 use super::RunningLink;
 use crate::replicator::activity::{BucketWatch, Mode};
-use crate::replicator::signals::{News, Turn};
+use crate::replicator::signals::{Turn, Updates};
 use crate::store::{Backlog, Cursor};
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -59,10 +59,10 @@ impl Idle {
     }
 
     /// Reacts to the unread news.
-    pub fn take_news(&mut self) {
+    pub fn take_updates(&mut self) {
         let news = self.watch.signal().take();
         self.doubts_bucket |= news.settings || news.anything;
-        if news != News::ANYTHING || self.kept.is_none() {
+        if news != Updates::ANYTHING || self.kept.is_none() {
             self.wake();
         } else if self.queued.is_none() {
             let activity = self.watch.activity.clone();

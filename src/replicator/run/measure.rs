@@ -278,8 +278,8 @@ impl RunningLink<'_> {
         let feed =
             self.troubles.feed.as_ref().map(|(why, _)| format!("cannot read the change feed of the {side}: {why}"));
         report.feed_stalls = behind.is_none() || feed.is_some();
-        let trouble = self.troubles.journal.clone().or(self.troubles.survey.clone()).or(feed);
-        report.last_error = trouble.or(report.last_error);
+        let last_error = self.troubles.journal.clone().or(self.troubles.survey.clone()).or(feed);
+        report.last_error = last_error.or(report.last_error);
         if let Some(pending) = report.backlog_versions {
             let Measures { done, lateness, .. } = &mut self.measures;
             self.metrics.late(&self.labels, lateness.measured(at, *done, pending));

@@ -1,13 +1,13 @@
 //! Waits for the next input of a running link. All sources are polled here, and no state changes except that a
 //! completed operation is cleared.
 use super::existing::Surveyed;
-use super::feed::{FeedRead, SurveyError};
+use super::feed::{BackfillError, FeedRead};
 use super::measure::Measurement;
 use super::perform::{Flight, Landed, Recording};
 use super::{Command, RunningLink};
 use crate::journal;
 use crate::link::Scope;
-use crate::replicator::signals::{News, Turn};
+use crate::replicator::signals::{Turn, Updates};
 use crate::store::Cursor;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -17,7 +17,7 @@ use storage_engine::clock::Clock;
 /// An input to the event loop of a running link.
 pub(super) enum LinkInput {
     /// The link's lease was lost, so nothing more may be sent or recorded.
-    ClaimLost,
+    LeaseLost,
     /// The link must be handed over to another process.
     CalledBack,
     /// A transfer finished.
@@ -32,7 +32,7 @@ pub(super) enum LinkInput {
     /// A read of the change feed finished.
     Read(FeedRead),
     /// A backfill read finished.
-    Surveyed(Result<Surveyed, SurveyError>),
+    Surveyed(Result<Surveyed, BackfillError>),
     /// The store finished counting the bucket's versions for the mass-delete brake. The count is approximate.
     Counted {
         versions: u64,
@@ -42,7 +42,7 @@ pub(super) enum LinkInput {
         is_up: bool,
     },
     /// The task that maintains the connection to the peer has stopped.
-    FarEndGone,
+    DestinationGone,
     /// The compatibility conditions of the source and destination buckets changed.
     Conditions,
     /// A comparison of all keys found that the peer has every change in this scope (a set of the bucket's changes).
@@ -52,7 +52,7 @@ pub(super) enum LinkInput {
     /// A command from the replicator, or `None` if the command channel is closed.
     Command(Option<Command>),
     /// The link's bucket may have changed.
-    News,
+    Updates,
     /// It is the link's turn to find out whether its bucket has changed.
     Turn(Turn),
     /// The link's timer fired.
@@ -70,7 +70,7 @@ pub(super) struct UnderWay {
     pub recording: Option<Recording>,
     /// The request in progress that reports the link's progress to the store without committing a cursor.
     pub reporting: Option<BoxFuture<'static, ()>>,
-    pub surveying: Option<BoxFuture<'static, Result<Surveyed, SurveyError>>>,
+    pub surveying: Option<BoxFuture<'static, Result<Surveyed, BackfillError>>>,
     /// The request in progress that counts the bucket's versions for the mass-delete brake.
     pub counting: Option<BoxFuture<'static, u64>>,
     /// When the link's timer fires next, in Unix milliseconds.
@@ -84,9 +84,9 @@ impl RunningLink<'_> {
         let (route, is_idle) = (self.route.clone(), self.idle.kept.is_some());
         let UnderWay { reading, flights, recording, reporting, surveying, counting, wake_at } = &mut self.under_way;
         tokio::select! {
-            () = route.claim.lost(), if !is_idle => return LinkInput::ClaimLost,
-            () = route.claim.revoked(), if is_idle => return LinkInput::ClaimLost,
-            () = self.idle.watch.signal().wait(|news| news != News::NONE) => return LinkInput::News,
+            () = route.claim.lost(), if !is_idle => return LinkInput::LeaseLost,
+            () = route.claim.revoked(), if is_idle => return LinkInput::LeaseLost,
+            () = self.idle.watch.signal().wait(|news| news != Updates::NONE) => return LinkInput::Updates,
             turn = wait(&mut self.idle.queued) => return LinkInput::Turn(turn),
             () = route.claim.called_back(), if self.ending.drains_as.is_none() => return LinkInput::CalledBack,
             Some(landed) = flights.next(), if !flights.is_empty() => return LinkInput::Landed(landed),
@@ -97,7 +97,7 @@ impl RunningLink<'_> {
             versions = wait(counting) => return LinkInput::Counted { versions },
             changed = self.far_end.changed() => return match changed {
                 Ok(()) => LinkInput::FarEnd { is_up: self.far_end.borrow_and_update().is_some() },
-                Err(_) => LinkInput::FarEndGone,
+                Err(_) => LinkInput::DestinationGone,
             },
             Ok(()) = self.conditions.changed() => return LinkInput::Conditions,
             Ok(()) = self.covered.changed() => return LinkInput::Covered(self.covered.borrow_and_update().clone()),

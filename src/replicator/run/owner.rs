@@ -9,7 +9,7 @@ use super::measure::Measures;
 use super::next::UnderWay;
 use super::perform::Brought;
 use super::progress::ProgressReports;
-use super::{Command, Ended, Ending, Place, RunningLink, Troubles, begin, recreated, removal};
+use super::{Command, Ended, Ending, LastErrors, Place, RunningLink, begin, recreated, removal};
 use crate::journal::{Error, LinkId};
 use crate::link::{Holdback, Link};
 use crate::replicator::activity::{BucketWatch, Mode};
@@ -222,7 +222,7 @@ enum Next {
 async fn release(
     shared: &SiteResources,
     labels: &LinkLabels,
-    far_end: &Far,
+    destination: &Far,
     id: &LinkId,
     claim: &LinkClaim,
     ended: Ended,
@@ -233,7 +233,7 @@ async fn release(
             return Next::Stop;
         }
         Ended::Removed => {
-            removal::give_up_uploads(far_end, claim.epoch).await;
+            removal::give_up_uploads(destination, claim.epoch).await;
             if let Err(e) = removal::forget(shared, &labels.bucket, id, claim.epoch).await {
                 tracing::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "Cannot delete the saved position of a removed link.");
             }
@@ -304,8 +304,8 @@ async fn start<'a>(
     let mut seed = DefaultHasher::new();
     id.hash(&mut seed);
     let reach = checkpoint.as_ref().and_then(|c| c.reach.as_ref());
-    let remade = reach.and_then(|reach| reach.since.as_ref()?.remade);
-    let settings = recreated::settings(view, remade);
+    let recreated = reach.and_then(|reach| reach.since.as_ref()?.remade);
+    let settings = recreated::settings(view, recreated);
     let peer_bucket = view.destination.bucket.clone();
     let (store, limits) = (shared.store.clone(), path.limits.clone());
     // Nothing is sent until the loop has checked the conditions.
@@ -346,7 +346,7 @@ async fn start<'a>(
         measures: Measures::new(),
         idle: Idle::new(bucket_watch.clone(), seed.finish()),
         reports: ProgressReports::new(path.refill.clone()),
-        troubles: Troubles { journal_failure: journal_failure.clone(), ..Troubles::default() },
+        troubles: LastErrors { journal_failure: journal_failure.clone(), ..LastErrors::default() },
         brought: Brought::default(),
         ending: Ending::default(),
     })))
@@ -365,11 +365,11 @@ async fn bucket(source: &dyn Source, view: &LinkView) -> Result<BucketInfo, Bloc
 
 /// Claims the link under an epoch higher than any its receiver has seen. If the journal was lost or restored, only the
 /// receiver knows how far the epochs had come.
-async fn claim(shared: &SiteResources, id: &LinkId, far_end: &Far, epoch_min: u64) -> Result<Claimed, Error> {
+async fn claim(shared: &SiteResources, id: &LinkId, destination: &Far, epoch_min: u64) -> Result<Claimed, Error> {
     let claimed = shared.claims.claim(id, epoch_min).await?;
-    let far_end = far_end.borrow().clone();
+    let destination = destination.borrow().clone();
     // An S3 endpoint knows no epochs.
-    let (Claimed::Owned(claim), Some(FarEnd::Site(connection))) = (&claimed, far_end) else { return Ok(claimed) };
+    let (Claimed::Owned(claim), Some(FarEnd::Site(connection))) = (&claimed, destination) else { return Ok(claimed) };
     match connection.highest_epoch(&link_name(id)).await {
         Ok(highest) if highest >= claim.epoch => shared.claims.claim(id, highest + 1).await,
         // If the receiver did not answer but has seen a higher epoch, it refuses the first frame.

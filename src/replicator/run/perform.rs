@@ -67,9 +67,9 @@ impl RunningLink<'_> {
                 self.under_way.reading = None;
                 self.place.cursor = cursor;
             }
-            Action::Existing(survey) => {
+            Action::Existing(backfill) => {
                 (self.under_way.surveying, self.troubles.survey) = (None, None);
-                self.place.survey = survey;
+                self.place.survey = backfill;
             }
             Action::Count => self.under_way.counting = Some(self.start_counting()),
             Action::Stop => self.ending.has_stopped = true,
@@ -82,7 +82,7 @@ impl RunningLink<'_> {
     }
 
     fn push_change(&mut self, id: PushId, change: Change) {
-        let (route, settings, far_end) = self.push_context();
+        let (route, settings, destination) = self.push_context();
         let is_synchronous = self.view.rule.synchronous.is_some();
         let now = self.clock.now_millis();
         let is_new = now.saturating_sub(change.pending_since) < URGENT_FOR_MS;
@@ -90,12 +90,12 @@ impl RunningLink<'_> {
         let priority = if is_urgent { Priority::Urgent } else { Priority::Bulk };
         let attempt = self.attempts.push(&self.labels, &change, now);
         self.under_way.flights.push(Box::pin(async move {
-            let Some(far_end) = far_end else { return landed(id, gone(), None, None) };
+            let Some(destination) = destination else { return landed(id, gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or_else(|| change.traceparent.clone());
-            let pushing = far_end.push_with(&route, &settings, &change.version, traceparent, priority);
+            let pushing = destination.push_with(&route, &settings, &change.version, traceparent, priority);
             let pushed = pushing.instrument(in_log(&attempt)).await;
             if is_synchronous {
-                Box::pin(receipt::report(&route, &settings, &far_end, &change.version, &pushed)).await;
+                Box::pin(receipt::report(&route, &settings, &destination, &change.version, &pushed)).await;
             }
             landed(id, pushed, Some(Op::of(&change.version)), attempt)
         }));
@@ -103,21 +103,21 @@ impl RunningLink<'_> {
 
     fn push_row(&mut self, row: RowPush) {
         let RowPush { id, key, version_id, pending_since, traceparent } = row;
-        let (route, settings, far_end) = self.push_context();
+        let (route, settings, destination) = self.push_context();
         let is_synchronous = self.view.rule.synchronous.is_some();
         let cause = traceparent.as_deref().map(|cause| (cause, pending_since));
         let attempt = self.attempts.again(&self.labels, (&key, version_id), cause, self.clock.now_millis());
         self.under_way.flights.push(Box::pin(async move {
-            let Some(far_end) = far_end else { return landed(id, gone(), None, None) };
+            let Some(destination) = destination else { return landed(id, gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or(traceparent);
             let pushing = async {
                 let version = match route.current(&key, version_id).await {
                     Ok(version) => version,
                     Err(pushed) => return (pushed, None),
                 };
-                let pushed = far_end.push_current(&route, &settings, &version, traceparent).await;
+                let pushed = destination.push_current(&route, &settings, &version, traceparent).await;
                 if is_synchronous {
-                    Box::pin(receipt::report(&route, &settings, &far_end, &version, &pushed)).await;
+                    Box::pin(receipt::report(&route, &settings, &destination, &version, &pushed)).await;
                 }
                 (pushed, Some(Op::of(&version)))
             };

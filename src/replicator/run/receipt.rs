@@ -9,7 +9,7 @@ use storage_engine::version::Version;
 
 /// Reports a change if `pushed` shows that the destination has it. After an error, a later heartbeat confirms the change.
 pub(super) async fn report(route: &Route, settings: &Settings, far_end: &FarEnd, version: &Version, pushed: &Pushed) {
-    let was_skipped = matches!(far_end, FarEnd::Site(line) if is_too_old_for(line, settings, version));
+    let was_skipped = matches!(far_end, FarEnd::Site(connection) if is_too_old_for(connection, settings, version));
     if !matches!(pushed, Pushed::Done(_)) || was_skipped || !includes(settings, version) {
         return;
     }

@@ -22,23 +22,23 @@ pub(crate) fn former(known: &[(LinkId, Checkpoint)], id: &LinkId) -> Vec<LinkId>
     known.iter().map(|(other, _)| other).filter(is_former).cloned().collect()
 }
 
-/// Whether the rule still skips the objects found in a recreated bucket, which it does until its spec changes. `remade` is
+/// Whether the rule still skips the objects found in a recreated bucket, which it does until its spec changes. `recreated` is
 /// the generation that the rule had when the new bucket was detected.
-pub(crate) fn is_withheld(rule: &Rule, remade: Option<u64>) -> bool {
-    remade == Some(rule.generation)
+pub(crate) fn is_withheld(rule: &Rule, recreated: Option<u64>) -> bool {
+    recreated == Some(rule.generation)
 }
 
 /// Returns a link's settings, with the backfill disabled while the objects found in a recreated bucket are skipped.
-pub(crate) fn settings(view: &LinkView, remade: Option<u64>) -> Settings {
+pub(crate) fn settings(view: &LinkView, recreated: Option<u64>) -> Settings {
     let mut settings = view.settings();
-    settings.existing_objects &= !is_withheld(&view.rule, remade);
+    settings.existing_objects &= !is_withheld(&view.rule, recreated);
     settings
 }
 
-/// Returns the `BucketRecreated` condition if the link skips the objects found in its recreated bucket. `remade` is the
+/// Returns the `BucketRecreated` condition if the link skips the objects found in its recreated bucket. `recreated` is the
 /// rule's generation and `at` is the time in Unix milliseconds, both from when the new bucket was detected.
-pub(crate) fn condition(rule: &Rule, remade: Option<u64>, at: Option<u64>) -> Option<ConditionReport> {
-    if !is_withheld(rule, remade) || !rule.replicate.existing_objects {
+pub(crate) fn condition(rule: &Rule, recreated: Option<u64>, at: Option<u64>) -> Option<ConditionReport> {
+    if !is_withheld(rule, recreated) || !rule.replicate.existing_objects {
         return None;
     }
     let (name, bucket, at) = (&rule.name, &rule.bucket, at.map_or("time unknown".into(), utc));

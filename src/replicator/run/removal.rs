@@ -19,8 +19,8 @@ pub(crate) enum Error {
 }
 
 /// Aborts a removed link's incomplete multipart uploads at an external S3 target.
-pub(super) async fn give_up_uploads(far_end: &Far, epoch: u64) {
-    let far = far_end.borrow().clone();
+pub(super) async fn give_up_uploads(destination: &Far, epoch: u64) {
+    let far = destination.borrow().clone();
     if let Some(FarEnd::S3(end)) = far
         && let Err(e) = foreign::give_up(&end, epoch).await
     {
@@ -56,10 +56,10 @@ pub(crate) async fn claim_and_forget(shared: &SiteResources, bucket: &str, id: &
 
 /// Deletes the saved state of a link that was removed from its rule while it was unable to start.
 pub(super) async fn forget_stopped(shared: &SiteResources, view: &LinkView) {
-    let far_end = view.far_end();
+    let destination = view.far_end();
     let forgotten = async {
         for (id, _) in shared.journal.links(Some(&view.rule.uid)).await? {
-            if id.peer == far_end {
+            if id.peer == destination {
                 claim_and_forget(shared, &view.rule.bucket, &id).await?;
             }
         }

@@ -99,12 +99,12 @@ pub struct Claims {
     holder: String,
     terms: Terms,
     began: Instant,
-    state: Mutex<ClaimsState>,
+    state: Mutex<LeasesState>,
     standby: Standby,
 }
 
 #[derive(Default)]
-struct ClaimsState {
+struct LeasesState {
     leases: BTreeMap<LinkId, Arc<LinkClaim>>,
     /// Number of links this process could run, whether it owns them or not.
     wanted: u64,
@@ -112,7 +112,7 @@ struct ClaimsState {
     holders: u64,
 }
 
-impl ClaimsState {
+impl LeasesState {
     /// How many links this process should own: the same number for all processes, rounded up.
     fn share(&self) -> usize {
         usize::try_from(self.wanted.div_ceil(self.holders.max(1))).unwrap_or(usize::MAX)
@@ -278,7 +278,7 @@ impl Claims {
         state.leases.values().rev().take(surplus).for_each(|lease| lease.called_back.cancel());
     }
 
-    fn state(&self) -> MutexGuard<'_, ClaimsState> {
+    fn state(&self) -> MutexGuard<'_, LeasesState> {
         self.state.lock()
     }
 }

@@ -53,7 +53,7 @@ impl FarEnd {
         };
         match self {
             FarEnd::Import(importer) => importer.push(route, settings, version).await,
-            FarEnd::Site(line) => route.push_with(line, settings, version, traceparent, priority).await,
+            FarEnd::Site(connection) => route.push_with(connection, settings, version, traceparent, priority).await,
             FarEnd::S3(end) => foreign::push(end, route, settings, version).await,
         }
     }

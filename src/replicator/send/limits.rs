@@ -285,13 +285,13 @@ impl LinkLimits {
             futures::stream::unfold((self.clone(), body, bytes::Bytes::new()), async |(limits, mut body, mut rest)| {
                 if rest.is_empty() {
                     match body.next().await? {
-                        Ok(piece) => rest = piece,
+                        Ok(chunk) => rest = chunk,
                         Err(e) => return Some((Err(e), (limits, body, rest))),
                     }
                 }
-                let piece = rest.split_to(limits.piece_bytes().min(rest.len()));
-                limits.pass(piece.len() as u64).await;
-                Some((Ok(piece), (limits, body, rest)))
+                let chunk = rest.split_to(limits.piece_bytes().min(rest.len()));
+                limits.pass(chunk.len() as u64).await;
+                Some((Ok(chunk), (limits, body, rest)))
             });
         paced.boxed()
     }
@@ -427,9 +427,9 @@ mod tests {
             let body = |_| {
                 let limits = limits.clone();
                 async move {
-                    let pieces = futures::stream::iter([Ok(bytes::Bytes::from(vec![0; 1 << 20]))]);
+                    let chunks = futures::stream::iter([Ok(bytes::Bytes::from(vec![0; 1 << 20]))]);
                     let (mut paced, mut moved, mut longest) =
-                        (limits.pace(pieces.boxed()), Instant::now(), Duration::ZERO);
+                        (limits.pace(chunks.boxed()), Instant::now(), Duration::ZERO);
                     // As many as fit into a minute and a half at this limit.
                     while moved < limits.peer.began + Duration::from_secs(90) && paced.next().await.is_some() {
                         longest = longest.max(moved.elapsed());

@@ -43,21 +43,21 @@ pub struct Line<E = String> {
 }
 
 /// Keeps the connection open until `stop`. Dropping the future closes it.
-pub async fn keep(line: Line, stop: CancellationToken) {
-    maintain(line, stop).await;
+pub async fn keep(connection: Line, stop: CancellationToken) {
+    maintain(connection, stop).await;
 }
 
 /// Keeps the connection open like [`keep`], and publishes errors with or without their cause.
-pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(line: Line<E>, stop: CancellationToken) {
-    if let Some(identity) = stop.run_until_cancelled(load(&line)).await {
+pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(connection: Line<E>, stop: CancellationToken) {
+    if let Some(identity) = stop.run_until_cancelled(load(&connection)).await {
         let identity = Arc::new(identity);
-        let worker = Worker::start_temporary(format!("certificate/peer/{}", line.peer));
+        let worker = Worker::start_temporary(format!("certificate/peer/{}", connection.peer));
         tokio::select! {
-            () = dial(&line, &identity, &stop) => {}
+            () = dial(&connection, &identity, &stop) => {}
             () = identity.clone().keep_fresh_as(worker, stop.clone()) => {}
         }
     }
-    line.standing.send_replace(None);
+    connection.standing.send_replace(None);
 }
 
 /// Reads the certificates, repeatedly until they are usable.
@@ -119,9 +119,9 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
 }
 
 /// Publishes why the peer is not connected. Returns whether that has changed, so that each error is logged once.
-fn publish<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>, failure: Failure<PeerCause>) -> bool {
-    let before = line.trouble.send_replace(Some(failure.into()));
-    before != *line.trouble.borrow()
+fn publish<E: From<Failure<PeerCause>> + PartialEq>(connection: &Line<E>, failure: Failure<PeerCause>) -> bool {
+    let before = connection.trouble.send_replace(Some(failure.into()));
+    before != *connection.trouble.borrow()
 }
 
 fn backoff() -> backon::ExponentialBackoff {

@@ -1,6 +1,6 @@
 //! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
 //! response into a result for the link. Normal replication and repairs both use it.
-mod pieces;
+mod chunks;
 
 use super::claim::LinkClaim;
 use super::limits::LinkLimits;
@@ -147,18 +147,18 @@ impl Route {
     /// records that hold only later changes, such as tags.
     pub async fn push(
         &self,
-        line: &Connection,
+        connection: &Connection,
         settings: &Settings,
         version: &Version,
         traceparent: Option<String>,
     ) -> Pushed {
-        self.push_with(line, settings, version, traceparent, Priority::Bulk).await
+        self.push_with(connection, settings, version, traceparent, Priority::Bulk).await
     }
 
     /// Sends a version like [`Route::push`], with a priority.
     pub(crate) async fn push_with(
         &self,
-        line: &Connection,
+        connection: &Connection,
         settings: &Settings,
         version: &Version,
         traceparent: Option<String>,
@@ -167,11 +167,11 @@ impl Route {
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
         // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
         // the peer is upgraded.
-        if is_too_old_for(line, settings, &version) {
+        if is_too_old_for(connection, settings, &version) {
             return Pushed::Done(Outcome::Superseded);
         }
         let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
-        if is_encrypted && !line.encrypts() {
+        if is_encrypted && !connection.encrypts() {
             let message =
                 "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
             return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
@@ -179,14 +179,14 @@ impl Route {
         let has_bytes = version.is_live()
             && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);
         let mut body = None;
-        if let Some(whole) = has_bytes.then(|| self.in_pieces(line, &version, priority)).flatten() {
+        if let Some(whole) = has_bytes.then(|| self.in_chunks(connection, &version, priority)).flatten() {
             return whole.push(&version, traceparent, settings.forward_all).await;
         }
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
         if has_bytes && self.losses.may_have_returned(written_at) {
             // The peer probably has it, since it was there when this site had lost it.
             self.limits.pass(HEAD_BYTES).await;
-            match line.push_with(self.outgoing(version.clone(), settings.forward_all), priority).await {
+            match connection.push_with(self.outgoing(version.clone(), settings.forward_all), priority).await {
                 Ok(Ack::NeedsBody) => {}
                 answered => return answered.map_or_else(push_error, push_result),
             }
@@ -196,7 +196,7 @@ impl Route {
         if has_bytes {
             let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
             let permit = self.limits.open_reads.admit(size, priority).await;
-            let _reading = line.reading();
+            let _reading = connection.reading();
             match self.source.read_version(&self.bucket, &version.key, version.id).await {
                 Ok(bytes) => body = Some(holding(bytes, permit)),
                 // Purged since the event was read: send its present state, without bytes.
@@ -220,7 +220,7 @@ impl Route {
             self.limits.pass(HEAD_BYTES + size).await;
         }
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
-        line.push_with(outgoing, priority).await.map_or_else(push_error, push_result)
+        connection.push_with(outgoing, priority).await.map_or_else(push_error, push_result)
     }
 
     /// A version to send, without bytes.
@@ -241,8 +241,8 @@ impl Route {
 }
 
 /// Whether the change removes a delete marker and the peer's release is too old to accept that.
-pub(crate) fn is_too_old_for(line: &Connection, settings: &Settings, version: &Version) -> bool {
-    version.purged().is_some() && !settings.version_deletes && !line.undeletes()
+pub(crate) fn is_too_old_for(connection: &Connection, settings: &Settings, version: &Version) -> bool {
+    version.purged().is_some() && !settings.version_deletes && !connection.undeletes()
 }
 
 /// Translates an error, for a push without an ack.

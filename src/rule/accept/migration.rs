@@ -1,5 +1,5 @@
 //! Converts a Migration resource into the plain value that the replicator uses.
-use super::{UnusableField, accept_foreign, is_on, parse_rate};
+use super::{UnusableField, accept_s3_target, is_on, parse_rate};
 use crate::rule::FileRef;
 use crate::rule::migration::{Desired, IAM_EXPORT, MigrationDoc};
 use crate::rule::resource::migration::{DesiredPhase, Migration};
@@ -17,7 +17,7 @@ pub(super) fn accept(migration: &Migration) -> Result<MigrationDoc, UnusableFiel
     }
     let bandwidth = parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit)?;
     // No resource can have a colon in its name.
-    let from = accept_foreign(format!("migration:{name}"), &peer, bandwidth, false);
+    let from = accept_s3_target(format!("migration:{name}"), &peer, bandwidth, false);
     let from = from.map_err(|error| UnusableField { field, ..error })?;
     let mut buckets = BTreeMap::new();
     for bucket in &spec.buckets {

@@ -130,9 +130,9 @@ impl Secrets {
             }
             return;
         };
-        let Ok(folder) = self.refs.folder(is_secret, &name) else { return };
+        let Ok(directory) = self.refs.folder(is_secret, &name) else { return };
         let writing = tokio::task::spawn_blocking(move || {
-            let written = write(&folder, &data);
+            let written = write(&directory, &data);
             match &written {
                 Ok(true) => tracing::info!(kind, name, "Loaded a Secret or ConfigMap from the API server."),
                 Ok(false) => {}
@@ -208,24 +208,25 @@ where
 /// Atomically replaces a Secret's directory with one that holds `data`. Returns `false` if the data is unchanged.
 ///
 /// The directory is a symbolic link that is renamed into place, so a reader never sees a new certificate with an old key.
-pub(crate) fn write(folder: &Path, data: &BTreeMap<String, Vec<u8>>) -> std::io::Result<bool> {
+pub(crate) fn write(directory: &Path, data: &BTreeMap<String, Vec<u8>>) -> std::io::Result<bool> {
     let data: BTreeMap<&String, &Vec<u8>> =
         data.iter().filter(|(key, _)| !key.contains('/') && !key.starts_with('.')).collect();
-    let is_same = |(key, value): (&&String, &&Vec<u8>)| std::fs::read(folder.join(key)).is_ok_and(|old| old == **value);
+    let is_same =
+        |(key, value): (&&String, &&Vec<u8>)| std::fs::read(directory.join(key)).is_ok_and(|old| old == **value);
     // A key that was removed leaves one file too many.
-    if std::fs::read_dir(folder).is_ok_and(|files| files.count() == data.len()) && data.iter().all(is_same) {
+    if std::fs::read_dir(directory).is_ok_and(|files| files.count() == data.len()) && data.iter().all(is_same) {
         return Ok(false);
     }
-    let parent = folder.parent().ok_or_else(|| std::io::Error::other("the directory has no parent"))?;
-    let name = folder.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
+    let parent = directory.parent().ok_or_else(|| std::io::Error::other("the directory has no parent"))?;
+    let name = directory.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
     let version = format!(".{name}.{}", storage_engine::entropy::id().as_simple());
     let fresh = parent.join(&version);
     durable::create_private_dir_all(&fresh)?;
     for (key, value) in data {
         durable::write(&fresh.join(key), value, durable::SECRET)?;
     }
-    let old_version = std::fs::read_link(folder).ok();
-    durable::symlink(Path::new(&version), folder)?;
+    let old_version = std::fs::read_link(directory).ok();
+    durable::symlink(Path::new(&version), directory)?;
     if let Some(old_version) = old_version {
         let _ = durable::remove_dir_all(&parent.join(old_version));
     }
@@ -240,20 +241,20 @@ mod tests {
     fn a_secret_is_swapped_whole_and_readable_by_its_owner_only() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().expect("make a directory");
-        let folder = dir.path().join("secrets/tls");
+        let directory = dir.path().join("secrets/tls");
         let data = |n: u8| BTreeMap::from([("tls.crt".to_string(), vec![n]), ("tls.key".to_string(), vec![n, n])]);
-        assert!(write(&folder, &data(1)).expect("write"));
-        assert!(!write(&folder, &data(1)).expect("write the same"), "the same is not written again");
-        assert!(write(&folder, &data(2)).expect("write another"));
-        assert_eq!(std::fs::read(folder.join("tls.key")).expect("read"), [2, 2]);
-        let mode = std::fs::metadata(folder.join("tls.key")).expect("stat").permissions().mode();
+        assert!(write(&directory, &data(1)).expect("write"));
+        assert!(!write(&directory, &data(1)).expect("write the same"), "the same is not written again");
+        assert!(write(&directory, &data(2)).expect("write another"));
+        assert_eq!(std::fs::read(directory.join("tls.key")).expect("read"), [2, 2]);
+        let mode = std::fs::metadata(directory.join("tls.key")).expect("stat").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let left = std::fs::read_dir(dir.path().join("secrets")).expect("list").count();
         assert_eq!(left, 2, "the link and what it points to; the former is gone");
 
         let fewer = BTreeMap::from([("tls.crt".to_string(), vec![2])]);
-        assert!(write(&folder, &fewer).expect("write fewer"));
-        assert!(!folder.join("tls.key").exists(), "a key that was removed is gone, as in a mounted Secret");
-        assert!(!write(&folder, &fewer).expect("write the same"));
+        assert!(write(&directory, &fewer).expect("write fewer"));
+        assert!(!directory.join("tls.key").exists(), "a key that was removed is gone, as in a mounted Secret");
+        assert!(!write(&directory, &fewer).expect("write the same"));
     }
 }

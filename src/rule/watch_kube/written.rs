@@ -129,8 +129,8 @@ impl Cluster {
         let patch = Patch::Merge(json!({"data": {key: ca}}));
         let map = maps.patch(PEER_CAS, &PatchParams::default(), &patch).await.map_err(said)?;
         let data = map.data.unwrap_or_default().into_iter().map(|(key, ca)| (key, ca.into_bytes())).collect();
-        let folder = refs.folder(false, PEER_CAS).map_err(|e| e.to_string())?;
-        secrets::write(&folder, &data).map(drop).map_err(|e| format!("cannot write {}: {e}", folder.display()))
+        let directory = refs.folder(false, PEER_CAS).map_err(|e| e.to_string())?;
+        secrets::write(&directory, &data).map(drop).map_err(|e| format!("cannot write {}: {e}", directory.display()))
     }
 }
 

@@ -4,10 +4,10 @@
 //! cannot be replayed, so its caller must retry. An unreachable store returns [`Error::Unavailable`], never "not
 //! found". `network/line.rs` maintains the connection.
 mod audit;
+mod chunks;
 mod commands;
 mod failover;
 pub mod line;
-mod pieces;
 mod readers;
 
 use crate::store::audit::{OfferedEntry, log};
@@ -96,18 +96,18 @@ impl NetworkStore {
         NetworkStore { endpoint, line, failures, audit }
     }
 
-    /// Sends a request that is safe to repeat, and repeats it on new connections while `patience` lasts.
-    async fn ask(&self, call: ApiCall, patience: Duration) -> Result<Answered, Error> {
-        self.ask_encoded(call.operation(), framed(&ApiRequest::from(call).to_bytes()), patience).await
+    /// Sends a request that is safe to repeat, and repeats it on new connections while `time_limit` lasts.
+    async fn ask(&self, call: ApiCall, time_limit: Duration) -> Result<Answered, Error> {
+        self.ask_encoded(call.operation(), framed(&ApiRequest::from(call).to_bytes()), time_limit).await
     }
 
     async fn ask_encoded(
         &self,
         operation: &str,
         question: bytes::Bytes,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Answered, Error> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + time_limit;
         let mut broken: Option<(u64, String)> = None;
         loop {
             let (number, sender) = self.line_after(broken, deadline).await?;
@@ -124,11 +124,11 @@ impl NetworkStore {
         &self,
         operation: &str,
         request: impl Serialize,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Option<T>, Error> {
         let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
         let question = framed(&serde_json::to_vec(&request).map_err(invalid)?);
-        let (_, mut reader) = match self.ask_encoded(operation, question, patience).await {
+        let (_, mut reader) = match self.ask_encoded(operation, question, time_limit).await {
             Err(error) if lacks(operation, &error) => return Ok(None),
             answered => answered?,
         };
@@ -163,13 +163,13 @@ impl NetworkStore {
 
     /// Waits for a connection that is up and is not the one that broke.
     async fn line_after(&self, broken: Option<(u64, String)>, deadline: Instant) -> Result<(u64, line::Sender), Error> {
-        let mut line = self.line.clone();
-        let usable = |line: &Line| match (line, &broken) {
+        let mut connection = self.line.clone();
+        let usable = |connection: &Line| match (connection, &broken) {
             (Line::Up { number, .. }, Some((broken, _))) => number != broken,
             (Line::Up { .. }, None) => true,
             (Line::Down(_), _) => false,
         };
-        let standing = tokio::time::timeout_at(deadline, line.wait_for(usable)).await;
+        let standing = tokio::time::timeout_at(deadline, connection.wait_for(usable)).await;
         match standing {
             Ok(Ok(standing)) => match &*standing {
                 Line::Up { number, sender } => Ok((*number, sender.clone())),
@@ -289,8 +289,8 @@ impl Client for NetworkStore {
             (ApiAnswer::Done, _) => Ok(DrillReply::Nothing),
             (ApiAnswer::Made(id), _) => Ok(DrillReply::Made(id)),
             (ApiAnswer::Bytes { .. }, reader) => {
-                let pieces: Vec<Bytes> = reader.rest().try_collect().await.map_err(Error::Body)?;
-                Ok(DrillReply::Read(pieces.concat().into()))
+                let chunks: Vec<Bytes> = reader.rest().try_collect().await.map_err(Error::Body)?;
+                Ok(DrillReply::Read(chunks.concat().into()))
             }
             (other, _) => Err(unexpected(&other)),
         }

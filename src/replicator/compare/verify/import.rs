@@ -27,7 +27,7 @@ impl Comparison {
             // A link that did not catch up in time is not waited for again on every page.
             has_caught_up = has_caught_up && (page.count == 0 || self.caught_up().await);
             let is_behind = !has_caught_up && self.has_untried_versions();
-            let judge = |difference| self.judge_import(importer, difference, is_behind).boxed();
+            let judge = |difference| self.evaluate_import(importer, difference, is_behind).boxed();
             let judging: Vec<_> = page.differences.into_iter().map(judge).collect();
             let fates: Vec<Fate> = stream::iter(judging).buffered(REPAIRS_AT_ONCE).try_collect().await?;
             update(&mut |report| {
@@ -113,7 +113,7 @@ impl Comparison {
         report.backlog_versions.is_none_or(|backlog| backlog > report.retry_versions + report.parked_versions)
     }
 
-    async fn judge_import(
+    async fn evaluate_import(
         &self,
         importer: &Arc<Importer>,
         difference: Difference,

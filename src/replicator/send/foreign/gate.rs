@@ -61,8 +61,8 @@ struct GateSettings {
 }
 
 /// The condition for a target that is unsuitable; `None` if it is merely unreachable.
-fn condition(trouble: &Error) -> Option<ConditionReport> {
-    let Error::Unfit { reason, message } = trouble else { return None };
+fn condition(last_error: &Error) -> Option<ConditionReport> {
+    let Error::Unfit { reason, message } = last_error else { return None };
     Some(ConditionReport { reason: (*reason).into(), message: message.clone(), holds: true })
 }
 
@@ -99,7 +99,7 @@ impl<E> Gate<E> {
         E: From<Failure<PeerCause>> + PartialEq,
     {
         loop {
-            let trouble = match self.open(&keys).await {
+            let last_error = match self.open(&keys).await {
                 Ok((settings, end)) => {
                     let rule = self.view.borrow().rule.name.clone();
                     tracing::info!(
@@ -115,31 +115,31 @@ impl<E> Gate<E> {
                     let closed = self.probe(&settings, &end, &keys).await;
                     self.far.send_replace(None);
                     match closed {
-                        Some(trouble) => trouble,
+                        Some(last_error) => last_error,
                         // The settings have changed.
                         None => continue,
                     }
                 }
-                Err(trouble) => trouble,
+                Err(last_error) => last_error,
             };
-            let text = trouble.to_string();
-            let failure = Some(Failure::new(cause_of(&trouble), &text).into());
+            let text = last_error.to_string();
+            let failure = Some(Failure::new(cause_of(&last_error), &text).into());
             if *self.trouble.borrow() != failure {
                 let view = self.view.borrow();
                 tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
             }
             self.trouble.send_replace(failure);
-            self.unfit.send_replace(condition(&trouble).into_iter().collect());
-            if !self.wait(&trouble, &keys).await {
+            self.unfit.send_replace(condition(&last_error).into_iter().collect());
+            if !self.wait(&last_error, &keys).await {
                 return;
             }
         }
     }
 
     /// Waits until it may try again; `false` if the link is gone.
-    async fn wait(&mut self, trouble: &Error, keys: &watch::Receiver<KmsKeys>) -> bool {
-        let pause = match trouble {
-            _ if trouble.is_about_credentials() => REFUSED_PAUSE,
+    async fn wait(&mut self, last_error: &Error, keys: &watch::Receiver<KmsKeys>) -> bool {
+        let pause = match last_error {
+            _ if last_error.is_about_credentials() => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
             Error::Unfit { reason: "AccessDenied", .. } => DENIED_PAUSE,
             _ => PAUSE,
@@ -194,11 +194,11 @@ impl<E> Gate<E> {
             DialectSetting::Ceph => Some(Dialect::Ceph),
         };
         let canary = self.canary(&settings);
-        let patience = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
+        let time_limit = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
         let open = probe::open_with_key(&settings.endpoint, &settings.bucket, want, &canary, settings.kms_key.clone());
-        let opened = tokio::time::timeout(patience, open).await;
+        let opened = tokio::time::timeout(time_limit, open).await;
         let target =
-            opened.map_err(|_| Error::Unreachable(format!("no response within {}s", patience.as_secs())))??;
+            opened.map_err(|_| Error::Unreachable(format!("no response within {}s", time_limit.as_secs())))??;
         self.fits(target.has_lock()).await?;
         target.sweep(&settings.prefix, canary.now_millis).await;
         let end = End::new(target, settings.link.clone(), self.journal.clone(), self.clock.clone());
@@ -234,7 +234,7 @@ impl<E> Gate<E> {
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
     async fn probe(&mut self, opened: &GateSettings, end: &End, keys: &watch::Receiver<KmsKeys>) -> Option<Error> {
         let interval = Duration::from_millis(opened.doc.probe_interval_millis);
-        let patience = Duration::from_millis(opened.doc.probe_timeout_millis);
+        let time_limit = Duration::from_millis(opened.doc.probe_timeout_millis);
         let (mut failures, mut tried_at) = (0, Instant::now());
         // Where the bucket has object lock the canary may have to stay until then.
         let mut sweeps_at = Some(Instant::now() + 2 * Duration::from_millis(CANARY_MILLIS));
@@ -264,7 +264,7 @@ impl<E> Gate<E> {
                 Err(e @ Error::Unfit { .. }) => return Some(e),
                 Err(_) => continue,
             }
-            let checked = tokio::time::timeout(patience, end.target.check()).await;
+            let checked = tokio::time::timeout(time_limit, end.target.check()).await;
             let checked = checked.unwrap_or_else(|_| Err(Error::Unreachable("the health check timed out".into())));
             match checked {
                 Ok(has_lock) if has_lock == end.target.has_lock() => {
@@ -282,7 +282,7 @@ impl<E> Gate<E> {
                     }
                     // A failed probe is repeated soon, so that an outage is known within seconds.
                     end.suspect.notify_one();
-                    tokio::time::sleep(patience / 3).await;
+                    tokio::time::sleep(time_limit / 3).await;
                 }
             }
         }

@@ -18,8 +18,8 @@ pub(super) fn read_in_slices(route: &Route, version: &Version, range: Range<u64>
     let slices = stream::iter(range.step_by(SLICE_BYTES as usize)).then(move |start| {
         let (store, bucket, key) = source.clone();
         async move {
-            let pieces = store.pieces().ok_or_else(|| store::Error::Invalid("it cannot read ranges".into()))?;
-            let slice = pieces.read_range(&bucket, &key, id, start..end.min(start + SLICE_BYTES)).await?;
+            let chunks = store.pieces().ok_or_else(|| store::Error::Invalid("it cannot read ranges".into()))?;
+            let slice = chunks.read_range(&bucket, &key, id, start..end.min(start + SLICE_BYTES)).await?;
             // A null version may have been overwritten since the previous slice.
             if id.is_null() && store.stat(&bucket, &key, id).await?.and_then(|now| now.displaced_id()) != null_write {
                 return Err(store::Error::NoSuchVersion);

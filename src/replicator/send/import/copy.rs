@@ -216,7 +216,7 @@ impl Transfer {
         let data = match layout {
             None => Data::Whole(reader.take(size).await?),
             Some(layout) => {
-                self.store_pieces(&mut reader, version.displaced_id().unwrap_or(self.id), layout).await?;
+                self.store_chunks(&mut reader, version.displaced_id().unwrap_or(self.id), layout).await?;
                 Data::Pieces(layout)
             }
         };
@@ -225,15 +225,15 @@ impl Transfer {
     }
 
     /// Stores each chunk while the next one is read.
-    async fn store_pieces(&self, reader: &mut Reader, id: VersionId, layout: PieceLayout) -> Result<(), Error> {
-        let pieces = self.pieces()?;
-        let mut piece = self.read_piece(reader, layout, 0).await?;
+    async fn store_chunks(&self, reader: &mut Reader, id: VersionId, layout: PieceLayout) -> Result<(), Error> {
+        let chunks = self.pieces()?;
+        let mut chunk = self.read_piece(reader, layout, 0).await?;
         for number in 0..layout.count() {
-            let crc = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &piece);
-            let put = pieces.put_piece(&self.importer.bucket, id, layout, number, crc, body_of(piece));
+            let crc = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &chunk);
+            let put = chunks.put_piece(&self.importer.bucket, id, layout, number, crc, body_of(chunk));
             let (stored, next) = tokio::join!(put, self.read_piece(reader, layout, number + 1));
             stored.map_err(Error::Local)?;
-            piece = next?;
+            chunk = next?;
         }
         Ok(())
     }
@@ -241,9 +241,9 @@ impl Transfer {
     /// Reads a chunk, which is empty after the last one. A broken download resumes at the start of the chunk.
     async fn read_piece(&self, reader: &mut Reader, layout: PieceLayout, number: u32) -> Result<Bytes, Error> {
         let Some(range) = layout.range(number) else { return Ok(Bytes::new()) };
-        let piece = reader.take(range.end - range.start).await;
-        if piece.is_ok() {
-            return piece;
+        let chunk = reader.take(range.end - range.start).await;
+        if chunk.is_ok() {
+            return chunk;
         }
         let rest = range.start..layout.size_bytes();
         reader.body = if reader.is_parallel {

@@ -14,18 +14,18 @@ pub(super) const WAITING_MAX: usize = 4096;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Sends entries until their sender is dropped.
-pub(super) async fn deliver(mut entries: mpsc::Receiver<AuditEntry>, line: watch::Receiver<Line>) {
+pub(super) async fn deliver(mut entries: mpsc::Receiver<AuditEntry>, connection: watch::Receiver<Line>) {
     while let Some(entry) = entries.recv().await {
         // The connection to the store logs and reports its own failures.
-        while !send(&entry, &line).await {
+        while !send(&entry, &connection).await {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
 
 /// Returns whether the entry needs no further attempt.
-async fn send(entry: &AuditEntry, line: &watch::Receiver<Line>) -> bool {
-    let sender = match &*line.borrow() {
+async fn send(entry: &AuditEntry, connection: &watch::Receiver<Line>) -> bool {
+    let sender = match &*connection.borrow() {
         Line::Up { sender, .. } => sender.clone(),
         Line::Down(_) => return false,
     };

@@ -10,14 +10,14 @@ use storage_engine::s3::admin::relay::{Command, Reply};
 #[async_trait]
 impl CommandQueue for NetworkStore {
     async fn next_command(&self, replicator: &str) -> Result<Option<Command>, Error> {
-        let mut line = self.line.clone();
-        line.mark_unchanged();
+        let mut connection = self.line.clone();
+        connection.mark_unchanged();
         match self.ask(ApiCall::NextCommand { replicator: replicator.into() }, CONNECT_TIMEOUT).await {
             Ok((ApiAnswer::Command(command), _)) => Ok(command),
             Ok((other, _)) => Err(unexpected(&other)),
             // An older store has no admin API. Upgrading it replaces the connection.
             Err(Error::Invalid(why)) if why.contains(UNKNOWN_OPERATION) => {
-                line.changed().await.map(|()| None).map_err(|_| self.away("this process is stopping"))
+                connection.changed().await.map(|()| None).map_err(|_| self.away("this process is stopping"))
             }
             Err(error) => Err(error),
         }

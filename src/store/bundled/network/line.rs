@@ -72,11 +72,11 @@ pub enum Line {
 pub async fn keep(
     target: Target,
     identity: Arc<Identity>,
-    line: watch::Sender<Line>,
+    connection: watch::Sender<Line>,
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
-    maintain(target, identity, line, watch::Sender::default(), tasks, stop).await;
+    maintain(target, identity, connection, watch::Sender::default(), tasks, stop).await;
 }
 
 /// Why an attempt to connect to the store failed.
@@ -108,7 +108,7 @@ pub(super) struct Failures {
 pub(super) async fn maintain(
     target: Target,
     identity: Arc<Identity>,
-    line: watch::Sender<Line>,
+    connection: watch::Sender<Line>,
     failures: watch::Sender<Failures>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -123,7 +123,7 @@ pub(super) async fn maintain(
         let why = match dialled {
             Ok((sender, mut running)) => {
                 (pauses, number) = (backoff(), number + 1);
-                line.send_replace(Line::Up { number, sender: sender.clone() });
+                connection.send_replace(Line::Up { number, sender: sender.clone() });
                 tracing::info!(endpoint = target.endpoint, "Connected to the store.");
                 let ended = tokio::select! {
                     () = stop.cancelled() => break,
@@ -147,7 +147,7 @@ pub(super) async fn maintain(
             }
             Err(error) => {
                 let why = error.to_string();
-                if !matches!(&*line.borrow(), Line::Down(before) if *before == why) {
+                if !matches!(&*connection.borrow(), Line::Down(before) if *before == why) {
                     tracing::warn!(
                         endpoint = target.endpoint,
                         error = why,
@@ -157,14 +157,14 @@ pub(super) async fn maintain(
                 why
             }
         };
-        line.send_replace(Line::Down(why));
+        connection.send_replace(Line::Down(why));
         failures.send_modify(|failures| failures.count += 1);
         let pause = pauses.next().unwrap_or(PAUSE_MAX);
         if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
             break;
         }
     }
-    line.send_replace(Line::Down("this process is stopping".into()));
+    connection.send_replace(Line::Down("this process is stopping".into()));
 }
 
 /// Connects to the store. If the new connection has `replaced` another, that one must still work, because otherwise the store may
@@ -216,11 +216,12 @@ async fn connect(target: &Target, identity: &Identity) -> Result<(Sender, Connec
     let tcp = timeout_at(deadline, TcpStream::connect(&target.endpoint)).await;
     let tcp = tcp.map_err(|_| DialError::other(TIMED_OUT))?.map_err(DialError::other)?;
     tcp.set_nodelay(true).map_err(DialError::other)?;
-    let line = timeout_at(deadline, TlsConnector::from(identity.configs().client).connect(name, tcp)).await;
-    let line =
-        line.map_err(|_| DialError::Tls(TIMED_OUT.into()))?.map_err(|err| DialError::Tls(format!("TLS: {err}")))?;
-    let named =
-        identity::subject_of(line.get_ref().1.peer_certificates()).map_err(|err| DialError::Tls(err.to_string()))?;
+    let connection = timeout_at(deadline, TlsConnector::from(identity.configs().client).connect(name, tcp)).await;
+    let connection = connection
+        .map_err(|_| DialError::Tls(TIMED_OUT.into()))?
+        .map_err(|err| DialError::Tls(format!("TLS: {err}")))?;
+    let named = identity::subject_of(connection.get_ref().1.peer_certificates())
+        .map_err(|err| DialError::Tls(err.to_string()))?;
     if named.uri != target.identity {
         let message = format!("the store's certificate was issued for {}, expected {}", named.uri, target.identity);
         return Err(DialError::Tls(message));
@@ -235,7 +236,7 @@ async fn connect(target: &Target, identity: &Identity) -> Result<(Sender, Connec
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(SILENCE_MAX)
         .keep_alive_while_idle(true);
-    let started = timeout_at(deadline, builder.handshake(TokioIo::new(line))).await;
+    let started = timeout_at(deadline, builder.handshake(TokioIo::new(connection))).await;
     started.map_err(|_| DialError::Tls(TIMED_OUT.into()))?.map_err(DialError::other)
 }
 

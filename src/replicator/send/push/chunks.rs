@@ -25,35 +25,35 @@ const AT_ONCE: usize = 4;
 const DISTANT_AT_ONCE: usize = 12;
 
 /// A chunked transfer of one large version.
-pub(crate) struct InPieces<'a> {
+pub(crate) struct ChunkedPush<'a> {
     route: &'a Route,
     line: &'a Connection,
     pieces: &'a dyn Pieces,
     layout: PieceLayout,
     priority: Priority,
     /// Only one chunk of a version waits for its turn at a time, so that the link's versions alternate.
-    next_piece: tokio::sync::Mutex<()>,
+    next_chunk: tokio::sync::Mutex<()>,
 }
 
 impl Route {
     /// Returns a chunked transfer for this version, or `None` if the version is to be sent in a single transfer.
-    pub(crate) fn in_pieces<'a>(
+    pub(crate) fn in_chunks<'a>(
         &'a self,
         line: &'a Connection,
         version: &Version,
         priority: Priority,
-    ) -> Option<InPieces<'a>> {
+    ) -> Option<ChunkedPush<'a>> {
         let size = version.birth.as_ref()?.sent_bytes();
         let pieces = self.store.pieces().filter(|_| line.takes_pieces())?;
         if size <= WHOLE_BYTES_MAX || version.id.is_null() {
             return None;
         }
         let layout = PieceLayout::about(size, PIECE_BYTES)?;
-        Some(InPieces { route: self, line, pieces, layout, priority, next_piece: Default::default() })
+        Some(ChunkedPush { route: self, line, pieces, layout, priority, next_chunk: Default::default() })
     }
 }
 
-impl InPieces<'_> {
+impl ChunkedPush<'_> {
     /// Asks the peer which chunks it has, sends the missing ones, and then asks it to assemble the version.
     pub(crate) async fn push(&self, version: &Version, traceparent: Option<String>, relayed: bool) -> Pushed {
         let _flight = self.route.limits.take_off().await;
@@ -71,9 +71,9 @@ impl InPieces<'_> {
         let missing = (0..self.layout.count()).filter(|number| !present.contains(number));
         let at_once = if self.line.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
         let mut sent =
-            stream::iter(missing).map(|number| self.push_piece(version, number, relayed)).buffer_unordered(at_once);
-        while let Some(piece) = sent.next().await {
-            match piece {
+            stream::iter(missing).map(|number| self.push_chunk(version, number, relayed)).buffer_unordered(at_once);
+        while let Some(chunk) = sent.next().await {
+            match chunk {
                 Ok(Ack::Applied) => {}
                 other => return other.map_or_else(|failed| failed, push_result),
             }
@@ -81,11 +81,11 @@ impl InPieces<'_> {
         self.line.push(assemble()).await.map_or_else(push_error, push_result)
     }
 
-    async fn push_piece(&self, version: &Version, number: u32, relayed: bool) -> Result<Ack, Pushed> {
-        let next = self.next_piece.lock().await;
+    async fn push_chunk(&self, version: &Version, number: u32, relayed: bool) -> Result<Ack, Pushed> {
+        let next = self.next_chunk.lock().await;
         let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.priority).await;
         drop(next);
-        let of_peer = self.line.owned_piece_turn().await.map_err(push_error)?;
+        let of_peer = self.line.owned_chunk_turn().await.map_err(push_error)?;
         let (body, crc64nvme) = self.read(version, number).await.map_err(|e| push_error(Error::Body(e)))?;
         let mut slim = version.clone();
         // The sizes of its parts are sent with the whole version; the layout of the pieces follows from what is sent.
