@@ -32,7 +32,6 @@ use crate::telemetry::exported_spans::SpanMetrics;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
-use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 use storage_engine::clock::{Clock, SystemClock};
@@ -342,7 +341,7 @@ impl Bound {
             provisioning,
             report: Box::new(move || reporting.report()),
             comparing: tokio::sync::Mutex::default(),
-            expected: Mutex::default(),
+            expected: Default::default(),
             turn: tokio::sync::Mutex::default(),
         });
         let following = joining.clone();

@@ -47,6 +47,9 @@ pub struct Events {
     queue_reader: Mutex<()>,
 }
 
+// This is part of the released API. The locks of the followers prevent its automatic implementation.
+impl std::panic::UnwindSafe for Events {}
+
 impl Events {
     /// Sets the store and the source of its events. Running feeds restart if either has changed.
     pub fn configure(&self, rest: Rest, settings: EventSettings) {
