@@ -35,7 +35,7 @@ struct State {
     /// In the order in which they were seen.
     conflicts: Vec<Conflict>,
     specs: BTreeMap<String, (u64, String)>,
-    verbs: BTreeMap<String, String>,
+    command_states: BTreeMap<String, String>,
     /// Until when each holder that wants links counts as alive, Unix milliseconds.
     holders: BTreeMap<String, u64>,
     catalogs: MemoryCatalogs,
@@ -266,13 +266,13 @@ impl Journal for MemoryJournal {
         Ok(())
     }
     async fn verb_states(&self) -> Result<Vec<(String, String)>, Error> {
-        Ok(self.state.lock().verbs.iter().map(|(subject, state)| (subject.clone(), state.clone())).collect())
+        Ok(self.state.lock().command_states.iter().map(|(subject, state)| (subject.clone(), state.clone())).collect())
     }
     async fn set_verb_state(&self, subject: &str, command: Option<&str>) -> Result<(), Error> {
         let mut state = self.writing()?;
         match command {
-            Some(command) => state.verbs.insert(subject.into(), command.into()),
-            None => state.verbs.remove(subject),
+            Some(command) => state.command_states.insert(subject.into(), command.into()),
+            None => state.command_states.remove(subject),
         };
         Ok(())
     }
@@ -292,7 +292,7 @@ impl Journal for MemoryJournal {
             state.inbound.len(),
             state.conflicts.len(),
             state.specs.len(),
-            state.verbs.len(),
+            state.command_states.len(),
         ];
         let rows = GROWING_TABLES.iter().zip(counts).map(|(table, n)| (table.to_string(), n as u64)).collect();
         Ok(JournalReport { rows, free_bytes: None })

@@ -58,11 +58,11 @@ impl Link {
 
     /// The fingerprints of the live changes that are queued or in flight.
     fn unfinished(&self) -> impl Iterator<Item = u64> {
-        let flying = self.flights.values().filter_map(|flight| match &flight.load {
+        let in_flight = self.flights.values().filter_map(|flight| match &flight.load {
             Load::Change(item) => Some(item),
             Load::Row(_) => None,
         });
-        let live = self.queue.items().chain(flying).filter(|item| !item.is_existing());
+        let live = self.queue.items().chain(in_flight).filter(|item| !item.is_existing());
         live.map(|item| fingerprint(item.key(), item.change.version.id))
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Existing {
     /// The changes that the backfill has read but that have not reached the peer yet.
     pub(super) pending: Pending,
     /// The number of backfill changes in flight.
-    pub(super) flying: usize,
+    pub(super) in_flight: usize,
     /// Whether the code that runs the link was last asked to read for the backfill.
     is_reading: bool,
     /// How often the link has discarded the changes that it had read.
@@ -60,8 +60,8 @@ impl Existing {
             compares,
         });
         let progress = Progress::numbered_from(FIRST_PLACE, cursor);
-        let (pending, flying, is_reading) = (Pending::default(), 0, false);
-        Existing { covered, since, pass, has_compared, progress, pending, flying, is_reading, rewinds: 0 }
+        let (pending, in_flight, is_reading) = (Pending::default(), 0, false);
+        Existing { covered, since, pass, has_compared, progress, pending, in_flight, is_reading, rewinds: 0 }
     }
 
     /// Returns the backfill state to save in the journal.
@@ -199,7 +199,7 @@ impl Existing {
     /// Discards the backfill's unfinished changes so that they are read again. Returns the batch number that their
     /// retry rows now belong to, and whether the code that runs the link must stop reading for the backfill.
     pub(super) fn rewind(&mut self) -> (Option<u64>, bool) {
-        (self.pending, self.flying) = (Pending::default(), 0);
+        (self.pending, self.in_flight) = (Pending::default(), 0);
         self.rewinds += 1;
         if let Some(pass) = &mut self.pass {
             pass.is_read = false;

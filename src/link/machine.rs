@@ -111,8 +111,8 @@ impl Link {
             }
             Event::PeerDown => {
                 if planted::has(Planted::RowForDownPeer) {
-                    let flying: Vec<PushId> = self.flights.keys().copied().collect();
-                    flying.into_iter().for_each(|id| {
+                    let in_flight: Vec<PushId> = self.flights.keys().copied().collect();
+                    in_flight.into_iter().for_each(|id| {
                         self.on_failed(now, id, Failure::Retryable(Why::new(Reason::Other, "peer is down")))
                     });
                 }

@@ -254,8 +254,9 @@ impl Rows {
 
     /// Marks all retry rows as no longer in flight, after the link has abandoned its transfers.
     pub(super) fn land_all(&mut self) {
-        let flying: Vec<RowId> = self.rows.iter().filter(|(_, e)| e.is_in_flight).map(|(id, _)| id.clone()).collect();
-        flying.iter().for_each(|id| self.land(id));
+        let in_flight: Vec<RowId> =
+            self.rows.iter().filter(|(_, e)| e.is_in_flight).map(|(id, _)| id.clone()).collect();
+        in_flight.iter().for_each(|id| self.land(id));
     }
     /// Moves the retry rows of discarded batches to the first of those batches. `places` is the range of their batch numbers.
     pub(super) fn move_back(&mut self, places: std::ops::Range<u64>) {

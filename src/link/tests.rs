@@ -139,9 +139,9 @@ fn a_version_larger_than_the_window_does_not_keep_the_others_out() {
     version.birth.as_mut().expect("it was just born").size_bytes = 50 << 30;
     let mut link = up(Settings { window_bytes: 32 << 20, ..settings() });
     let both = Event::Changed { changes: vec![large, change(2, "here")], cursor: cursor(2) };
-    let flying = pushes(&link.step(1, both));
-    assert_eq!(flying.len(), 2);
-    link.step(2, applied(flying[0]));
+    let in_flight = pushes(&link.step(1, both));
+    assert_eq!(in_flight.len(), 2);
+    link.step(2, applied(in_flight[0]));
     assert_eq!(pushes(&link.step(3, changed(3..=3))).len(), 1, "what landed leaves the window as it came");
 }
 
@@ -159,10 +159,10 @@ fn replicas_are_passed_over_and_the_cursor_moves() {
 #[test]
 fn peer_down_makes_no_rows_and_reads_again() {
     let mut link = up(settings());
-    let flying = pushes(&link.step(1, changed(1..=9)));
+    let in_flight = pushes(&link.step(1, changed(1..=9)));
     let out = link.step(2, Event::PeerDown);
     assert_eq!(out, [Action::Intake(false), Action::Rewind(None)]);
-    assert!(link.step(3, applied(flying[0])).is_empty(), "an answer from before is not counted");
+    assert!(link.step(3, applied(in_flight[0])).is_empty(), "an answer from before is not counted");
     assert_eq!(link.shown(3).retry_versions, 0);
     assert_eq!(link.step(4, Event::PeerUp), [Action::Intake(true)]);
     assert_eq!(pushes(&link.step(5, changed(1..=9))).len(), 4);
@@ -216,10 +216,10 @@ fn intake_stops_above_the_bound_and_resumes_below_half() {
     let mut link = up(settings());
     let out = link.step(0, changed(1..=17));
     assert!(out.contains(&Action::Intake(false)));
-    let mut flying = pushes(&out);
+    let mut in_flight = pushes(&out);
     for left in (0..17).rev() {
-        let out = link.step(1, applied(flying.remove(0)));
-        flying.extend(pushes(&out));
+        let out = link.step(1, applied(in_flight.remove(0)));
+        in_flight.extend(pushes(&out));
         assert_eq!(out.contains(&Action::Intake(true)), left == 8, "{left} left");
     }
 }
@@ -269,9 +269,9 @@ fn suspend_forgets_and_resume_reads_again() {
 #[test]
 fn drain_finishes_what_flies_records_and_stops() {
     let mut link = up(settings());
-    let flying = pushes(&link.step(0, changed(1..=1)));
+    let in_flight = pushes(&link.step(0, changed(1..=1)));
     assert_eq!(link.step(1, Event::Drain), [Action::Intake(false)]);
-    let out = link.step(2, applied(flying[0]));
+    let out = link.step(2, applied(in_flight[0]));
     let (seq, _) = record(&out).expect("progress is recorded");
     assert!(!out.contains(&Action::Stop));
     assert!(link.step(3, Event::Recorded { seq }).contains(&Action::Stop));
@@ -332,7 +332,7 @@ struct Bench {
     head: u64,
     read_to: u64,
     is_reading: bool,
-    flying: Vec<(PushId, VersionId)>,
+    in_flight: Vec<(PushId, VersionId)>,
     records: Vec<(u64, Record)>,
     peer: std::collections::BTreeSet<VersionId>,
     recorded: Checkpoint,
@@ -343,8 +343,8 @@ impl Bench {
     fn step(&mut self, event: Event) {
         for action in self.link.step(self.now, event) {
             match action {
-                Action::Push { id, change } => self.flying.push((id, change.version.id)),
-                Action::PushRow { id, version_id, .. } => self.flying.push((id, version_id)),
+                Action::Push { id, change } => self.in_flight.push((id, change.version.id)),
+                Action::PushRow { id, version_id, .. } => self.in_flight.push((id, version_id)),
                 Action::Record { seq, record } => self.records.push((seq, record)),
                 Action::Intake(on) => self.is_reading = on,
                 Action::Rewind(cursor) => self.read_to = place(&cursor),
@@ -357,7 +357,7 @@ impl Bench {
 
     fn step_at_random(&mut self, (what, which, pause): (u8, usize, u64)) {
         self.now += pause;
-        let push = (!self.flying.is_empty()).then(|| which % self.flying.len().max(1));
+        let push = (!self.in_flight.is_empty()).then(|| which % self.in_flight.len().max(1));
         match (what, push) {
             (0..30, _) if self.is_reading && self.read_to < self.head => {
                 let end = self.head.min(self.read_to + 1 + which as u64 % 7);
@@ -366,12 +366,12 @@ impl Bench {
                 self.step(event);
             }
             (30..60, Some(at)) => {
-                let (id, version) = self.flying.remove(at);
+                let (id, version) = self.in_flight.remove(at);
                 self.peer.insert(version);
                 self.step(applied(id));
             }
             (60..75, Some(at)) => {
-                let id = self.flying.remove(at).0;
+                let id = self.in_flight.remove(at).0;
                 let failure = [
                     Failure::Retryable(why("503")),
                     Failure::Refused(why("no")),
@@ -398,7 +398,7 @@ impl Bench {
                 let rows = self.rows.values().cloned().collect();
                 self.link = Link::new(self.settings.clone(), Some(self.recorded.clone()), rows, 1);
                 (self.read_to, self.is_reading, self.survey) = (place(&self.recorded.cursor), false, None);
-                self.flying.clear();
+                self.in_flight.clear();
                 self.records.clear();
                 self.step(Event::PeerUp);
             }
@@ -453,7 +453,7 @@ proptest! {
     fn no_change_is_lost_under_random_events(events in prop::collection::vec((0u8..120, any::<usize>(), 0u64..2_000), 1..400)) {
         let link = up(settings());
         let mut bench = Bench {
-            link, settings: settings(), survey: None, now: 0, head: 40, read_to: 0, is_reading: true, flying: Vec::new(), records: Vec::new(),
+            link, settings: settings(), survey: None, now: 0, head: 40, read_to: 0, is_reading: true, in_flight: Vec::new(), records: Vec::new(),
             peer: Default::default(), recorded: Checkpoint::default(), rows: BTreeMap::new(),
         };
         for event in events {

@@ -283,7 +283,7 @@ pub(super) async fn write_first_frame(stream: &mut (impl AsyncWrite + Unpin), me
 
 /// Reads frames from a connection.
 pub struct FrameReader<R> {
-    line: R,
+    stream: R,
     buffer: BytesMut,
     silence_max: Duration,
     /// When the silence becomes too long. Only received bytes move it, not another call.
@@ -294,10 +294,10 @@ pub struct FrameReader<R> {
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that fails after `silence_max` without a byte, and adds the bytes it reads to `read`.
-    pub fn new(line: R, silence_max: Duration, read: Arc<AtomicU64>) -> Self {
+    pub fn new(stream: R, silence_max: Duration, read: Arc<AtomicU64>) -> Self {
         let heard_at = Instant::now();
         let silent_at = heard_at + silence_max;
-        FrameReader { line, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, heard_at, read }
+        FrameReader { stream, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, heard_at, read }
     }
 
     /// Moves the timeout to what `deadline` makes of the time of the last received byte. Returns whether that is still ahead.
@@ -317,7 +317,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             frame::make_room(&mut self.buffer, READ_BYTES);
             let earlier = planted::has(Planted::HalfReadForgotten).then(|| self.buffer.split());
-            let read = tokio::time::timeout_at(self.silent_at, self.line.read_buf(&mut self.buffer));
+            let read = tokio::time::timeout_at(self.silent_at, self.stream.read_buf(&mut self.buffer));
             let count = read.await.map_err(|_| Ended::Silent)??;
             if let Some(earlier) = earlier {
                 let received = std::mem::replace(&mut self.buffer, earlier);
@@ -335,7 +335,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads and discards incoming data until the remote side closes the connection.
     pub async fn discard(&mut self) {
         self.buffer.reserve(READ_BYTES);
-        while self.line.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0) {
+        while self.stream.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0) {
             self.buffer.clear();
         }
     }

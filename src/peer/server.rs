@@ -222,7 +222,7 @@ impl Listen for TcpListener {
 
 /// A TLS connection whose other end is authenticated.
 struct Authenticated<S> {
-    line: TlsStream<S>,
+    connection: TlsStream<S>,
     named: identity::CertificateSubject,
     known: KnownPeer,
 }
@@ -439,18 +439,18 @@ impl Server {
             (_, true) => visit::settings_for_peers(&configs.server),
             _ => configs.server.clone(),
         };
-        let line = started.into_stream(settings).await.map_err(failed)?;
+        let connection = started.into_stream(settings).await.map_err(failed)?;
         if joins {
-            return Ok(Caller::Visitor(line, None));
+            return Ok(Caller::Visitor(connection, None));
         }
-        let chain = line.get_ref().1.peer_certificates();
+        let chain = connection.get_ref().1.peer_certificates();
         let named = identity::subject_of(chain).map_err(|err| (Refusal::Name, err.to_string()))?;
         let known = (self.resolver)(&named.uri).ok_or_else(|| (Refusal::UnknownPeer, named.uri.clone()))?;
         let vouched = configs.verify_under(&known.authority, chain.unwrap_or_default(), self.clock.now_millis());
         vouched.map_err(|err| (Refusal::Certificate, format!("{}: {err}", named.uri)))?;
         Ok(match asks {
-            true => Caller::Visitor(line, Some(known)),
-            false => Caller::Peer(Authenticated { line, named, known }),
+            true => Caller::Visitor(connection, Some(known)),
+            false => Caller::Peer(Authenticated { connection, named, known }),
         })
     }
 

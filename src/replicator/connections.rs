@@ -25,7 +25,7 @@ pub(super) struct PeerHandle {
     pub doc: PeerDoc,
     state: Arc<ConnectionState>,
     /// The error that explains why the peer is not connected, if there is one.
-    pub trouble: watch::Receiver<Option<Failure<PeerCause>>>,
+    pub failure: watch::Receiver<Option<Failure<PeerCause>>>,
     /// When its last connection ended.
     ended: watch::Receiver<Option<Instant>>,
     stop: CancellationToken,
@@ -64,7 +64,7 @@ impl PeerHandle {
                 Some(_) => Some(now_millis),
                 None => self.ended.borrow().map(|at| now_millis.saturating_sub(at.elapsed().as_millis() as u64)),
             },
-            last_error: self.trouble.borrow().clone().map(String::from),
+            last_error: self.failure.borrow().clone().map(String::from),
             dialect: None,
             lacks: connection.iter().flat_map(|c| c.lacks()).map(String::from).collect(),
         }
@@ -101,7 +101,7 @@ impl Connections {
     /// Returns why each disconnected peer is down, by Peer name.
     pub fn causes(&self) -> BTreeMap<String, PeerCause> {
         let peers = self.peers.lock().clone().into_iter();
-        peers.filter_map(|(name, peer)| Some((name, peer.trouble.borrow().as_ref()?.cause))).collect()
+        peers.filter_map(|(name, peer)| Some((name, peer.failure.borrow().as_ref()?.cause))).collect()
     }
 
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.
@@ -150,13 +150,13 @@ impl Connections {
     }
 
     fn start(&self, set: &RuleSet, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {
-        let (trouble, error_watch) = watch::channel(None);
+        let (failure, error_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let stop = CancellationToken::new();
         let handle = PeerHandle {
             doc: peer.clone(),
             state: state.clone(),
-            trouble: error_watch,
+            failure: error_watch,
             ended: end_watch,
             stop: stop.clone(),
         };
@@ -164,7 +164,7 @@ impl Connections {
             Ok(files) => files,
             Err(e) => {
                 tracing::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
-                trouble.send_replace(Some(Failure::new(PeerCause::Unreachable, e)));
+                failure.send_replace(Some(Failure::new(PeerCause::Unreachable, e)));
                 return handle;
             }
         };
@@ -178,7 +178,8 @@ impl Connections {
         let (tasks, dial) = (self.tasks.clone(), Arc::new(AnyNode::new(dial)));
         let following = dial.clone().follow(target.clone(), state.subscribe(), self.journal.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(following));
-        let connection = Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble, ended };
+        let connection =
+            Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble: failure, ended };
         self.tasks.spawn(worker::inherit(line::maintain(connection, stop)));
         handle
     }

@@ -50,7 +50,7 @@ struct LinkHandle {
     watch: LinkWatch,
     bucket: Arc<BucketWatch>,
     /// Why the destination is unreachable, if it is.
-    trouble: watch::Receiver<Option<Failure<PeerCause>>>,
+    failure: watch::Receiver<Option<Failure<PeerCause>>>,
     /// The journal error that stops the link, if there is one.
     journal_failure: watch::Receiver<Option<Failure<JournalCause>>>,
     /// For a link to an S3 endpoint: passes changes of the rule to its gate.
@@ -67,7 +67,7 @@ struct LinkHandle {
 /// The gate of a link to an S3 endpoint, as other tasks see it.
 struct Gateway {
     far_end: Far,
-    trouble: watch::Receiver<Option<Failure<PeerCause>>>,
+    failure: watch::Receiver<Option<Failure<PeerCause>>>,
     gate: watch::Sender<LinkView>,
     conditions: watch::Receiver<Vec<ConditionReport>>,
 }
@@ -81,8 +81,8 @@ impl LinkHandle {
             _ => (None, None),
         };
         // Why nothing can be sent matters more than the last failure.
-        let trouble = if self.gate.is_some() { self.trouble.borrow().clone() } else { None };
-        let last_error = trouble.map(String::from).or(report.last_error);
+        let failure = if self.gate.is_some() { self.failure.borrow().clone() } else { None };
+        let last_error = failure.map(String::from).or(report.last_error);
         let report = LinkReport { proof, dialect, requests_sent, last_error, ..report };
         match &self.watch.importer {
             Some(importer) => import::report(importer, report, &self.watch.conditions.borrow()),
@@ -92,7 +92,7 @@ impl LinkHandle {
 
     /// Adds the causes of this link's errors. For a peer or the journal, the first link that has an error decides.
     fn add_causes(&self, name: &LinkName, causes: &mut Causes) {
-        if let Some(failure) = &*self.trouble.borrow() {
+        if let Some(failure) = &*self.failure.borrow() {
             causes.peers.entry(name.peer.clone()).or_insert(failure.cause);
         }
         if causes.journal.is_none() {
@@ -243,7 +243,7 @@ impl Links {
             .lock()
             .links
             .get(name)
-            .map(|link| (link.watch.far_end.borrow().clone(), link.trouble.borrow().clone().map(String::from)))
+            .map(|link| (link.watch.far_end.borrow().clone(), link.failure.borrow().clone().map(String::from)))
     }
 
     /// Whether any link of this rule is running or still shutting down in this process.
@@ -384,16 +384,16 @@ impl Links {
         // watcher reports it and the link's loop obeys.
         let (show_conditions, watched) = watch::channel(Vec::new());
         let importer = self.sources.importer(&view, self.kms_keys.subscribe());
-        let (far_end, trouble, gate, conditions) = match &view.peer {
+        let (far_end, failure, gate, conditions) = match &view.peer {
             FarDoc::Site(peer) => {
                 let Some(connection) = connections.get(&peer.name) else { return };
                 let far_end = self.drills.connection_with_cuts(&name, connection.watch(), &self.tasks.tracker);
-                (far_end, connection.trouble.clone(), None, watched.clone())
+                (far_end, connection.failure.clone(), None, watched.clone())
             }
             FarDoc::S3(_) => {
-                let Gateway { far_end, trouble, gate, conditions } =
+                let Gateway { far_end, failure, gate, conditions } =
                     self.open_gate(&view, importer.clone(), side_tasks.clone());
-                (far_end, trouble, Some(gate), conditions)
+                (far_end, failure, Some(gate), conditions)
             }
         };
         let limits = self.limits.of(&view.rule.uid, view.peer.name());
@@ -441,7 +441,7 @@ impl Links {
         let task = tokio::spawn(run_after(former, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();
         let handle =
-            LinkHandle { commands, watch, bucket, trouble, journal_failure, gate, task, compared, proof, _side_tasks };
+            LinkHandle { commands, watch, bucket, failure, journal_failure, gate, task, compared, proof, _side_tasks };
         state.links.insert(name, handle);
     }
 
@@ -449,18 +449,18 @@ impl Links {
     fn open_gate(&self, view: &LinkView, importer: Option<Arc<Importer>>, stop: CancellationToken) -> Gateway {
         let (far, far_end) = watch::channel(None);
         let not_reached = Failure::new(PeerCause::Unreachable, "the S3 target has not been reached yet");
-        let (report_error, trouble) = watch::channel(Some(not_reached));
+        let (report_error, failure) = watch::channel(Some(not_reached));
         let (gate, view) = watch::channel(view.clone());
         let (unfit, conditions) = watch::channel(Vec::new());
         if let Some(importer) = importer {
-            self.tasks.spawn_until(stop, import::Gate { importer, view, far, trouble: report_error, unfit }.run());
-            return Gateway { far_end, trouble, gate, conditions };
+            self.tasks.spawn_until(stop, import::Gate { importer, view, far, failure: report_error, unfit }.run());
+            return Gateway { far_end, failure, gate, conditions };
         }
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
         self.tasks.spawn_until(stop, gate_task.check_forever(self.kms_keys.subscribe()));
-        Gateway { far_end, trouble, gate, conditions }
+        Gateway { far_end, failure, gate, conditions }
     }
 }
 
@@ -487,7 +487,7 @@ fn s3_target_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) ->
         site: "-".into(),
         endpoint: doc.endpoint.clone(),
         is_up: its_links.iter().all(|link| link.watch.far_end.borrow().is_some()),
-        last_error: its_links.iter().find_map(|link| link.trouble.borrow().clone()).map(String::from),
+        last_error: its_links.iter().find_map(|link| link.failure.borrow().clone()).map(String::from),
         dialect: its_links.iter().find_map(|link| link.report().dialect),
         ..PeerReport::default()
     }

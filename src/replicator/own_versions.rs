@@ -50,7 +50,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 struct Fetcher<'a> {
     refill: &'a Refill,
     store: Arc<dyn Store>,
-    line: Arc<Connection>,
+    connection: Arc<Connection>,
     own: Origin,
     /// The peer, with what it may bring back.
     peer: PeerDoc,
@@ -183,8 +183,8 @@ impl OwnVersions {
             );
         }
         let destination = link.far_end.borrow().clone();
-        let Some(FarEnd::Site(line)) = destination else { bail!("{name} is down") };
-        ensure!(line.returns_versions(), "{name} does not support resync after data loss; upgrade it");
+        let Some(FarEnd::Site(connection)) = destination else { bail!("{name} is down") };
+        ensure!(connection.returns_versions(), "{name} does not support resync after data loss; upgrade it");
         let own = Origin::new(&self.site_id);
         let comparison = self.comparer.comparison(view, link, false);
         let projection = Arc::new(Projection::of_own(&comparison.settings));
@@ -192,7 +192,7 @@ impl OwnVersions {
         let fetcher = Fetcher {
             refill: &self.refill,
             store: self.store.clone(),
-            line,
+            connection,
             peer: returning(peer, &self.site_id),
             own,
             bucket,
@@ -249,7 +249,7 @@ impl Fetcher<'_> {
         let (bucket, unknown) = (self.peer_bucket.clone(), Fields::default());
         let read =
             ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: READ_BYTES_MAX, returns: true, unknown };
-        let found = while_answering(&self.line, PEER_TIMEOUT, self.line.read(read.clone()))
+        let found = while_answering(&self.connection, PEER_TIMEOUT, self.connection.read(read.clone()))
             .await
             .ok_or_else(|| FetchError::Interrupted("the peer did not respond in time".into()))?;
         let (version, bytes) = match found.map_err(|e| FetchError::Interrupted(e.to_string()))? {
@@ -275,7 +275,7 @@ impl Fetcher<'_> {
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
         let is_object = version.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object);
         let body = (version.is_live() && is_object && size > 0).then(|| {
-            let rest = body(&self.line, &read, (bytes.len() as u64).min(size)..size);
+            let rest = body(&self.connection, &read, (bytes.len() as u64).min(size)..size);
             stream::iter([Ok(bytes)]).chain(rest).boxed()
         });
         match self.store.apply_version(&self.bucket, version, body, None).await {

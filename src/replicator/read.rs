@@ -27,7 +27,7 @@ pub(super) struct ReadSources {
 impl ReadSources {
     /// The peers that can be asked for a version that is not here yet: those that are connected and whose rules allow
     /// it.
-    fn lenders(&self, bucket: &str, key: &str) -> Vec<ReadProxy> {
+    fn proxies(&self, bucket: &str, key: &str) -> Vec<ReadProxy> {
         let applied = self.links.applied();
         let applied = self.drills.grants.index_of(&applied).subset(&applied, bucket);
         let covers = |r: &Rule| key.starts_with(&r.filter.prefix);
@@ -38,7 +38,7 @@ impl ReadSources {
         let read_proxy = |(_, d): (&Rule, &Destination)| {
             let peer = self.connections.get(&d.peer)?;
             let (site, bucket) = (peer.doc.site_id.clone(), d.bucket.clone());
-            peer.connection().map(|line| ReadProxy { site, bucket, line })
+            peer.connection().map(|connection| ReadProxy { site, bucket, connection })
         };
         links.filter_map(read_proxy).collect()
     }

@@ -100,7 +100,7 @@ pub struct RunningLink<'a> {
     measures: Measures,
     idle: Idle,
     reports: ProgressReports,
-    troubles: LastErrors,
+    errors: LastErrors,
     /// The push that has just succeeded.
     brought: Brought,
     ending: Ending,
@@ -114,7 +114,7 @@ struct Place {
     /// Whether the feed is being read.
     is_intake_open: bool,
     /// The pass over existing versions, with the position where it continues.
-    survey: Option<BackfillScan>,
+    backfill: Option<BackfillScan>,
     /// Pause before the next read of the feed, after a failed one.
     pause: Duration,
     /// The bucket was missing when it was last checked.
@@ -131,7 +131,7 @@ struct LastErrors {
     /// Publishes the cause of `journal` for the site's status.
     journal_failure: owner::JournalFailure,
     /// The pass over existing versions is stuck.
-    survey: Option<String>,
+    backfill: Option<String>,
 }
 
 /// How far the link has got with ending.

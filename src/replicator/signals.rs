@@ -31,26 +31,26 @@ impl Updates {
 /// The unread news of one task.
 #[derive(Default)]
 pub(crate) struct Signal {
-    news: Mutex<Updates>,
+    updates: Mutex<Updates>,
     raised: Notify,
 }
 
 impl Signal {
-    pub fn raise(&self, news: Updates) {
-        let mut unread = self.news.lock();
-        if unread.and(news) != *unread {
-            *unread = unread.and(news);
+    pub fn raise(&self, updates: Updates) {
+        let mut unread = self.updates.lock();
+        if unread.and(updates) != *unread {
+            *unread = unread.and(updates);
             self.raised.notify_waiters();
         }
     }
 
     pub fn unread(&self) -> Updates {
-        *self.news.lock()
+        *self.updates.lock()
     }
 
     /// Marks the news as read. Call it before looking at the bucket, so that a later change raises the signal again.
     pub fn take(&self) -> Updates {
-        std::mem::take(&mut *self.news.lock())
+        std::mem::take(&mut *self.updates.lock())
     }
 
     /// Waits for unread news that is wanted. Cancel-safe.

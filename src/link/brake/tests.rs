@@ -222,9 +222,9 @@ fn a_reader_a_window_behind_finds_what_went_then() {
 fn other_terms_count_anew() {
     let mut link = link();
     let out = link.step(NOW, deletes(100..=111));
-    let mut flying = pushes(&counted(&mut link, out, 1_000));
-    while let Some(id) = flying.pop() {
-        flying.extend(pushes(&link.step(NOW, applied(id))));
+    let mut in_flight = pushes(&counted(&mut link, out, 1_000));
+    while let Some(id) = in_flight.pop() {
+        in_flight.extend(pushes(&link.step(NOW, applied(id))));
     }
     let stricter = Terms { percent: 1, ..TERMS };
     link.step(NOW, Event::RuleAltered(Settings { brake: Some(stricter), window_versions: 1000, ..settings() }));

@@ -94,7 +94,7 @@ impl Link {
     fn has_backfill_capacity(&self, weight: u64) -> bool {
         let Settings { window_versions, window_bytes, .. } = self.settings;
         let fits = self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes - window_bytes / 16;
-        self.existing.flying == 0 || (fits && self.existing.flying < window_versions / 2)
+        self.existing.in_flight == 0 || (fits && self.existing.in_flight < window_versions / 2)
     }
 
     fn has_room(&self, weight: u64) -> bool {
@@ -111,7 +111,7 @@ impl Link {
         self.next_push += 1;
         self.in_flight_bytes += scope::room(flight.weight);
         self.in_flight_rows += usize::from(flight.is_row());
-        self.existing.flying += usize::from(flight.is_existing());
+        self.existing.in_flight += usize::from(flight.is_existing());
         self.pacer.spend(now, flight.weight, self.settings.bandwidth);
         self.flights.insert(id, flight);
         id
@@ -224,7 +224,7 @@ impl Link {
         let flight = self.flights.remove(&id)?;
         self.in_flight_bytes -= scope::room(flight.weight);
         self.in_flight_rows -= usize::from(flight.is_row());
-        self.existing.flying -= usize::from(flight.is_existing());
+        self.existing.in_flight -= usize::from(flight.is_existing());
         Some(flight)
     }
 }

@@ -14,19 +14,19 @@ fn statuses<const N: usize>(link: &Link, now: Millis, places: [u64; N]) -> [Repl
 
 /// Answers every push that follows from the event with success.
 fn deliver(link: &mut Link, event: Event) {
-    let mut flying = pushes(&link.step(0, event));
-    while let Some(id) = flying.pop() {
-        flying.extend(pushes(&link.step(0, applied(id))));
+    let mut in_flight = pushes(&link.step(0, event));
+    while let Some(id) = in_flight.pop() {
+        in_flight.extend(pushes(&link.step(0, applied(id))));
     }
 }
 
 #[test]
 fn a_parked_version_has_failed_and_later_ones_are_completed() {
     let mut link = up(settings());
-    let flying = pushes(&link.step(0, changed(1..=2)));
+    let in_flight = pushes(&link.step(0, changed(1..=2)));
     assert_eq!(statuses(&link, 0, [1, 2]), [Pending, Pending]);
-    link.step(0, applied(flying[1]));
-    link.step(0, refused(flying[0]));
+    link.step(0, applied(in_flight[1]));
+    link.step(0, refused(in_flight[0]));
     assert_eq!(statuses(&link, 0, [1, 2, 3]), [Pending, Completed, Pending]);
     for attempt in 1..5 {
         let again = pushes(&link.step(attempt * 400_000, Event::Tick));
@@ -38,8 +38,8 @@ fn a_parked_version_has_failed_and_later_ones_are_completed() {
 #[test]
 fn a_slow_version_does_not_hide_that_later_ones_have_arrived() {
     let mut link = up(Settings { window_versions: 2, ..settings() });
-    let flying = pushes(&link.step(0, changed(1..=4)));
-    link.step(0, applied(flying[1]));
+    let in_flight = pushes(&link.step(0, changed(1..=4)));
+    link.step(0, applied(in_flight[1]));
     assert_eq!(statuses(&link, 2_000, [1, 2, 3, 4, 5]), [Pending, Completed, Pending, Pending, Pending]);
 }
 

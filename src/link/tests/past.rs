@@ -56,12 +56,12 @@ fn a_pass_survives_a_crash_and_ends_by_itself() {
     let (mut link, _) = narrow();
     let mut todo = link.step(1, Event::RuleAltered(settings()));
     let mut recorded = Checkpoint::default();
-    let mut flying = Vec::new();
+    let mut in_flight = Vec::new();
     for event in [existing(1..=5, false), existing(6..=20, true), Event::Tick] {
         todo.extend(link.step(2, event));
         while let Some(action) = todo.pop() {
             match action {
-                Action::Push { id, .. } => flying.push(id),
+                Action::Push { id, .. } => in_flight.push(id),
                 Action::Record { seq, record } => {
                     recorded = record.checkpoint;
                     todo.extend(link.step(2, Event::Recorded { seq }));
@@ -69,7 +69,7 @@ fn a_pass_survives_a_crash_and_ends_by_itself() {
                 _ => {}
             }
             if todo.is_empty()
-                && let Some(id) = flying.pop()
+                && let Some(id) = in_flight.pop()
             {
                 todo.extend(link.step(2, applied(id)));
             }
@@ -126,12 +126,12 @@ fn settle(link: &mut Link, mut todo: Vec<Action>) -> Option<Checkpoint> {
 #[test]
 fn a_place_the_feed_has_lost_is_made_up_for_by_comparing_every_key() {
     let mut link = up(settings());
-    let flying = pushes(&link.step(1, changed(1..=2)));
+    let in_flight = pushes(&link.step(1, changed(1..=2)));
     let out = link.step(2, Event::Expired { head: cursor(50) });
     assert!(out.contains(&Action::Rewind(Some(cursor(50)))), "{out:?}");
     let all = BackfillScan { cursor: None, until: cursor(50), compares: true };
     assert_eq!(comparison(&out), Some(all));
-    assert!(pushes(&link.step(3, applied(flying[0]))).is_empty(), "an answer from before is not counted");
+    assert!(pushes(&link.step(3, applied(in_flight[0]))).is_empty(), "an answer from before is not counted");
     let recorded = settle(&mut link, out).expect("durable at once");
     assert_eq!((recorded.cursor, recorded.floor, recorded.committed_through), (Some(cursor(50)), None, 0));
 

@@ -38,8 +38,8 @@ fn the_oldest_that_waits_is_shown_until_it_is_there() {
     let mut link = up(settings());
     let mut twins = vec![change(1, "here"), change(2, "here"), change(3, "here")];
     twins[1].pending_since = 1;
-    let flying = pushes(&link.step(1, Event::Changed { changes: twins, cursor: cursor(3) }));
-    let oldest: Vec<_> = flying
+    let in_flight = pushes(&link.step(1, Event::Changed { changes: twins, cursor: cursor(3) }));
+    let oldest: Vec<_> = in_flight
         .into_iter()
         .map(|id| {
             link.step(2, applied(id));

@@ -38,7 +38,7 @@ pub struct BucketWatcher {
 
 /// The documents last sent over a connection, and why the peer did not take all of them.
 struct SentConfigurations {
-    line: Arc<Connection>,
+    connection: Arc<Connection>,
     documents: Vec<BucketDocument>,
     refused: Option<String>,
     at: Instant,
@@ -109,12 +109,12 @@ impl BucketWatcher {
         Checked { brought, destination, settled }: &mut Checked,
         schedule: &Schedule,
     ) -> anyhow::Result<Option<Vec<ConditionReport>>> {
-        let (route, line) = (link.watch.route.borrow().clone(), link.watch.far_end.borrow().clone());
-        let (Some(route), Some(far_end)) = (route, line) else {
+        let (route, connection) = (link.watch.route.borrow().clone(), link.watch.far_end.borrow().clone());
+        let (Some(route), Some(far_end)) = (route, connection) else {
             worker::postpone("until this process owns the link and the peer is connected");
             return Ok(None);
         };
-        let FarEnd::Site(line) = far_end else {
+        let FarEnd::Site(connection) = far_end else {
             // The bucket is looked at by the link's gate (`replicator/send/foreign/gate.rs`).
             self.refill.follow(&route, 0).await?;
             return Ok(None);
@@ -123,7 +123,7 @@ impl BucketWatcher {
         let documents = if link.documents { to_send(link, &own) } else { Vec::new() };
         let is_already_sent = brought.as_ref().is_some_and(|last| {
             let is_recent = last.refused.is_none() || last.at.elapsed() < REFUSED_AGAIN;
-            is_recent && Arc::ptr_eq(&last.line, &line) && last.documents == documents
+            is_recent && Arc::ptr_eq(&last.connection, &connection) && last.documents == documents
         });
         let stores = self.news(link, &route).await;
         let reported = stores.compared_after;
@@ -140,7 +140,7 @@ impl BucketWatcher {
             worker::postpone("until this process owns the link");
             return Ok(None);
         }
-        let answer = timeout(PEER_TIMEOUT, line.ask_bucket(ask))
+        let answer = timeout(PEER_TIMEOUT, connection.ask_bucket(ask))
             .await
             .map_err(|_| anyhow!("the peer did not respond in time"))?;
         let there = match answer? {
@@ -166,7 +166,7 @@ impl BucketWatcher {
         };
         if let (Some(there), false) = (&there, is_already_sent) {
             *brought = Some(SentConfigurations {
-                line: line.clone(),
+                connection: connection.clone(),
                 documents,
                 refused: there.refused.clone(),
                 at: Instant::now(),
@@ -186,7 +186,7 @@ impl BucketWatcher {
                     here: route.losses.last_here(),
                     there: there.stores.own.as_ref().map_or(0, |own| own.loss),
                 };
-                *settled = Some(line)
+                *settled = Some(connection)
                     .filter(|_| are_compatible && compared.includes(losses) && reported == Some(compared.there));
             }
         }

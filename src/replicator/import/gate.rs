@@ -29,7 +29,7 @@ pub(crate) struct Gate {
     pub importer: Arc<Importer>,
     pub view: watch::Receiver<LinkView>,
     pub far: watch::Sender<Option<FarEnd>>,
-    pub trouble: watch::Sender<Option<Failure<PeerCause>>>,
+    pub failure: watch::Sender<Option<Failure<PeerCause>>>,
     pub unfit: watch::Sender<Vec<ConditionReport>>,
 }
 
@@ -82,10 +82,10 @@ impl Gate {
 
     fn publish(&self, view: &LinkView, problem: Option<Problem>) {
         let failure = problem.as_ref().map(|problem| Failure::new(problem.cause, &problem.message));
-        if let Some(problem) = problem.as_ref().filter(|_| *self.trouble.borrow() != failure) {
+        if let Some(problem) = problem.as_ref().filter(|_| *self.failure.borrow() != failure) {
             tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = problem.message, "Cannot import from the external bucket; will retry.");
         }
-        self.trouble.send_replace(failure);
+        self.failure.send_replace(failure);
         self.unfit.send_replace(problem.iter().filter_map(|problem| condition(&problem.message, true)).collect());
         // The link restarts its transfers whenever this channel is written.
         let was_open = self.far.borrow().is_some();

@@ -29,7 +29,7 @@ pub(crate) struct ReadProxy {
     pub site: String,
     /// The name of the bucket at the peer.
     pub bucket: String,
-    pub line: Arc<Connection>,
+    pub connection: Arc<Connection>,
 }
 
 /// Proxies reads to peers for the store in this process, once [`Neighbours::serve`] has been called.
@@ -68,13 +68,13 @@ impl Neighbour for Neighbours {
         let _ = timeout(PEER_TIMEOUT, self.attached()).await;
         let Some(sources) = self.sources() else { return Ok(None) };
         let mut unasked = if sources.is_incomplete() { sources.holders(bucket, key) } else { BTreeSet::new() };
-        for ReadProxy { site, bucket, line } in sources.lenders(bucket, key) {
+        for ReadProxy { site, bucket, connection } in sources.proxies(bucket, key) {
             let (key, unknown) = (key.to_owned(), Fields::default());
             let read = ReadRequest { bucket, key, version_id: version, offset: 0, bytes: 0, returns: false, unknown };
-            match timeout(PEER_TIMEOUT, line.read(read.clone())).await {
+            match timeout(PEER_TIMEOUT, connection.read(read.clone())).await {
                 Ok(Ok(ReadAnswer::Version { version, .. })) => {
                     let read = ReadRequest { version_id: Some(version.id), ..read };
-                    let read = Arc::new(move |range| body(&line, &read, range));
+                    let read = Arc::new(move |range| body(&connection, &read, range));
                     return Ok(Some(RemoteVersion { place: site, version: *version, read }));
                 }
                 Ok(Ok(ReadAnswer::Nothing)) => _ = unasked.remove(&site),

@@ -119,15 +119,15 @@ impl RunningLink<'_> {
     fn checkpoint_recorded(&mut self, seq: u64, result: Result<(), journal::Error>) -> Result<Event, Ended> {
         match result {
             Ok(()) => {
-                self.troubles.journal = None;
-                self.troubles.journal_failure.send_if_modified(|failure| failure.take().is_some());
+                self.errors.journal = None;
+                self.errors.journal_failure.send_if_modified(|failure| failure.take().is_some());
                 Ok(Event::Recorded { seq })
             }
             Err(journal::Error::Fenced { current, .. }) => Err(Ended::Fenced { highest: current }),
             Err(e) => {
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Cannot write a checkpoint to the journal; reading of the change feed is paused.");
-                self.troubles.journal = Some(e.to_string());
-                self.troubles.journal_failure.send_replace(e.failure());
+                self.errors.journal = Some(e.to_string());
+                self.errors.journal_failure.send_replace(e.failure());
                 Ok(Event::RecordFailed { seq })
             }
         }
@@ -136,7 +136,7 @@ impl RunningLink<'_> {
     fn feed_read(&mut self, read: FeedRead) -> Event {
         match read {
             Ok(batch) => {
-                self.troubles.feed = None;
+                self.errors.feed = None;
                 self.place.cursor = Some(batch.cursor.clone());
                 Event::Changed { changes: changes(batch.events), cursor: batch.cursor }
             }
@@ -161,7 +161,7 @@ impl RunningLink<'_> {
             }
             FeedError::Error(e) => {
                 tracing::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
-                self.troubles.feed = Some((e.to_string(), Instant::now()));
+                self.errors.feed = Some((e.to_string(), Instant::now()));
                 Event::Tick
             }
         }
@@ -170,9 +170,9 @@ impl RunningLink<'_> {
     fn surveyed(&mut self, surveyed: Result<Surveyed, BackfillError>) -> Event {
         match surveyed {
             Ok(Surveyed { changes, cursor, is_last }) => {
-                let Some(backfill) = &mut self.place.survey else { return Event::Tick };
+                let Some(backfill) = &mut self.place.backfill else { return Event::Tick };
                 backfill.cursor = Some(cursor.clone());
-                self.troubles.survey = None;
+                self.errors.backfill = None;
                 Event::Existing { changes, cursor, is_last }
             }
             Err(BackfillError::Feed(last_error)) => {
@@ -182,7 +182,7 @@ impl RunningLink<'_> {
             Err(BackfillError::Compare(e)) => {
                 let e = existing::Error::Compare(e);
                 tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
-                self.troubles.survey = Some(e.to_string());
+                self.errors.backfill = Some(e.to_string());
                 self.restart_backfill(COMPARE_PAUSE);
                 Event::Tick
             }
@@ -190,7 +190,7 @@ impl RunningLink<'_> {
     }
 
     fn restart_backfill(&mut self, after: Duration) {
-        self.under_way.surveying = self.place.survey.clone().map(|backfill| self.survey(backfill, after));
+        self.under_way.backfill_read = self.place.backfill.clone().map(|backfill| self.read_backfill(backfill, after));
     }
 
     fn covered(&mut self, scope: Option<Scope>) -> Event {

@@ -75,14 +75,14 @@ impl RunningLink<'_> {
                 }
             }));
         }
-        if let (Some(backfill), None) = (&self.place.survey, &self.under_way.surveying) {
-            self.under_way.surveying = Some(self.survey(backfill.clone(), Duration::ZERO));
+        if let (Some(backfill), None) = (&self.place.backfill, &self.under_way.backfill_read) {
+            self.under_way.backfill_read = Some(self.read_backfill(backfill.clone(), Duration::ZERO));
         }
     }
 
     /// Starts the next read of the link's backfill, which sends versions that existed before the rule covered them. The read
     /// begins after a delay.
-    pub(super) fn survey(
+    pub(super) fn read_backfill(
         &self,
         backfill: BackfillScan,
         after: Duration,

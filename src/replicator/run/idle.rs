@@ -105,7 +105,7 @@ impl RunningLink<'_> {
             true => is_at_end || !self.place.is_intake_open,
             false => is_at_end && !has_work,
         };
-        let backlog = quiet.filter(|_| pays && self.troubles.feed.is_none());
+        let backlog = quiet.filter(|_| pays && self.errors.feed.is_none());
         let is_extended = watch.measured(at, backlog.is_some());
         let pause = watch.activity.spread(REVISIT_PER_LINK).max(REVISIT_MIN).mul_f64(*jitter);
         let revisit_at = kept.as_ref().map_or_else(|| Instant::now() + pause, |kept| kept.revisit_at);

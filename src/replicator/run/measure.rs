@@ -196,7 +196,7 @@ impl RunningLink<'_> {
         let Measurement { began, at, basis, behind, behind_pass } = measurement;
         let measured_from = self.place.cursor.clone();
         // If the feed were still failing, a read would have failed again by now.
-        self.troubles.feed.take_if(|(_, at)| behind.is_some() && at.elapsed() > FEED_WORKS_AFTER);
+        self.errors.feed.take_if(|(_, at)| behind.is_some() && at.elapsed() > FEED_WORKS_AFTER);
         if behind.is_some_and(|b| b.versions == 0) {
             self.step(Event::CaughtUp);
         }
@@ -276,9 +276,9 @@ impl RunningLink<'_> {
         report.conditions.extend(recreated_bucket);
         let side = if self.route.is_import { "source bucket" } else { "local store" };
         let feed =
-            self.troubles.feed.as_ref().map(|(why, _)| format!("cannot read the change feed of the {side}: {why}"));
+            self.errors.feed.as_ref().map(|(why, _)| format!("cannot read the change feed of the {side}: {why}"));
         report.feed_stalls = behind.is_none() || feed.is_some();
-        let last_error = self.troubles.journal.clone().or(self.troubles.survey.clone()).or(feed);
+        let last_error = self.errors.journal.clone().or(self.errors.backfill.clone()).or(feed);
         report.last_error = last_error.or(report.last_error);
         if let Some(pending) = report.backlog_versions {
             let Measures { done, lateness, .. } = &mut self.measures;
@@ -309,9 +309,9 @@ impl RunningLink<'_> {
         };
         (self.measures.until_counted, self.measures.counted) = (COUNT_EXISTING_EVERY, None);
         let all = counted?;
-        if all.versions == 0 && self.place.survey.is_some() {
+        if all.versions == 0 && self.place.backfill.is_some() {
             // Nothing is left for the pass to read, although no batch of the feed will say so.
-            self.under_way.surveying = None;
+            self.under_way.backfill_read = None;
             self.step(Event::Existing { changes: Vec::new(), cursor: pass.until, is_last: true });
         }
         let live = behind?;

@@ -70,7 +70,7 @@ pub(super) struct UnderWay {
     pub recording: Option<Recording>,
     /// The request in progress that reports the link's progress to the store without committing a cursor.
     pub reporting: Option<BoxFuture<'static, ()>>,
-    pub surveying: Option<BoxFuture<'static, Result<Surveyed, BackfillError>>>,
+    pub backfill_read: Option<BoxFuture<'static, Result<Surveyed, BackfillError>>>,
     /// The request in progress that counts the bucket's versions for the mass-delete brake.
     pub counting: Option<BoxFuture<'static, u64>>,
     /// When the link's timer fires next, in Unix milliseconds.
@@ -82,7 +82,7 @@ impl RunningLink<'_> {
     /// that all reported values are consistent.
     pub(super) async fn next(&mut self) -> LinkInput {
         let (route, is_idle) = (self.route.clone(), self.idle.kept.is_some());
-        let UnderWay { reading, flights, recording, reporting, surveying, counting, wake_at } = &mut self.under_way;
+        let UnderWay { reading, flights, recording, reporting, backfill_read, counting, wake_at } = &mut self.under_way;
         tokio::select! {
             () = route.claim.lost(), if !is_idle => return LinkInput::LeaseLost,
             () = route.claim.revoked(), if is_idle => return LinkInput::LeaseLost,
@@ -93,7 +93,7 @@ impl RunningLink<'_> {
             (seq, result) = wait(recording) => return LinkInput::Recorded { seq, result },
             () = wait(reporting) => return LinkInput::Reported,
             read = wait(reading) => return LinkInput::Read(read),
-            surveyed = wait(surveying) => return LinkInput::Surveyed(surveyed),
+            surveyed = wait(backfill_read) => return LinkInput::Surveyed(surveyed),
             versions = wait(counting) => return LinkInput::Counted { versions },
             changed = self.far_end.changed() => return match changed {
                 Ok(()) => LinkInput::FarEnd { is_up: self.far_end.borrow_and_update().is_some() },
@@ -124,9 +124,15 @@ impl UnderWay {
     /// Waits for `work` while the operations continue, and keeps their results for later. The backlog of an external store
     /// is in the journal, so an operation that was paused while it used the journal would block the measurement forever.
     async fn keep_running_during<T>(&mut self, mut work: impl Future<Output = T> + Unpin) -> T {
-        let UnderWay { reading, flights, recording, reporting, surveying, counting, .. } = self;
+        let UnderWay { reading, flights, recording, reporting, backfill_read, counting, .. } = self;
         let mut others = std::pin::pin!(async {
-            tokio::join!(finish(reading), finish(recording), finish(reporting), finish(surveying), finish(counting));
+            tokio::join!(
+                finish(reading),
+                finish(recording),
+                finish(reporting),
+                finish(backfill_read),
+                finish(counting)
+            );
             std::future::pending::<()>().await
         });
         let mut landed = Vec::new();

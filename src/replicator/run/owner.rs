@@ -130,7 +130,7 @@ impl Owner {
         let started = match Box::pin(start(self, labels, wanted, *epoch_min)).await {
             Ok(Start::Run(mut run)) => {
                 run.idle.begin_turn(turn);
-                run.troubles.journal_failure.send_replace(None);
+                run.errors.journal_failure.send_replace(None);
                 shared.metrics.own(labels, run.route.claim.epoch);
                 route.send_replace(Some(run.route.clone()));
                 let ended = run.run_in_place().await;
@@ -346,7 +346,7 @@ async fn start<'a>(
         measures: Measures::new(),
         idle: Idle::new(bucket_watch.clone(), seed.finish()),
         reports: ProgressReports::new(path.refill.clone()),
-        troubles: LastErrors { journal_failure: journal_failure.clone(), ..LastErrors::default() },
+        errors: LastErrors { journal_failure: journal_failure.clone(), ..LastErrors::default() },
         brought: Brought::default(),
         ending: Ending::default(),
     })))

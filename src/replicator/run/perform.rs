@@ -68,8 +68,8 @@ impl RunningLink<'_> {
                 self.place.cursor = cursor;
             }
             Action::Existing(backfill) => {
-                (self.under_way.surveying, self.troubles.survey) = (None, None);
-                self.place.survey = backfill;
+                (self.under_way.backfill_read, self.errors.backfill) = (None, None);
+                self.place.backfill = backfill;
             }
             Action::Count => self.under_way.counting = Some(self.start_counting()),
             Action::Stop => self.ending.has_stopped = true,

@@ -27,7 +27,7 @@ const DISTANT_AT_ONCE: usize = 12;
 /// A chunked transfer of one large version.
 pub(crate) struct ChunkedPush<'a> {
     route: &'a Route,
-    line: &'a Connection,
+    connection: &'a Connection,
     pieces: &'a dyn Pieces,
     layout: PieceLayout,
     priority: Priority,
@@ -39,17 +39,17 @@ impl Route {
     /// Returns a chunked transfer for this version, or `None` if the version is to be sent in a single transfer.
     pub(crate) fn in_chunks<'a>(
         &'a self,
-        line: &'a Connection,
+        connection: &'a Connection,
         version: &Version,
         priority: Priority,
     ) -> Option<ChunkedPush<'a>> {
         let size = version.birth.as_ref()?.sent_bytes();
-        let pieces = self.store.pieces().filter(|_| line.takes_pieces())?;
+        let pieces = self.store.pieces().filter(|_| connection.takes_pieces())?;
         if size <= WHOLE_BYTES_MAX || version.id.is_null() {
             return None;
         }
         let layout = PieceLayout::about(size, PIECE_BYTES)?;
-        Some(ChunkedPush { route: self, line, pieces, layout, priority, next_chunk: Default::default() })
+        Some(ChunkedPush { route: self, connection, pieces, layout, priority, next_chunk: Default::default() })
     }
 }
 
@@ -64,12 +64,12 @@ impl ChunkedPush<'_> {
             ..self.route.outgoing(version.clone(), relayed)
         };
         self.route.limits.pass(super::HEAD_BYTES).await;
-        let present: BTreeSet<u32> = match self.line.push(assemble()).await {
+        let present: BTreeSet<u32> = match self.connection.push(assemble()).await {
             Ok(Ack::NeedsPieces { held }) => held.into_iter().collect(),
             other => return other.map_or_else(push_error, push_result),
         };
         let missing = (0..self.layout.count()).filter(|number| !present.contains(number));
-        let at_once = if self.line.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
+        let at_once = if self.connection.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
         let mut sent =
             stream::iter(missing).map(|number| self.push_chunk(version, number, relayed)).buffer_unordered(at_once);
         while let Some(chunk) = sent.next().await {
@@ -78,14 +78,14 @@ impl ChunkedPush<'_> {
                 other => return other.map_or_else(|failed| failed, push_result),
             }
         }
-        self.line.push(assemble()).await.map_or_else(push_error, push_result)
+        self.connection.push(assemble()).await.map_or_else(push_error, push_result)
     }
 
     async fn push_chunk(&self, version: &Version, number: u32, relayed: bool) -> Result<Ack, Pushed> {
         let next = self.next_chunk.lock().await;
         let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.priority).await;
         drop(next);
-        let of_peer = self.line.owned_chunk_turn().await.map_err(push_error)?;
+        let of_peer = self.connection.owned_chunk_turn().await.map_err(push_error)?;
         let (body, crc64nvme) = self.read(version, number).await.map_err(|e| push_error(Error::Body(e)))?;
         let mut slim = version.clone();
         // The sizes of its parts are sent with the whole version; the layout of the pieces follows from what is sent.
@@ -96,13 +96,13 @@ impl ChunkedPush<'_> {
         let portion = Portion::Piece { piece_bytes: self.layout.piece_bytes(), number, crc64nvme };
         let body = Some(self.route.limits.pace(holding(body, (of_link, of_peer))));
         let outgoing = Outgoing { body, portion, ..self.route.outgoing(slim, relayed) };
-        self.line.push_with(outgoing, self.priority).await.map_err(push_error)
+        self.connection.push_with(outgoing, self.priority).await.map_err(push_error)
     }
 
     /// Reads a piece and its checksum, which must be sent first. The bytes read for the checksum are kept and sent.
     /// Only a piece larger than [`PIECE_BYTES`], of a version above 78 GiB, is read a second time instead.
     async fn read(&self, version: &Version, number: u32) -> Result<(Body, u64), io::Error> {
-        let _reading = self.line.reading();
+        let _reading = self.connection.reading();
         let range = self.layout.range(number).expect("the chunk number is within the layout");
         let (size, mut read) = (range.end - range.start, 0);
         let (mut chunks, mut crc) = (Vec::new(), Digest::new(CrcAlgorithm::Crc64Nvme));
