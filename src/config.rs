@@ -21,6 +21,7 @@ pub use store::Settings as Store;
 pub(crate) use store::rates::rate_limits_in;
 
 use crate::document::{self, Node, schema};
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -96,13 +97,13 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
 }
 
 /// Reads a value from a validated file. The released settings have only public fields, so a new one would break their users.
-fn value_of(path: &Path, pointer: &str) -> Result<serde_json::Value, String> {
-    let text = read(path).map_err(|problems| listed(&problems))?;
-    let nodes = document::parse(&text).map_err(|error| format!("{}: {}", path.display(), error.message))?;
+fn value_of(path: &Path, pointer: &str) -> anyhow::Result<serde_json::Value> {
+    let text = read(path).map_err(|problems| anyhow!(listed(&problems)))?;
+    let nodes = document::parse(&text).map_err(|error| anyhow!("{}: {}", path.display(), error.message))?;
     Ok(nodes.first().and_then(|root| root.to_json().pointer(pointer).cloned()).unwrap_or_default())
 }
 
-pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
+pub(crate) fn has_compact_metrics(path: &Path) -> anyhow::Result<bool> {
     Ok(value_of(path, "/compact_metrics")? == true)
 }
 
@@ -116,7 +117,7 @@ pub(crate) fn keeps_journal_in_store(path: &Path) -> bool {
 
 /// Returns the settings and `compact_metrics` of a node that lacks the file `path`, from the `text` of another node's file.
 pub(crate) fn inherited_replicator(path: &Path, text: &str) -> anyhow::Result<(Replicator, bool)> {
-    let parse = |text| parse::<replicator::File>(path, text).map_err(|problems| anyhow::anyhow!(listed(&problems)));
+    let parse = |text| parse::<replicator::File>(path, text).map_err(|problems| anyhow!(listed(&problems)));
     let (root, Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, .. }) = parse(text)?;
     let settings = Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, ..parse("{}")?.1 };
     Ok((settings, root.to_json()["compact_metrics"] == true))

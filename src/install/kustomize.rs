@@ -179,7 +179,7 @@ fn accumulate(files: &Files, directory: &str, all: &mut Vec<Object>) -> anyhow::
     for Patch { target, patch, .. } in &kustomization.patches {
         let operations: Vec<Vec<Operation>> = parse(patch).map_err(wrong)?;
         let mut meant = all.iter_mut().filter(|object| target.matches(&object.json)).peekable();
-        ensure!(!meant.peek().is_none(), "{place}: no object matches the patch for {target:?}");
+        ensure!(meant.peek().is_some(), "{place}: no object matches the patch for {target:?}");
         for object in meant {
             for operation in operations.iter().flatten() {
                 apply(&mut object.json, operation).map_err(wrong)?;
@@ -272,7 +272,7 @@ fn apply(json: &mut Json, operation: &Operation) -> anyhow::Result<()> {
             let at = key.parse::<usize>().ok().filter(|at| *at < list.len()).ok_or_else(nothing)?;
             list.remove(at);
         }
-        ("add" | "replace" | "remove", _) => bail!(nothing()),
+        ("add" | "replace" | "remove", _) => return Err(nothing()),
         _ => bail!("patch operation {op} is not supported"),
     }
     Ok(())

@@ -177,7 +177,7 @@ impl Outbox {
 }
 
 impl Outgoing {
-    /// Writes queued frames to the connection `connection` until it fails or every [`Outbox`] is dropped, coalescing frames into
+    /// Writes queued frames to `connection` until it fails or every [`Outbox`] is dropped, coalescing frames into
     /// one write. Adds the number of bytes written to `written`. Cancel-safe: the next call resumes a partial write.
     ///
     /// # Errors

@@ -48,7 +48,7 @@ pub(super) async fn serve(
     let journal::Settings::Sqlite(path) = settings.journal.clone() else {
         return Err(Configuration(anyhow!("journal_in_store needs a SQLite journal")));
     };
-    let compact_metrics = config::has_compact_metrics(file).map_err(|why| Configuration(anyhow!(why)))?;
+    let compact_metrics = config::has_compact_metrics(file).map_err(Configuration)?;
     let mut private_files = Some(private_files);
     loop {
         let open = |journal| Replication::with_journal(settings.clone(), journal, compact_metrics);

@@ -19,7 +19,7 @@ use super::store::node;
 use super::{exit_code, print_problems, write_ports};
 use crate::journal::sqlite::SqliteJournal;
 use crate::{config, shutdown};
-use anyhow::{Context, Error};
+use anyhow::Context;
 use host::Host;
 use serde_json::{Value as Json, json};
 use std::net::TcpListener;
@@ -73,8 +73,7 @@ async fn serve(
         Some(settings) => settings,
         None => config::inherited_replicator(replicator_file, "{}").map_err(Configuration)?.0,
     };
-    let compact_metrics =
-        is_configured && config::has_compact_metrics(replicator_file).map_err(Error::msg).map_err(Configuration)?;
+    let compact_metrics = is_configured && config::has_compact_metrics(replicator_file).map_err(Configuration)?;
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     let (stop_node, options) = (CancellationToken::new(), OpenOptions::default());
     let (bound, handle, node) =

@@ -303,7 +303,7 @@ impl Participant {
         if let Some(why) = self.shared.store.trouble() {
             bail!(why);
         }
-        ensure!(!self.shared.store.client().is_none(), Error::NoClient);
+        ensure!(self.shared.store.client().is_some(), Error::NoClient);
         let valid = self.listener.valid_millis();
         let certificate_millis = valid.map(|(_, until)| until.saturating_sub(self.shared.clock.now_millis()));
         Ok(DrillState { certificate_millis, ..DrillState::default() })
