@@ -21,6 +21,8 @@ pub use store::Settings as Store;
 pub(crate) use store::rates::rate_limits_in;
 
 use crate::document::{self, Node, schema};
+use anyhow::anyhow;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
@@ -28,7 +30,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::ClusterSettings;
 
@@ -95,13 +97,13 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
 }
 
 /// Reads a value from a validated file. The released settings have only public fields, so a new one would break their users.
-fn value_of(path: &Path, pointer: &str) -> Result<serde_json::Value, String> {
-    let text = read(path).map_err(|problems| listed(&problems))?;
-    let nodes = document::parse(&text).map_err(|error| format!("{}: {}", path.display(), error.message))?;
+fn value_of(path: &Path, pointer: &str) -> anyhow::Result<serde_json::Value> {
+    let text = read(path).map_err(|problems| anyhow!(listed(&problems)))?;
+    let nodes = document::parse(&text).map_err(|error| anyhow!("{}: {}", path.display(), error.message))?;
     Ok(nodes.first().and_then(|root| root.to_json().pointer(pointer).cloned()).unwrap_or_default())
 }
 
-pub(crate) fn has_compact_metrics(path: &Path) -> Result<bool, String> {
+pub(crate) fn has_compact_metrics(path: &Path) -> anyhow::Result<bool> {
     Ok(value_of(path, "/compact_metrics")? == true)
 }
 
@@ -115,7 +117,7 @@ pub(crate) fn keeps_journal_in_store(path: &Path) -> bool {
 
 /// Returns the settings and `compact_metrics` of a node that lacks the file `path`, from the `text` of another node's file.
 pub(crate) fn inherited_replicator(path: &Path, text: &str) -> anyhow::Result<(Replicator, bool)> {
-    let parse = |text| parse::<replicator::File>(path, text).map_err(|problems| anyhow::anyhow!(listed(&problems)));
+    let parse = |text| parse::<replicator::File>(path, text).map_err(|problems| anyhow!(listed(&problems)));
     let (root, Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, .. }) = parse(text)?;
     let settings = Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, ..parse("{}")?.1 };
     Ok((settings, root.to_json()["compact_metrics"] == true))
@@ -146,7 +148,7 @@ fn reloader(
     let (path, judged) = (path.to_owned(), Mutex::new(None));
     move || {
         let text = read(&path).map_err(|problems| listed(&problems))?;
-        let mut judged = judged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut judged = judged.lock();
         if let Some((_, settings)) = judged.as_ref().filter(|(known, _)| *known == text) {
             return Clone::clone(settings);
         }
@@ -154,7 +156,7 @@ fn reloader(
             Role::Site => parse::<site::File>(&path, &text).map(|(_, site)| site.store),
             Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| {
                 // An error would also hold back changed users, and so keep a revoked key valid.
-                if store.cluster != *running.lock().unwrap_or_else(PoisonError::into_inner) {
+                if store.cluster != *running.lock() {
                     tracing::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
                 }
                 store.store

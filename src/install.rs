@@ -90,7 +90,7 @@ impl ClusterSite {
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
     pub fn rendered(&self) -> Result<Vec<Json>, String> {
-        let mut all = kustomize::render(&self.files(), &self.folder())?;
+        let mut all = kustomize::render(&self.files(), &self.folder()).map_err(|e| e.to_string())?;
         all.sort_by_key(|document| document["kind"] != "Namespace");
         Ok(all)
     }
@@ -142,8 +142,8 @@ impl ClusterSite {
         let mut resources = resources.to_vec();
         resources.extend((self.layout().nodes() > 1).then_some("nodes.yaml"));
         let standby = (self.layout().nodes() > 1 && !self.components.contains(&Component::Ha)).then_some(&"standby");
-        let folders = self.components.iter().flat_map(|component| component.folders()).chain(standby);
-        let components: Vec<String> = folders.map(|folder| format!("../../components/{folder}")).collect();
+        let directories = self.components.iter().flat_map(|component| component.folders()).chain(standby);
+        let components: Vec<String> = directories.map(|directory| format!("../../components/{directory}")).collect();
         json!({
             "apiVersion": "kustomize.config.k8s.io/v1beta1",
             "kind": "Kustomization",

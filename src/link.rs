@@ -352,6 +352,26 @@ pub struct Holdback {
     pub deletes: bool,
 }
 
+word_enum! {
+    /// The state of a link, as reports and metrics show it.
+    pub(crate) enum LinkState {
+        /// The link has not been measured yet.
+        Starting = "",
+        Live = "live",
+        CatchingUp = "catching_up",
+        PeerDown = "peer_down",
+        Suspended = "suspended",
+        Braked = "braked",
+        Stopped = "stopped",
+        /// The link cannot run until an operator acts.
+        Blocked = "blocked",
+        /// Another process owns the link.
+        Standby = "standby",
+        /// A later release reported a state that this one does not know.
+        Unknown = "unknown",
+    }
+}
+
 /// A link's statistics for status output and metrics.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LinkFigures {
@@ -398,9 +418,9 @@ pub struct Link {
     queue: window::Queue,
     next_ticket: u64,
     flights: BTreeMap<PushId, machine::Flight>,
-    flying_bytes: u64,
+    in_flight_bytes: u64,
     /// Kept as a count, because every answer needs it and thousands of pushes may be in flight.
-    flying_rows: usize,
+    in_flight_rows: usize,
     next_push: PushId,
     /// Changes queued or in flight; rows are counted in `rows`.
     pending: lag::Pending,

@@ -3,7 +3,7 @@
 //! Because no second process can open the file, every ownership claim succeeds and renewals write nothing. Each write
 //! transaction still checks the link's epoch. Queries run on the connection's own thread and never block the async
 //! runtime. A cancelled call takes effect entirely or not at all.
-mod foreign;
+mod id_map;
 mod working_copy;
 mod writes;
 
@@ -23,7 +23,7 @@ use sqlx::sqlite::{
 use sqlx::{Connection, QueryBuilder, Row as _, Sqlite};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::drive::disk;
 use storage_engine::feed::Cursor;
@@ -58,9 +58,9 @@ pub struct SqliteJournal {
     /// Set if the file is the working copy of a journal in the store.
     writer: Option<Writer>,
     /// The epochs of the links that are claimed, which spare each renewal a query per link.
-    epochs: std::sync::Mutex<HashMap<LinkId, u64>>,
+    epochs: parking_lot::Mutex<HashMap<LinkId, u64>>,
     /// The epochs of incoming links that are known to be durable.
-    incoming: std::sync::Mutex<HashMap<String, u64>>,
+    incoming: parking_lot::Mutex<HashMap<String, u64>>,
 }
 
 impl SqliteJournal {
@@ -117,13 +117,9 @@ impl SqliteJournal {
         self.save().await.map(|()| result)
     }
 
-    fn epochs(&self) -> MutexGuard<'_, HashMap<LinkId, u64>> {
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Fails unless this is the link's current epoch.
     async fn check_epoch(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
-        if self.epochs().get(link) == Some(&epoch) {
+        if self.epochs.lock().get(link) == Some(&epoch) {
             return Ok(());
         }
         let mut db = self.connection.lock().await;
@@ -273,10 +269,10 @@ async fn upsert_rows(db: &mut SqliteConnection, link: i64, rows: &[Row]) -> Resu
 #[isthmus_macros::outline]
 impl Journal for SqliteJournal {
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
-        self.epochs().remove(link);
+        self.epochs.lock().remove(link);
         let epoch =
             self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: terms.at_least }).await?;
-        self.epochs().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
+        self.epochs.lock().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
         Ok(Claim::Owned { epoch })
     }
 
@@ -292,7 +288,7 @@ impl Journal for SqliteJournal {
 
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
         self.check_epoch(link, epoch).await?;
-        self.epochs().remove(link);
+        self.epochs.lock().remove(link);
         Ok(())
     }
 
@@ -369,7 +365,7 @@ impl Journal for SqliteJournal {
         limit: usize,
     ) -> Result<Vec<Mapped>, Error> {
         let mut db = self.connection.lock().await;
-        foreign::mapped(&mut db, link, from, upto, limit).await
+        id_map::mapped(&mut db, link, from, upto, limit).await
     }
 
     async fn remap(
@@ -379,13 +375,13 @@ impl Journal for SqliteJournal {
         upserts: &[Mapped],
         deletes: &[(String, VersionId)],
     ) -> Result<(), Error> {
-        foreign::remap(&mut *self.connection.lock().await, link, epoch, upserts, deletes).await?;
+        id_map::remap(&mut *self.connection.lock().await, link, epoch, upserts, deletes).await?;
         self.save().await
     }
 
     async fn uploads(&self, link: &LinkId) -> Result<Vec<Upload>, Error> {
         let mut db = self.connection.lock().await;
-        foreign::uploads(&mut db, link).await
+        id_map::uploads(&mut db, link).await
     }
 
     async fn set_upload(
@@ -395,7 +391,7 @@ impl Journal for SqliteJournal {
         version: (&str, VersionId),
         upload_id: Option<&str>,
     ) -> Result<(), Error> {
-        foreign::set_upload(&mut *self.connection.lock().await, link, epoch, version, upload_id).await?;
+        id_map::set_upload(&mut *self.connection.lock().await, link, epoch, version, upload_id).await?;
         self.save().await
     }
 
@@ -403,7 +399,7 @@ impl Journal for SqliteJournal {
         if epoch > EPOCH_MAX {
             return Err(Error::EpochTooHigh { epoch });
         }
-        let known = || self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.incoming.lock();
         if let Some(highest) = known().get(incoming).copied().filter(|highest| *highest >= epoch) {
             return Ok(highest);
         }

@@ -27,12 +27,13 @@ pub use dial::{Dial, DialError, PeerClient};
 use dial::{Greeting, Opener};
 use flow::{Flow, check_credit};
 use meter::Meter;
+use parking_lot::Mutex;
 use pooling::Pooling;
 pub(crate) use pooling::Priority;
 use pulse::Pulse;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
@@ -43,7 +44,7 @@ use tokio_util::task::TaskTracker;
 /// How long a stopped connection may take to send its last frames.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of chunks of large versions that are held in memory for one peer.
-const PIECES_AT_ONCE: usize = 4;
+const CHUNKS_AT_ONCE: usize = 4;
 /// The ranges of half a MiB that all readers of a distant peer together may request ahead, beyond a few each.
 const EXTRA_READS: usize = 88;
 /// A peer may be silent for this many round trips, in which TCP retransmits a packet about three times.
@@ -165,13 +166,9 @@ enum Waiter {
     Found(oneshot::Sender<ReadAnswer>, OwnedSemaphorePermit),
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Connection {
     fn start(
-        (reader, mut line): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
+        (reader, mut connection): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
         greeting: Greeting,
         meter: Arc<Meter>,
         pool: Option<Pool>,
@@ -190,7 +187,7 @@ impl Connection {
             release,
             endpoint,
             has_nodes,
-            pieces: Arc::new(Semaphore::new(PIECES_AT_ONCE)),
+            pieces: Arc::new(Semaphore::new(CHUNKS_AT_ONCE)),
             extra_reads: Arc::new(Semaphore::new(EXTRA_READS)),
             pooling: OnceLock::new(),
             pool,
@@ -205,7 +202,7 @@ impl Connection {
         let writing = shared.clone();
         tasks.spawn(async move {
             let written = AtomicU64::new(0);
-            match writing.stop.run_until_cancelled(outgoing.write_to(&mut line, &written)).await {
+            match writing.stop.run_until_cancelled(outgoing.write_to(&mut connection, &written)).await {
                 Some(result) => {
                     // The other end may have sent acks before it closed: give the reader time to read them.
                     let read = async { writing.ended.subscribe().wait_for(Option::is_some).await.map(drop) };
@@ -213,7 +210,8 @@ impl Connection {
                     writing.end(result.err().unwrap_or(Ended::Stopped));
                 }
                 None => {
-                    let farewell = async { outgoing.flush_to(&mut line).await.ok().map(|()| line.shutdown()) };
+                    let farewell =
+                        async { outgoing.flush_to(&mut connection).await.ok().map(|()| connection.shutdown()) };
                     if let Ok(Some(shutdown)) = tokio::time::timeout(FAREWELL_MAX, farewell).await {
                         let _ = tokio::time::timeout(FAREWELL_MAX, shutdown).await;
                     }
@@ -256,7 +254,7 @@ impl Connection {
     }
 
     /// Waits like [`Connection::piece_turn`], for a permit that can be kept with the chunk's data.
-    pub(crate) async fn owned_piece_turn(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub(crate) async fn owned_chunk_turn(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.shared.pieces.clone().acquire_owned().await.map_err(|_| self.shared.gone())
     }
 
@@ -296,7 +294,7 @@ impl Shared {
     }
 
     fn register(&self, waiter: Waiter) -> Result<u32, Error> {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.ended {
             return Err(self.gone());
         }
@@ -351,16 +349,16 @@ impl Shared {
         match frame.message {
             Message::Ack(ack) => self.on_ack(frame.stream, ack)?,
             Message::Credit(bytes) => self.on_credit(frame.stream, bytes as usize)?,
-            Message::Hello(hello) => match locked(&self.waiting).streams.remove(&frame.stream) {
+            Message::Hello(hello) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Hello(tell)) => drop(tell.send(hello)),
                 _ => return Err(Ended::Protocol("unexpected Hello frame")),
             },
             // The send fails if the caller has given up, which is fine.
-            Message::Answer(answer) => match locked(&self.waiting).streams.remove(&frame.stream) {
+            Message::Answer(answer) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Answer(tell, _turn)) => drop(tell.send((answer, frame_bytes(cost)))),
                 _ => return Err(Ended::Protocol("Answer frame without a matching request")),
             },
-            Message::Found(found) => match locked(&self.waiting).streams.remove(&frame.stream) {
+            Message::Found(found) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Found(tell, _turn)) => drop(tell.send(found)),
                 _ => return Err(Ended::Protocol("Found frame without a matching request")),
             },
@@ -375,7 +373,7 @@ impl Shared {
             }
             Message::Goodbye(reason) => {
                 self.leaving.store(true, Ordering::Release);
-                if locked(&self.waiting).streams.is_empty() {
+                if self.waiting.lock().streams.is_empty() {
                     return Err(Ended::Goodbye(reason));
                 }
             }
@@ -396,7 +394,7 @@ impl Shared {
     }
 
     fn on_ack(&self, stream: u32, ack: Ack) -> Result<(), Ended> {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         match waiting.streams.remove(&stream) {
             // The send fails if the push was dropped; its slot is released all the same.
             Some(Waiter::Push { slot, ack: tell, .. }) => drop(tell.send((ack, slot))),
@@ -413,7 +411,7 @@ impl Shared {
             return self.flow.add_credit(bytes);
         }
         // Without a waiter, the version was acknowledged in the meantime.
-        if let Some(Waiter::Push { credit, .. }) = locked(&self.waiting).streams.get(&stream) {
+        if let Some(Waiter::Push { credit, .. }) = self.waiting.lock().streams.get(&stream) {
             check_credit(credit, bytes, self.flow.windows.stream_bytes)?;
             credit.add_permits(bytes);
         }
@@ -429,7 +427,7 @@ impl Shared {
         });
         self.stop.cancel();
         let streams = {
-            let mut waiting = locked(&self.waiting);
+            let mut waiting = self.waiting.lock();
             waiting.ended = true;
             std::mem::take(&mut waiting.streams)
         };

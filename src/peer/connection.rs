@@ -177,12 +177,16 @@ impl Outbox {
 }
 
 impl Outgoing {
-    /// Writes queued frames to the connection `line` until it fails or every [`Outbox`] is dropped, coalescing frames into
+    /// Writes queued frames to `connection` until it fails or every [`Outbox`] is dropped, coalescing frames into
     /// one write. Adds the number of bytes written to `written`. Cancel-safe: the next call resumes a partial write.
     ///
     /// # Errors
     /// [`Ended`]: the connection broke.
-    pub async fn write_to<W: AsyncWrite + Unpin>(&mut self, line: &mut W, written: &AtomicU64) -> Result<(), Ended> {
+    pub async fn write_to<W: AsyncWrite + Unpin>(
+        &mut self,
+        connection: &mut W,
+        written: &AtomicU64,
+    ) -> Result<(), Ended> {
         loop {
             if self.unwritten() == 0 {
                 let first = tokio::select! {
@@ -198,7 +202,7 @@ impl Outgoing {
             }
             self.gather();
             let count = self.unwritten();
-            self.write_buffer(line).await?;
+            self.write_buffer(connection).await?;
             written.fetch_add(count as u64, Ordering::Relaxed);
         }
     }
@@ -207,10 +211,10 @@ impl Outgoing {
     ///
     /// # Errors
     /// [`Ended`]: the connection broke.
-    pub async fn flush_to<W: AsyncWrite + Unpin>(&mut self, line: &mut W) -> Result<(), Ended> {
+    pub async fn flush_to<W: AsyncWrite + Unpin>(&mut self, connection: &mut W) -> Result<(), Ended> {
         self.gather();
         while self.unwritten() > 0 {
-            self.write_buffer(line).await?;
+            self.write_buffer(connection).await?;
             self.gather();
         }
         Ok(())
@@ -221,9 +225,9 @@ impl Outgoing {
     }
 
     /// Writes all frames that were taken from the lanes.
-    async fn write_buffer<W: AsyncWrite + Unpin>(&mut self, line: &mut W) -> Result<(), Ended> {
-        line.write_all_buf(&mut (&mut self.buffer).chain(&mut self.large)).await?;
-        line.flush().await?;
+    async fn write_buffer<W: AsyncWrite + Unpin>(&mut self, connection: &mut W) -> Result<(), Ended> {
+        connection.write_all_buf(&mut (&mut self.buffer).chain(&mut self.large)).await?;
+        connection.flush().await?;
         // A consumed `Bytes` keeps its memory until it is dropped.
         self.large = Bytes::new();
         Ok(())
@@ -279,7 +283,7 @@ pub(super) async fn write_first_frame(stream: &mut (impl AsyncWrite + Unpin), me
 
 /// Reads frames from a connection.
 pub struct FrameReader<R> {
-    line: R,
+    stream: R,
     buffer: BytesMut,
     silence_max: Duration,
     /// When the silence becomes too long. Only received bytes move it, not another call.
@@ -290,10 +294,10 @@ pub struct FrameReader<R> {
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that fails after `silence_max` without a byte, and adds the bytes it reads to `read`.
-    pub fn new(line: R, silence_max: Duration, read: Arc<AtomicU64>) -> Self {
+    pub fn new(stream: R, silence_max: Duration, read: Arc<AtomicU64>) -> Self {
         let heard_at = Instant::now();
         let silent_at = heard_at + silence_max;
-        FrameReader { line, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, heard_at, read }
+        FrameReader { stream, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, heard_at, read }
     }
 
     /// Moves the timeout to what `deadline` makes of the time of the last received byte. Returns whether that is still ahead.
@@ -313,7 +317,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             frame::make_room(&mut self.buffer, READ_BYTES);
             let earlier = planted::has(Planted::HalfReadForgotten).then(|| self.buffer.split());
-            let read = tokio::time::timeout_at(self.silent_at, self.line.read_buf(&mut self.buffer));
+            let read = tokio::time::timeout_at(self.silent_at, self.stream.read_buf(&mut self.buffer));
             let count = read.await.map_err(|_| Ended::Silent)??;
             if let Some(earlier) = earlier {
                 let received = std::mem::replace(&mut self.buffer, earlier);
@@ -331,7 +335,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads and discards incoming data until the remote side closes the connection.
     pub async fn discard(&mut self) {
         self.buffer.reserve(READ_BYTES);
-        while self.line.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0) {
+        while self.stream.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0) {
             self.buffer.clear();
         }
     }

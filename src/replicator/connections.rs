@@ -9,8 +9,9 @@ use crate::report::PeerReport;
 use crate::report::cause::{Failure, PeerCause};
 use crate::rule::refs::Refs;
 use crate::rule::{PeerDoc, RuleSet, SiteDoc};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::worker;
 use tokio::sync::watch;
@@ -24,7 +25,7 @@ pub(super) struct PeerHandle {
     pub doc: PeerDoc,
     state: Arc<ConnectionState>,
     /// The error that explains why the peer is not connected, if there is one.
-    pub trouble: watch::Receiver<Option<Failure<PeerCause>>>,
+    pub failure: watch::Receiver<Option<Failure<PeerCause>>>,
     /// When its last connection ended.
     ended: watch::Receiver<Option<Instant>>,
     stop: CancellationToken,
@@ -63,7 +64,7 @@ impl PeerHandle {
                 Some(_) => Some(now_millis),
                 None => self.ended.borrow().map(|at| now_millis.saturating_sub(at.elapsed().as_millis() as u64)),
             },
-            last_error: self.trouble.borrow().clone().map(String::from),
+            last_error: self.failure.borrow().clone().map(String::from),
             dialect: None,
             lacks: connection.iter().flat_map(|c| c.lacks()).map(String::from).collect(),
         }
@@ -99,8 +100,8 @@ impl Connections {
 
     /// Returns why each disconnected peer is down, by Peer name.
     pub fn causes(&self) -> BTreeMap<String, PeerCause> {
-        let peers = self.peers().clone().into_iter();
-        peers.filter_map(|(name, peer)| Some((name, peer.trouble.borrow().as_ref()?.cause))).collect()
+        let peers = self.peers.lock().clone().into_iter();
+        peers.filter_map(|(name, peer)| Some((name, peer.failure.borrow().as_ref()?.cause))).collect()
     }
 
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.
@@ -111,7 +112,7 @@ impl Connections {
                 // Grants do not concern the outgoing connection, and replacing it would interrupt every link.
                 Some(current) if current.doc.without_grants() == peer.without_grants() => {
                     let handle = PeerHandle { doc: peer.clone(), ..PeerHandle::clone(&current) };
-                    self.peers().insert(name.clone(), Arc::new(handle));
+                    self.peers.lock().insert(name.clone(), Arc::new(handle));
                     continue;
                 }
                 // Links keep watching the same channel, where the new connection will appear.
@@ -119,12 +120,12 @@ impl Connections {
                 None => Arc::new(watch::channel(None).0),
             };
             let started = Arc::new(self.start(set, peer, state, dial.clone()));
-            if let Some(old) = self.peers().insert(name.clone(), started) {
+            if let Some(old) = self.peers.lock().insert(name.clone(), started) {
                 old.stop();
             }
         }
         self.trust(set).await;
-        self.peers().retain(|name, peer| {
+        self.peers.lock().retain(|name, peer| {
             let stays = set.peers.contains_key(name);
             if !stays {
                 peer.stop();
@@ -135,31 +136,27 @@ impl Connections {
 
     /// Closes every connection and stops reconnecting.
     pub fn stop(&self) {
-        self.peers().values().for_each(|peer| peer.stop());
+        self.peers.lock().values().for_each(|peer| peer.stop());
     }
 
     /// Returns the handle of the Peer with this name, whether or not it is connected.
     pub fn get(&self, peer: &str) -> Option<Arc<PeerHandle>> {
-        self.peers().get(peer).cloned()
+        self.peers.lock().get(peer).cloned()
     }
 
     /// Returns the handles of all active Peers, ordered by name.
     pub fn all(&self) -> Vec<Arc<PeerHandle>> {
-        self.peers().values().cloned().collect()
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<PeerHandle>>> {
-        self.peers.lock().expect("the lock is not poisoned")
+        self.peers.lock().values().cloned().collect()
     }
 
     fn start(&self, set: &RuleSet, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {
-        let (trouble, trouble_watch) = watch::channel(None);
+        let (failure, error_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let stop = CancellationToken::new();
         let handle = PeerHandle {
             doc: peer.clone(),
             state: state.clone(),
-            trouble: trouble_watch,
+            failure: error_watch,
             ended: end_watch,
             stop: stop.clone(),
         };
@@ -167,7 +164,7 @@ impl Connections {
             Ok(files) => files,
             Err(e) => {
                 tracing::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
-                trouble.send_replace(Some(Failure::new(PeerCause::Unreachable, e)));
+                failure.send_replace(Some(Failure::new(PeerCause::Unreachable, e)));
                 return handle;
             }
         };
@@ -181,8 +178,9 @@ impl Connections {
         let (tasks, dial) = (self.tasks.clone(), Arc::new(AnyNode::new(dial)));
         let following = dial.clone().follow(target.clone(), state.subscribe(), self.journal.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(following));
-        let line = Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble, ended };
-        self.tasks.spawn(worker::inherit(line::maintain(line, stop)));
+        let connection =
+            Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble: failure, ended };
+        self.tasks.spawn(worker::inherit(line::maintain(connection, stop)));
         handle
     }
 

@@ -34,15 +34,17 @@ use crate::peer::frame::drill::Act;
 use crate::report::LastDrill;
 use crate::rule::watch_directory::Snapshot;
 use answer::Responder;
+use anyhow::anyhow;
 use conduct::Conductor;
 use live::LiveLinks;
 use observer::Observer;
+use parking_lot::Mutex;
 use participant::Participant;
 use peer::{DrillPeer, PEER_TIMEOUT};
 use preflight::Preflight;
 use report_directory::ReportDirectory;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use storage_engine::identity::Identity;
 use storage_engine::worker;
 use tokio::sync::{Notify, watch};
@@ -72,7 +74,7 @@ struct DrivenDrill {
 }
 
 /// Starts and aborts this site's drills, and keeps their reports.
-pub(super) struct DrillRunner {
+pub(crate) struct DrillRunner {
     site_id: String,
     shared: SiteResources,
     rules: watch::Receiver<Snapshot>,
@@ -93,7 +95,7 @@ pub(super) struct DrillRunner {
 
 impl DrillRunner {
     /// Creates the drill services of a site. Peers cannot request steps until [`DrillRunner::open`] is called.
-    pub fn new(setup: DrillSetup) -> Self {
+    pub(super) fn new(setup: DrillSetup) -> Self {
         let DrillSetup {
             site_id,
             shared,
@@ -210,19 +212,19 @@ impl DrillRunner {
         let now = self.shared.clock.now_millis();
         let running = self.driven_report().filter(|report| !report.is_over());
         let fits = match running {
-            Some(other) => Err(format!("drill {} is already running", other.plan.id)),
+            Some(other) => Err(anyhow!("drill {} is already running", other.plan.id)),
             None => {
                 check_peer(&self.rules.borrow().rules, &plan.peer)?;
                 self.preflight.check(&plan).await
             }
         };
         if let Err(why) = fits {
-            return Ok(Report::refused(plan, &self.site_id, now, why));
+            return Ok(Report::refused(plan, &self.site_id, now, why.to_string()));
         }
         let (show, shown) = watch::channel(Report::begun(plan.clone(), &self.site_id, now));
         let abort = CancellationToken::new();
         {
-            let mut driven = self.driven();
+            let mut driven = self.driven.lock();
             if let Some(other) = driven.as_ref().map(|d| d.shown.borrow().clone()).filter(|r| !r.is_over()) {
                 let why = format!("drill {} is already running", other.plan.id);
                 return Ok(Report::refused(plan, &self.site_id, now, why));
@@ -257,7 +259,7 @@ impl DrillRunner {
 
     /// The token that aborts this drill, if this process is running it.
     pub fn abort_token(&self, id: &str) -> Option<CancellationToken> {
-        let driven = self.driven();
+        let driven = self.driven.lock();
         driven.as_ref().filter(|d| d.shown.borrow().plan.id == id).map(|d| d.abort.clone())
     }
 
@@ -267,7 +269,7 @@ impl DrillRunner {
     /// # Errors
     /// [`AdminError`]: there is no drill to end, or removing it failed.
     pub async fn abort(&self) -> Result<String, AdminError> {
-        if let Some(driven) = self.driven().as_ref().filter(|d| !d.shown.borrow().is_over()) {
+        if let Some(driven) = self.driven.lock().as_ref().filter(|d| !d.shown.borrow().is_over()) {
             driven.abort.cancel();
             return Ok(format!("aborting drill {}", driven.shown.borrow().plan.id));
         }
@@ -285,10 +287,6 @@ impl DrillRunner {
     }
 
     fn driven_report(&self) -> Option<Report> {
-        self.driven().as_ref().map(|d| d.shown.borrow().clone())
-    }
-
-    fn driven(&self) -> MutexGuard<'_, Option<DrivenDrill>> {
-        self.driven.lock().expect("the lock is not poisoned")
+        self.driven.lock().as_ref().map(|d| d.shown.borrow().clone())
     }
 }

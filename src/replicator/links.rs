@@ -28,8 +28,9 @@ use crate::rule::{FarDoc, ForeignDoc, RuleSet};
 use crate::shutdown;
 use crate::store::external::ExternalStore;
 use crate::store::source::{self, Source};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -49,7 +50,7 @@ struct LinkHandle {
     watch: LinkWatch,
     bucket: Arc<BucketWatch>,
     /// Why the destination is unreachable, if it is.
-    trouble: watch::Receiver<Option<Failure<PeerCause>>>,
+    failure: watch::Receiver<Option<Failure<PeerCause>>>,
     /// The journal error that stops the link, if there is one.
     journal_failure: watch::Receiver<Option<Failure<JournalCause>>>,
     /// For a link to an S3 endpoint: passes changes of the rule to its gate.
@@ -66,7 +67,7 @@ struct LinkHandle {
 /// The gate of a link to an S3 endpoint, as other tasks see it.
 struct Gateway {
     far_end: Far,
-    trouble: watch::Receiver<Option<Failure<PeerCause>>>,
+    failure: watch::Receiver<Option<Failure<PeerCause>>>,
     gate: watch::Sender<LinkView>,
     conditions: watch::Receiver<Vec<ConditionReport>>,
 }
@@ -80,8 +81,8 @@ impl LinkHandle {
             _ => (None, None),
         };
         // Why nothing can be sent matters more than the last failure.
-        let trouble = if self.gate.is_some() { self.trouble.borrow().clone() } else { None };
-        let last_error = trouble.map(String::from).or(report.last_error);
+        let failure = if self.gate.is_some() { self.failure.borrow().clone() } else { None };
+        let last_error = failure.map(String::from).or(report.last_error);
         let report = LinkReport { proof, dialect, requests_sent, last_error, ..report };
         match &self.watch.importer {
             Some(importer) => import::report(importer, report, &self.watch.conditions.borrow()),
@@ -91,7 +92,7 @@ impl LinkHandle {
 
     /// Adds the causes of this link's errors. For a peer or the journal, the first link that has an error decides.
     fn add_causes(&self, name: &LinkName, causes: &mut Causes) {
-        if let Some(failure) = &*self.trouble.borrow() {
+        if let Some(failure) = &*self.failure.borrow() {
             causes.peers.entry(name.peer.clone()).or_insert(failure.cause);
         }
         if causes.journal.is_none() {
@@ -182,7 +183,7 @@ impl Links {
 
     /// Returns the rule set that was applied last.
     pub fn applied(&self) -> Arc<RuleSet> {
-        self.state().applied.clone()
+        self.state.lock().applied.clone()
     }
 
     /// Returns the links that the applied rule set defines, whether or not they have been started.
@@ -192,14 +193,14 @@ impl Links {
 
     /// Returns the started links of the applied rule set, ordered by name.
     pub fn active(&self) -> Vec<ActiveLink> {
-        let state = self.state();
+        let state = self.state.lock();
         let active = |(name, view)| Some(ActiveLink { watch: state.links.get(&name)?.watch.clone(), name, view });
         plan::links(&state.applied, &self.site).into_iter().filter_map(active).collect()
     }
 
     /// Returns the channels of a link, or `None` if it has not been started.
     pub fn watch(&self, name: &LinkName) -> Option<LinkWatch> {
-        self.state().links.get(name).map(|link| link.watch.clone())
+        self.state.lock().links.get(name).map(|link| link.watch.clone())
     }
 
     /// Returns the side that a link reads.
@@ -216,7 +217,7 @@ impl Links {
 
     /// Returns the handle of an import link, or `None` if it has not been started.
     pub fn import(&self, name: &LinkName) -> Option<Import> {
-        let state = self.state();
+        let state = self.state.lock();
         let link = state.links.get(name)?;
         let view = link.gate.as_ref()?.borrow().clone();
         Import::new(view, link.watch.clone(), self.shared.clone())
@@ -238,15 +239,16 @@ impl Links {
     /// Returns a link's destination if it is reachable, and the last error in reaching it. Returns `None` if the link has
     /// not been started.
     pub fn destination(&self, name: &LinkName) -> Option<(Option<FarEnd>, Option<String>)> {
-        self.state()
+        self.state
+            .lock()
             .links
             .get(name)
-            .map(|link| (link.watch.far_end.borrow().clone(), link.trouble.borrow().clone().map(String::from)))
+            .map(|link| (link.watch.far_end.borrow().clone(), link.failure.borrow().clone().map(String::from)))
     }
 
     /// Whether any link of this rule is running or still shutting down in this process.
     pub fn runs_links_of(&self, rule_uid: &str) -> bool {
-        let (state, first) = (self.state(), LinkName { rule: rule_uid.into(), peer: String::new() });
+        let (state, first) = (self.state.lock(), LinkName { rule: rule_uid.into(), peer: String::new() });
         let mut ending = state.ending.range(&first..).take_while(|(name, _)| name.rule == rule_uid);
         ending.any(|(_, task)| !task.is_finished())
             || state.links.range(&first..).next().is_some_and(|(name, _)| name.rule == rule_uid)
@@ -254,17 +256,17 @@ impl Links {
 
     /// Returns the report of each started link, without the fields that `replicator/link_status.rs` adds.
     pub fn reports(&self) -> Vec<LinkReport> {
-        self.state().links.iter().map(|(name, link)| self.drills.with_cut(name, link.report())).collect()
+        self.state.lock().links.iter().map(|(name, link)| self.drills.with_cut(name, link.report())).collect()
     }
 
     /// Whether any link waits because another process may own it.
     pub fn has_standby(&self) -> bool {
-        self.state().links.values().any(|link| link.watch.report.borrow().state == "standby")
+        self.state.lock().links.values().any(|link| link.watch.report.borrow().is_standby())
     }
 
     /// Returns the report of one link, or `None` if it has not been started.
     pub fn report(&self, name: &LinkName) -> Option<LinkReport> {
-        self.state().links.get(name).map(LinkHandle::report)
+        self.state.lock().links.get(name).map(LinkHandle::report)
     }
 
     /// Asks every link that this process runs to measure its backlog, and waits until each has a measurement from `since`
@@ -274,7 +276,7 @@ impl Links {
         let is_confirmed = self.activity.has_many_links() && self.activity.confirm(since).await;
         let is_due = |link: &&LinkHandle| !is_confirmed || link.report().measured_at < since;
         let watches: Vec<LinkWatch> =
-            self.state().links.values().filter(is_due).map(|link| link.watch.clone()).collect();
+            self.state.lock().links.values().filter(is_due).map(|link| link.watch.clone()).collect();
         for route in watches.iter().filter_map(|watch| watch.route.borrow().clone()) {
             route.measure.notify_one();
         }
@@ -287,13 +289,13 @@ impl Links {
 
     /// Adds the causes of the errors in the reports of the links and external S3 targets.
     pub fn add_causes(&self, causes: &mut Causes) {
-        self.state().links.iter().for_each(|(name, link)| link.add_causes(name, causes));
+        self.state.lock().links.iter().for_each(|(name, link)| link.add_causes(name, causes));
     }
 
     /// Returns the status of each external S3 target.
     pub fn external_targets(&self) -> Vec<PeerReport> {
-        let state = self.state();
-        state.applied.foreign.values().map(|doc| foreign_report(doc, &state.links)).collect()
+        let state = self.state.lock();
+        state.applied.foreign.values().map(|doc| s3_target_report(doc, &state.links)).collect()
     }
 
     /// Sends an admin request to a running link. Returns `None` if this process does not own the link or the request timed
@@ -303,7 +305,7 @@ impl Links {
         name: &LinkName,
         question: impl FnOnce(oneshot::Sender<T>) -> LinkQuestion,
     ) -> Option<T> {
-        let commands = self.state().links.get(name).map(|l| l.commands.clone())?;
+        let commands = self.state.lock().links.get(name).map(|l| l.commands.clone())?;
         let (reply, answer) = oneshot::channel();
         let exchange = async {
             commands.send(Command::Ask(question(reply))).await.ok()?;
@@ -316,7 +318,7 @@ impl Links {
     /// than [`shutdown::DRAIN`] is aborted.
     pub async fn drain(&self) {
         let (links, ending) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             (std::mem::take(&mut state.links), std::mem::take(&mut state.ending))
         };
         // A link drains once its last command sender is dropped.
@@ -335,19 +337,19 @@ impl Links {
     /// match `set`. Calls must not overlap.
     pub async fn apply(&self, set: RuleSet, connections: &Connections) {
         let set = Arc::new(set);
-        let old = std::mem::replace(&mut self.state().applied, set.clone());
-        self.state().ending.retain(|_, task| !task.is_finished());
-        self.state().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
+        let old = std::mem::replace(&mut self.state.lock().applied, set.clone());
+        self.state.lock().ending.retain(|_, task| !task.is_finished());
+        self.state.lock().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
         self.limits.set(&set, &self.site);
         self.sources.apply(plan::imports(&set, &self.site).values());
         let (changes, views) = plan::changes(&old, &set, &self.site);
         for change in changes {
             match change {
                 Change::Stop(name) => {
-                    let gone = self.state().links.remove(&name);
+                    let gone = self.state.lock().links.remove(&name);
                     if let Some(link) = gone {
                         let _ = link.commands.send(Command::Remove).await;
-                        self.state().ending.insert(name, link.task);
+                        self.state.lock().ending.insert(name, link.task);
                     }
                 }
                 Change::Start(name) => {
@@ -356,7 +358,7 @@ impl Links {
                     }
                 }
                 Change::Alter(name) => {
-                    let commands = self.state().links.get(&name).map(|l| l.commands.clone());
+                    let commands = self.state.lock().links.get(&name).map(|l| l.commands.clone());
                     if let (Some(commands), Some(view)) = (commands, views.get(&name)) {
                         self.update_side_tasks(&name, view);
                         let _ = commands.send(Command::Alter(Box::new(view.clone()))).await;
@@ -368,7 +370,7 @@ impl Links {
 
     /// Passes a changed rule to the proof and the gate of its link.
     fn update_side_tasks(&self, name: &LinkName, view: &LinkView) {
-        let state = self.state();
+        let state = self.state.lock();
         let Some(link) = state.links.get(name) else { return };
         link.compared.send_replace(Arc::new(self.comparer.comparison(view, link.watch.clone(), true)));
         if let Some(gate) = &link.gate {
@@ -382,16 +384,16 @@ impl Links {
         // watcher reports it and the link's loop obeys.
         let (show_conditions, watched) = watch::channel(Vec::new());
         let importer = self.sources.importer(&view, self.kms_keys.subscribe());
-        let (far_end, trouble, gate, conditions) = match &view.peer {
+        let (far_end, failure, gate, conditions) = match &view.peer {
             FarDoc::Site(peer) => {
                 let Some(connection) = connections.get(&peer.name) else { return };
                 let far_end = self.drills.connection_with_cuts(&name, connection.watch(), &self.tasks.tracker);
-                (far_end, connection.trouble.clone(), None, watched.clone())
+                (far_end, connection.failure.clone(), None, watched.clone())
             }
             FarDoc::S3(_) => {
-                let Gateway { far_end, trouble, gate, conditions } =
+                let Gateway { far_end, failure, gate, conditions } =
                     self.open_gate(&view, importer.clone(), side_tasks.clone());
-                (far_end, trouble, Some(gate), conditions)
+                (far_end, failure, Some(gate), conditions)
             }
         };
         let limits = self.limits.of(&view.rule.uid, view.peer.name());
@@ -408,7 +410,7 @@ impl Links {
         let (show, report) = watch::channel(LinkReport::starting(owner::labels(&view)));
         let (tell_journal_failure, journal_failure) = watch::channel(None);
         let (tell_route, route) = watch::channel(None);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let former = state.ending.remove(&name);
         tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
@@ -439,7 +441,7 @@ impl Links {
         let task = tokio::spawn(run_after(former, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();
         let handle =
-            LinkHandle { commands, watch, bucket, trouble, journal_failure, gate, task, compared, proof, _side_tasks };
+            LinkHandle { commands, watch, bucket, failure, journal_failure, gate, task, compared, proof, _side_tasks };
         state.links.insert(name, handle);
     }
 
@@ -447,22 +449,18 @@ impl Links {
     fn open_gate(&self, view: &LinkView, importer: Option<Arc<Importer>>, stop: CancellationToken) -> Gateway {
         let (far, far_end) = watch::channel(None);
         let not_reached = Failure::new(PeerCause::Unreachable, "the S3 target has not been reached yet");
-        let (tell_trouble, trouble) = watch::channel(Some(not_reached));
+        let (report_error, failure) = watch::channel(Some(not_reached));
         let (gate, view) = watch::channel(view.clone());
         let (unfit, conditions) = watch::channel(Vec::new());
         if let Some(importer) = importer {
-            self.tasks.spawn_until(stop, import::Gate { importer, view, far, trouble: tell_trouble, unfit }.run());
-            return Gateway { far_end, trouble, gate, conditions };
+            self.tasks.spawn_until(stop, import::Gate { importer, view, far, failure: report_error, unfit }.run());
+            return Gateway { far_end, failure, gate, conditions };
         }
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
-            Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: tell_trouble, unfit };
+            Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
         self.tasks.spawn_until(stop, gate_task.check_forever(self.kms_keys.subscribe()));
-        Gateway { far_end, trouble, gate, conditions }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
+        Gateway { far_end, failure, gate, conditions }
     }
 }
 
@@ -482,14 +480,14 @@ async fn run_after(former: Option<JoinHandle<()>>, mut owner: Box<Owner>, import
 }
 
 /// Returns the status of an external S3 target. The target counts as up while all links to it can send.
-fn foreign_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) -> PeerReport {
+fn s3_target_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) -> PeerReport {
     let its_links: Vec<&LinkHandle> = links.iter().filter(|(name, _)| name.peer == doc.name).map(|(_, l)| l).collect();
     PeerReport {
         peer: doc.name.clone(),
         site: "-".into(),
         endpoint: doc.endpoint.clone(),
         is_up: its_links.iter().all(|link| link.watch.far_end.borrow().is_some()),
-        last_error: its_links.iter().find_map(|link| link.trouble.borrow().clone()).map(String::from),
+        last_error: its_links.iter().find_map(|link| link.failure.borrow().clone()).map(String::from),
         dialect: its_links.iter().find_map(|link| link.report().dialect),
         ..PeerReport::default()
     }

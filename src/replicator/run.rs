@@ -100,7 +100,7 @@ pub struct RunningLink<'a> {
     measures: Measures,
     idle: Idle,
     reports: ProgressReports,
-    troubles: Troubles,
+    errors: LastErrors,
     /// The push that has just succeeded.
     brought: Brought,
     ending: Ending,
@@ -114,7 +114,7 @@ struct Place {
     /// Whether the feed is being read.
     is_intake_open: bool,
     /// The pass over existing versions, with the position where it continues.
-    survey: Option<BackfillScan>,
+    backfill: Option<BackfillScan>,
     /// Pause before the next read of the feed, after a failed one.
     pause: Duration,
     /// The bucket was missing when it was last checked.
@@ -123,7 +123,7 @@ struct Place {
 
 /// Why something does not proceed. Shown until it does.
 #[derive(Default)]
-struct Troubles {
+struct LastErrors {
     /// The own store returned an error for its feed, and when.
     feed: Option<(String, Instant)>,
     /// The journal did not accept the last checkpoint.
@@ -131,7 +131,7 @@ struct Troubles {
     /// Publishes the cause of `journal` for the site's status.
     journal_failure: owner::JournalFailure,
     /// The pass over existing versions is stuck.
-    survey: Option<String>,
+    backfill: Option<String>,
 }
 
 /// How far the link has got with ending.
@@ -165,11 +165,11 @@ impl RunningLink<'_> {
             self.idle.check(&self.place.cursor);
             self.start_reads();
             let input = self.next().await;
-            let is_new_far_end = matches!(input, LinkInput::FarEnd { .. });
+            let is_new_destination = matches!(input, LinkInput::FarEnd { .. });
             if let Err(ended) = self.apply(input) {
                 break ended;
             }
-            self.follow_window(is_new_far_end);
+            self.follow_window(is_new_destination);
         };
         self.idle.wake();
         self.metrics.stop_link(&self.labels);
@@ -199,11 +199,12 @@ impl RunningLink<'_> {
     }
 
     /// Passes on a change in the window of an external S3 target. A new far end starts with the default window.
-    fn follow_window(&mut self, is_new_far_end: bool) {
+    fn follow_window(&mut self, is_new_destination: bool) {
         if !self.settings.by_arrival {
             return;
         }
-        if is_new_far_end || matches!(&*self.far_end.borrow(), Some(FarEnd::S3(end)) if end.resize_window(&self.route))
+        if is_new_destination
+            || matches!(&*self.far_end.borrow(), Some(FarEnd::S3(end)) if end.resize_window(&self.route))
         {
             let altered = self.refresh_settings();
             self.step(altered);

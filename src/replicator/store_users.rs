@@ -139,7 +139,7 @@ fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
 mod tests {
     use super::*;
     use crate::store::{AccountAnswer, Error};
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     /// Records the changes that it is asked for.
     #[derive(Default)]
@@ -149,7 +149,7 @@ mod tests {
     impl Administration for Asked {
         async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
             if matches!(request, AccountRequest::Replace { .. }) {
-                self.0.lock().unwrap().push(request);
+                self.0.lock().push(request);
             }
             Ok(AccountAnswer::default())
         }
@@ -161,7 +161,7 @@ mod tests {
         for (former_id, requests) in [(None, 0), (Some("of another store".into()), 1)] {
             let store = Asked::default();
             apply(&wanted, false, &store, &mut Some((wanted.clone(), former_id))).await.unwrap();
-            assert_eq!(store.0.lock().unwrap().len(), requests);
+            assert_eq!(store.0.lock().len(), requests);
         }
     }
 
@@ -169,10 +169,10 @@ mod tests {
     async fn the_store_gets_the_users_with_their_secrets_and_keeps_those_whose_secret_is_gone() {
         let dir = tempfile::tempdir().unwrap();
         let refs = Refs::new(dir.path());
-        let folder = dir.path().join("secrets/airflow-s3");
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("accessKeyId"), "airflow\n").unwrap();
-        std::fs::write(folder.join("secretAccessKey"), "secret of airflow\n").unwrap();
+        let directory = dir.path().join("secrets/airflow-s3");
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("accessKeyId"), "airflow\n").unwrap();
+        std::fs::write(directory.join("secretAccessKey"), "secret of airflow\n").unwrap();
         let user = |name: &str, secret: &str| StoreUserDoc {
             name: name.into(),
             keys: vec![(secret.into(), None)],
@@ -189,7 +189,7 @@ mod tests {
         let (store, stop) = (Arc::new(Asked::default()), CancellationToken::new());
         let bringing = tokio::spawn(bring(rules, refs, store.clone(), stop.clone()));
         let asked = async |n: usize| loop {
-            if let Some(request) = store.0.lock().unwrap().get(n) {
+            if let Some(request) = store.0.lock().get(n) {
                 return request.clone();
             }
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -33,7 +33,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::identity::Identity;
 use storage_engine::version::Origin;
@@ -341,7 +341,7 @@ impl Bound {
             provisioning,
             report: Box::new(move || reporting.report()),
             comparing: tokio::sync::Mutex::default(),
-            expected: Mutex::default(),
+            expected: Default::default(),
             turn: tokio::sync::Mutex::default(),
         });
         let following = joining.clone();
@@ -353,7 +353,7 @@ impl Bound {
             let joined = async move { joining.join_by_file(&file).await };
             tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(joined)));
         }
-        let door = Door::of(settings.page_token_file.clone());
+        let endpoint = Door::of(settings.page_token_file.clone());
         let server = Arc::new(Server {
             site: site.site_id,
             identity: identity.clone(),
@@ -387,7 +387,7 @@ impl Bound {
         };
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
         let listeners = AdminListeners { public, local, commands, node };
-        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, door, ended));
+        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
         replicator.run(stop).await;
         drained.cancel();
         if let Some(watching) = watching {

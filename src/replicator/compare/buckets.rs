@@ -18,6 +18,7 @@ use crate::report::ConditionReport;
 use crate::report::link::PEER_LOST_DATA;
 use crate::store::BucketInfo;
 use crate::words::utc;
+use anyhow::{anyhow, bail};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::object::BucketDocument;
@@ -36,8 +37,8 @@ pub struct BucketWatcher {
 }
 
 /// The documents last sent over a connection, and why the peer did not take all of them.
-struct BroughtDocuments {
-    line: Arc<Connection>,
+struct SentConfigurations {
+    connection: Arc<Connection>,
     documents: Vec<BucketDocument>,
     refused: Option<String>,
     at: Instant,
@@ -53,7 +54,7 @@ enum Destination {
 
 /// What a link remembers between its checks.
 struct Checked {
-    brought: Option<BroughtDocuments>,
+    brought: Option<SentConfigurations>,
     destination: Destination,
     /// The connection of the last check, if only a change at one of the sites can alter its result.
     settled: Option<Arc<Connection>>,
@@ -76,8 +77,8 @@ impl BucketWatcher {
         loop {
             let turn = Box::pin(schedule.turn()).await;
             let link = links.borrow_and_update().clone();
-            let (mut line, mut route) = (link.watch.far_end.clone(), link.watch.route.clone());
-            let (is_up, is_owned) = (line.borrow_and_update().is_some(), route.borrow_and_update().is_some());
+            let (mut connection, mut route) = (link.watch.far_end.clone(), link.watch.route.clone());
+            let (is_up, is_owned) = (connection.borrow_and_update().is_some(), route.borrow_and_update().is_some());
             let warning = "Cannot check the link's source and destination buckets.";
             // Without a result, the last known conditions stay.
             let check = worker.try_pass(warning, self.compare(&link, &mut checked, &schedule));
@@ -91,11 +92,11 @@ impl BucketWatcher {
                 });
             }
             drop(turn);
-            let follows_news = schedule.follows_news();
+            let follows_updates = schedule.follows_updates();
             tokio::select! {
-                () = schedule.wait(checked.settled.take()), if is_up && is_owned || !follows_news => {}
-                Ok(()) = route.changed(), if follows_news => {}
-                Ok(()) = line.changed() => {}
+                () = schedule.wait(checked.settled.take()), if is_up && is_owned || !follows_updates => {}
+                Ok(()) = route.changed(), if follows_updates => {}
+                Ok(()) = connection.changed() => {}
                 changed = links.changed() => if changed.is_err() { return },
             }
         }
@@ -107,22 +108,22 @@ impl BucketWatcher {
         link: &Comparison,
         Checked { brought, destination, settled }: &mut Checked,
         schedule: &Schedule,
-    ) -> Result<Option<Vec<ConditionReport>>, String> {
-        let (route, line) = (link.watch.route.borrow().clone(), link.watch.far_end.borrow().clone());
-        let (Some(route), Some(far_end)) = (route, line) else {
+    ) -> anyhow::Result<Option<Vec<ConditionReport>>> {
+        let (route, connection) = (link.watch.route.borrow().clone(), link.watch.far_end.borrow().clone());
+        let (Some(route), Some(far_end)) = (route, connection) else {
             worker::postpone("until this process owns the link and the peer is connected");
             return Ok(None);
         };
-        let FarEnd::Site(line) = far_end else {
+        let FarEnd::Site(connection) = far_end else {
             // The bucket is looked at by the link's gate (`replicator/send/foreign/gate.rs`).
-            self.refill.follow(&route, 0).await.map_err(|e| e.to_string())?;
+            self.refill.follow(&route, 0).await?;
             return Ok(None);
         };
-        let own = link.store.bucket(&link.bucket).await.map_err(|e| e.to_string())?;
+        let own = link.store.bucket(&link.bucket).await?;
         let documents = if link.documents { to_send(link, &own) } else { Vec::new() };
         let is_already_sent = brought.as_ref().is_some_and(|last| {
             let is_recent = last.refused.is_none() || last.at.elapsed() < REFUSED_AGAIN;
-            is_recent && Arc::ptr_eq(&last.line, &line) && last.documents == documents
+            is_recent && Arc::ptr_eq(&last.connection, &connection) && last.documents == documents
         });
         let stores = self.news(link, &route).await;
         let reported = stores.compared_after;
@@ -139,10 +140,10 @@ impl BucketWatcher {
             worker::postpone("until this process owns the link");
             return Ok(None);
         }
-        let answer = timeout(PEER_TIMEOUT, line.ask_bucket(ask))
+        let answer = timeout(PEER_TIMEOUT, connection.ask_bucket(ask))
             .await
-            .map_err(|_| "the peer did not respond in time".to_string())?;
-        let there = match answer.map_err(|e| e.to_string())? {
+            .map_err(|_| anyhow!("the peer did not respond in time"))?;
+        let there = match answer? {
             Answer::Bucket(there) => there,
             Answer::Refused(why) => {
                 worker::fail_quietly(format_args!("the peer refused the request: {why}"));
@@ -153,10 +154,10 @@ impl BucketWatcher {
                 worker::postpone(format_args!("until the peer is available: {why}"));
                 return Ok(None);
             }
-            _ => return Err("the peer sent an unexpected response".into()),
+            _ => bail!("the peer sent an unexpected response"),
         };
         if there.is_some() && *destination == Destination::Deleted && !is_canary(&link.bucket) {
-            self.refill.compare_again(&route, link.settings.peer_origin.as_str()).await.map_err(|e| e.to_string())?;
+            self.refill.compare_again(&route, link.settings.peer_origin.as_str()).await?;
         }
         *destination = match (&there, *destination) {
             (Some(_), _) => Destination::Exists,
@@ -164,8 +165,8 @@ impl BucketWatcher {
             (None, _) => Destination::Deleted,
         };
         if let (Some(there), false) = (&there, is_already_sent) {
-            *brought = Some(BroughtDocuments {
-                line: line.clone(),
+            *brought = Some(SentConfigurations {
+                connection: connection.clone(),
                 documents,
                 refused: there.refused.clone(),
                 at: Instant::now(),
@@ -185,7 +186,7 @@ impl BucketWatcher {
                     here: route.losses.last_here(),
                     there: there.stores.own.as_ref().map_or(0, |own| own.loss),
                 };
-                *settled = Some(line)
+                *settled = Some(connection)
                     .filter(|_| are_compatible && compared.includes(losses) && reported == Some(compared.there));
             }
         }
@@ -200,7 +201,7 @@ impl BucketWatcher {
             return StoreNews::default();
         }
         let compared_after = Some(self.refill.compared(&consumer_name(&route.id)).there);
-        StoreNews { compared_after, ..self.refill.news_for(link.settings.peer_origin.as_str(), &link.bucket).await }
+        StoreNews { compared_after, ..self.refill.updates_for(link.settings.peer_origin.as_str(), &link.bucket).await }
     }
 
     /// Takes in what the peer tells of the stores. Returns the condition that is shown until a peer that has lost data

@@ -8,8 +8,10 @@ use crate::replicator::links::Links;
 use crate::replicator::send::link_watch::LinkWatch;
 use crate::replicator::verifications::Verifications;
 use crate::report::LinkReport;
+use crate::report::LinkState;
 use crate::report::lateness::Judged;
 use crate::report::verification::Outcome;
+use anyhow::Context;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::Clock;
@@ -30,11 +32,11 @@ pub(super) struct Observer {
 
 impl Observer {
     /// Starts comparing the data replicated by the drill's outgoing links with the peer.
-    pub(super) fn compare(&self, id: &str) -> Result<(), String> {
+    pub(super) fn compare(&self, id: &str) -> anyhow::Result<()> {
         for DrilledLink { name, rule } in self.drills.drilled_links(id) {
             self.verifications
                 .start(&rule, Some(&name.peer), Default::default())
-                .ok_or_else(|| format!("the link of rule {rule} is not running"))?;
+                .with_context(|| format!("the link of rule {rule} is not running"))?;
         }
         Ok(())
     }
@@ -118,7 +120,7 @@ impl Observer {
             let Ok(Ok(report)) = timeout(MEASURED, shown.wait_for(|report| report.measured_at > now)).await else {
                 return (None, None);
             };
-            let is_known = report.state == "live" && report.retry_versions + report.parked_versions == 0;
+            let is_known = report.state() == LinkState::Live && report.retry_versions + report.parked_versions == 0;
             // Retry rows are part of the backlog, but a parked version is never sent without manual action.
             let left = report.backlog_versions.filter(|left| *left > 0 || is_known);
             backlog = backlog.zip(left).map(|(sum, left)| sum + left);
@@ -139,11 +141,12 @@ impl Observer {
 
     /// Returns the two sides of a comparison of one link, over the peer's connection itself: the link's view of that
     /// connection appears broken during the drill.
-    pub(super) fn sides(&self, drilled: &DrilledLink) -> Result<Sides, String> {
+    pub(super) fn sides(&self, drilled: &DrilledLink) -> anyhow::Result<Sides> {
         let (rule, views) = (&drilled.rule, self.links.views());
-        let view = views.get(&drilled.name).ok_or_else(|| format!("rule {rule} is not active"))?;
-        let link = self.links.watch(&drilled.name).ok_or_else(|| format!("the link of rule {rule} is not running"))?;
-        let peer = self.connections.get(&drilled.name.peer).ok_or("no connection to the peer")?;
+        let view = views.get(&drilled.name).with_context(|| format!("rule {rule} is not active"))?;
+        let link =
+            self.links.watch(&drilled.name).with_context(|| format!("the link of rule {rule} is not running"))?;
+        let peer = self.connections.get(&drilled.name.peer).context("no connection to the peer")?;
         Ok(self.comparer.comparison(view, LinkWatch { far_end: peer.watch(), ..link }, false).sides())
     }
 }

@@ -2,7 +2,7 @@
 //! change feed, and waits for news from `replicator/activity.rs`.
 use super::RunningLink;
 use crate::replicator::activity::{BucketWatch, Mode};
-use crate::replicator::signals::{News, Turn};
+use crate::replicator::signals::{Turn, Updates};
 use crate::store::{Backlog, Cursor};
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -59,10 +59,10 @@ impl Idle {
     }
 
     /// Reacts to the unread news.
-    pub fn take_news(&mut self) {
+    pub fn take_updates(&mut self) {
         let news = self.watch.signal().take();
         self.doubts_bucket |= news.settings || news.anything;
-        if news != News::ANYTHING || self.kept.is_none() {
+        if news != Updates::ANYTHING || self.kept.is_none() {
             self.wake();
         } else if self.queued.is_none() {
             let activity = self.watch.activity.clone();
@@ -105,7 +105,7 @@ impl RunningLink<'_> {
             true => is_at_end || !self.place.is_intake_open,
             false => is_at_end && !has_work,
         };
-        let backlog = quiet.filter(|_| pays && self.troubles.feed.is_none());
+        let backlog = quiet.filter(|_| pays && self.errors.feed.is_none());
         let is_extended = watch.measured(at, backlog.is_some());
         let pause = watch.activity.spread(REVISIT_PER_LINK).max(REVISIT_MIN).mul_f64(*jitter);
         let revisit_at = kept.as_ref().map_or_else(|| Instant::now() + pause, |kept| kept.revisit_at);

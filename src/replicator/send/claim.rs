@@ -7,10 +7,11 @@
 mod standby;
 
 use crate::journal::{Claim, ClaimTerms, Error, Journal, LinkId};
+use parking_lot::{Mutex, MutexGuard};
 use standby::Standby;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_engine::worker::{self, Worker};
 use tokio::time::Instant;
@@ -98,12 +99,12 @@ pub struct Claims {
     holder: String,
     terms: Terms,
     began: Instant,
-    state: Mutex<ClaimsState>,
+    state: Mutex<LeasesState>,
     standby: Standby,
 }
 
 #[derive(Default)]
-struct ClaimsState {
+struct LeasesState {
     leases: BTreeMap<LinkId, Arc<LinkClaim>>,
     /// Number of links this process could run, whether it owns them or not.
     wanted: u64,
@@ -111,7 +112,7 @@ struct ClaimsState {
     holders: u64,
 }
 
-impl ClaimsState {
+impl LeasesState {
     /// How many links this process should own: the same number for all processes, rounded up.
     fn share(&self) -> usize {
         usize::try_from(self.wanted.div_ceil(self.holders.max(1))).unwrap_or(usize::MAX)
@@ -277,8 +278,8 @@ impl Claims {
         state.leases.values().rev().take(surplus).for_each(|lease| lease.called_back.cancel());
     }
 
-    fn state(&self) -> MutexGuard<'_, ClaimsState> {
-        self.state.lock().expect("the lock is not poisoned")
+    fn state(&self) -> MutexGuard<'_, LeasesState> {
+        self.state.lock()
     }
 }
 
