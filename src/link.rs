@@ -352,6 +352,26 @@ pub struct Holdback {
     pub deletes: bool,
 }
 
+word_enum! {
+    /// The state of a link, as reports and metrics show it.
+    pub(crate) enum LinkState {
+        /// The link has not been measured yet.
+        Starting = "",
+        Live = "live",
+        CatchingUp = "catching_up",
+        PeerDown = "peer_down",
+        Suspended = "suspended",
+        Braked = "braked",
+        Stopped = "stopped",
+        /// The link cannot run until an operator acts.
+        Blocked = "blocked",
+        /// Another process owns the link.
+        Standby = "standby",
+        /// A later release reported a state that this one does not know.
+        Unknown = "unknown",
+    }
+}
+
 /// A link's statistics for status output and metrics.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LinkFigures {

@@ -29,9 +29,11 @@ pub mod verdict;
 pub mod verification;
 pub mod workers;
 
+pub(crate) use crate::link::LinkState;
 pub use consumer::{ConsumerReport, DroppedConsumer};
 pub use link::{BlockedIncoming, ConditionReport, LinkReport, ProofReport};
 pub use redundancy::RedundancyReport;
+pub(crate) use resources::Kind;
 pub use scan::ScanReport;
 pub use site::{
     BucketReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,

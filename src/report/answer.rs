@@ -134,6 +134,31 @@ pub struct Place {
     pub why: String,
 }
 
+impl Place {
+    /// The version's state as a type.
+    pub(crate) fn state(&self) -> VersionState {
+        VersionState::parse(&self.state).unwrap_or(VersionState::Unknown)
+    }
+}
+
+word_enum! {
+    /// Whether a version has reached a peer, or why it has not.
+    pub(crate) enum VersionState {
+        Replicated = "there",
+        NotInScope = "not_in_scope",
+        InFlight = "flying",
+        Pending = "pending",
+        Failed = "failed",
+        Parked = "parked",
+        ClockAhead = "clock_ahead",
+        Suspended = "suspended",
+        Braked = "braked",
+        Blocked = "blocked",
+        DeletedAtPeer = "deleted_at_peer",
+        Unknown = "unknown",
+    }
+}
+
 /// One row of a version list for `isthmus diff`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionRow {

@@ -4,8 +4,8 @@ use super::cause::DestinationCause;
 use super::labels::LinkLabels;
 use super::lateness::{IN_TIME_MS, Judged};
 use super::traffic::Traffic;
-use crate::link::LinkFigures;
 use crate::link::planted::{self, Planted};
+use crate::link::{LinkFigures, LinkState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -170,6 +170,16 @@ pub struct ProofReport {
 }
 
 impl LinkReport {
+    /// The link's state as a type.
+    pub(crate) fn state(&self) -> LinkState {
+        LinkState::parse(&self.state).unwrap_or(LinkState::Unknown)
+    }
+
+    /// Whether another process owns the link.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.state() == LinkState::Standby
+    }
+
     /// Returns the names that identify the link.
     pub(crate) fn labels(&self) -> LinkLabels {
         LinkLabels { rule: self.rule.clone(), bucket: self.bucket.clone(), peer: self.peer.clone() }

@@ -30,6 +30,19 @@ impl LagHistory {
     }
 }
 
+word_enum! {
+    /// The kind of a resource.
+    pub(crate) enum Kind {
+        Site = "Site",
+        Peer = "Peer",
+        Rule = "ReplicationRule",
+        User = "StoreUser",
+        Migration = "Migration",
+        Job = "ReplicationJob",
+        Drill = "FailoverDrill",
+    }
+}
+
 /// A resource of the site, such as a Peer or a ReplicationRule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ResourceReport {

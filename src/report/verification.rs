@@ -73,36 +73,33 @@ pub struct LinkVerify {
     pub error: Option<String>,
 }
 
-/// The verdict of a comparison. Reports, the journal and the peer protocol carry it as a word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Running,
-    Equal,
-    Repaired,
-    /// Every difference is still being replicated.
-    Behind,
-    Different,
-    /// An error prevented a verdict.
-    Unknown,
+word_enum! {
+    /// The verdict of a comparison.
+    pub(crate) enum Outcome {
+        Running = "running",
+        Equal = "equal",
+        Repaired = "repaired",
+        /// Every difference is still being replicated.
+        Behind = "behind",
+        Different = "different",
+        /// An error prevented a verdict.
+        Unknown = "unknown",
+    }
 }
 
 impl Outcome {
-    /// The word for this verdict.
-    pub fn word(self) -> &'static str {
-        match self {
-            Outcome::Running => "running",
-            Outcome::Equal => "equal",
-            Outcome::Repaired => "repaired",
-            Outcome::Behind => "behind",
-            Outcome::Different => "different",
-            Outcome::Unknown => "unknown",
-        }
-    }
-
     /// Parses a verdict. A word from a later version becomes [`Outcome::Unknown`].
     pub fn of(word: &str) -> Outcome {
-        let known = [Outcome::Running, Outcome::Equal, Outcome::Repaired, Outcome::Behind, Outcome::Different];
-        known.into_iter().find(|outcome| outcome.word() == word).unwrap_or(Outcome::Unknown)
+        Outcome::parse(word).unwrap_or(Outcome::Unknown)
+    }
+}
+
+word_enum! {
+    /// How a version differs between two sites.
+    pub(crate) enum DifferenceKind {
+        MissingAtPeer = "missing_there",
+        Mismatched = "unlike",
+        MissingHere = "missing_here",
     }
 }
 
@@ -130,7 +127,7 @@ impl LinkVerify {
         LinkVerify {
             peer: peer.into(),
             bucket: bucket.into(),
-            verdict: Outcome::Running.word().into(),
+            verdict: Outcome::Running.into(),
             ..LinkVerify::default()
         }
     }
@@ -155,15 +152,15 @@ impl LinkVerify {
             (None, 0, 0, 1..) => Outcome::Repaired,
             (None, 0, 0, 0) => Outcome::Equal,
         };
-        self.verdict = verdict.word().into();
+        self.verdict = verdict.into();
     }
 
     /// Counts a remaining difference, and keeps the first few as samples.
     pub fn note(&mut self, difference: &Difference, reason: Option<String>) {
         let (kind, count) = match difference {
-            Difference::OnlyHere { .. } => ("missing_there", &mut self.missing_there),
-            Difference::Unlike { .. } => ("unlike", &mut self.unlike),
-            Difference::OnlyThere { .. } => ("missing_here", &mut self.missing_here),
+            Difference::OnlyHere { .. } => (DifferenceKind::MissingAtPeer, &mut self.missing_there),
+            Difference::Unlike { .. } => (DifferenceKind::Mismatched, &mut self.unlike),
+            Difference::OnlyThere { .. } => (DifferenceKind::MissingHere, &mut self.missing_here),
         };
         *count += 1;
         if self.samples.len() < SAMPLES_MAX {
