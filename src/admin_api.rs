@@ -1,6 +1,6 @@
 //! The admin API at the S3 endpoint. The store has verified the signature of every request that arrives here.
 //!
-//! `routes` is the table of operations, from which `openapi` generates the specification. `serve` authorizes a request and
+//! `routes` describes the operations, from which `openapi` generates the specification. `serve` authorizes a request and
 //! answers it, or relays it to the replicator, where `execute` runs it through the routes of the admin socket. `minio` answers
 //! MinIO's admin clients. `admission` limits a body before `plan` parses it, and `socket` audits the socket's commands.
 mod accounts;
@@ -20,6 +20,12 @@ mod routes;
 mod serve;
 pub(crate) mod socket;
 pub(crate) mod warnings;
+
+/// All operations, for their clients.
+pub(crate) mod operations {
+    pub(crate) use crate::admin_routes::*;
+    pub(crate) use crate::joining::requests::setup::*;
+}
 
 pub use error::{ApiError, ErrorCode};
 

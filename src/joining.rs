@@ -24,6 +24,7 @@ pub mod readiness;
 mod replicate;
 pub mod requests;
 mod rules;
+mod settings;
 pub mod side;
 mod stored;
 pub mod terms;

@@ -12,6 +12,7 @@ pub mod words;
 
 mod admin_api;
 mod admin_error;
+mod admin_routes;
 mod broker;
 pub mod certificate;
 pub mod cli;

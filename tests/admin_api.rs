@@ -4,6 +4,7 @@ pub mod audit;
 mod authorization;
 mod browser;
 mod cli;
+mod commands;
 mod console_forms;
 mod imports;
 mod limits;

@@ -147,7 +147,7 @@ fn a_process_that_is_not_there_is_unknown_not_healthy() {
 
 /// Verbs of the command line, verbs of verbs too, by their words.
 fn verbs(command: &clap::Command, words: &[String], all: &mut Vec<Vec<String>>) {
-    for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help") {
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
         let words = [words, &[verb.get_name().to_owned()]].concat();
         verbs(verb, &words, all);
         all.push(words);
@@ -156,7 +156,7 @@ fn verbs(command: &clap::Command, words: &[String], all: &mut Vec<Vec<String>>) 
 
 fn all_verbs() -> Vec<Vec<String>> {
     let mut all = Vec::new();
-    verbs(&<isthmus::cli::Cli as clap::CommandFactory>::command(), &[], &mut all);
+    verbs(&isthmus::cli::command(), &[], &mut all);
     assert!(all.len() > 20, "{all:?}");
     all
 }

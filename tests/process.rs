@@ -35,6 +35,8 @@ fn isolated(program: &Path) -> Command {
             command.env_remove(name);
         }
     }
+    // The developer's default profile must not receive the commands of a test.
+    command.env("ISTHMUS_PROFILES_FILE", "/nonexistent/profiles.yaml");
     command.env("AWS_EC2_METADATA_DISABLED", "true").stdin(Stdio::null());
     command
 }

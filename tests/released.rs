@@ -12,7 +12,6 @@ mod generated_files;
 mod manual;
 mod source_code;
 
-use isthmus::cli::Cli;
 use isthmus::exit;
 use std::collections::BTreeSet;
 use std::fs;
@@ -71,7 +70,7 @@ fn add_verbs(verb: &clap::Command, called: &str, facts: &mut Facts) {
 /// Everything the product offers.
 async fn offered() -> Facts {
     let mut facts = Facts::new();
-    let mut command = <Cli as clap::CommandFactory>::command();
+    let mut command = isthmus::cli::command();
     // This numbers the positional arguments. It also adds `help` everywhere, which is left out again below.
     command.build();
     add_verbs(&command, "command isthmus", &mut facts);

@@ -1,52 +1,56 @@
 //! Keeps a caller from obtaining a key that has more permissions, or lasts longer, than the credentials in use.
 //! Also keeps callers from locking out themselves, or other users whom they may not disable.
 //!
-//! Both admin protocols use these checks. An error is the message of the denial.
+//! Both admin protocols use these checks.
 use storage_engine::access::action;
 use storage_engine::account::{AccountList, AccountRequest, ListedKey, ListedUser};
 use storage_engine::s3::admin::AdminCall;
 
+/// Why the caller may not make a request.
+#[derive(Debug, thiserror::Error)]
+#[error("Access denied: {0}.")]
+pub struct Denied(&'static str);
+
 /// Checks that the caller may create or change a key of `owner` that expires at `ends_millis`.
-pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>) -> Result<(), String> {
+pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>) -> Result<(), Denied> {
     let caller = &call.caller;
-    let deny = |why: &str| Err(format!("Access denied: {why}."));
     if caller.user.session.is_some() {
-        return deny("a key or session with its own policy cannot create or change the keys of existing users");
+        return Err(Denied("a key or session with its own policy cannot create or change the keys of existing users"));
     }
     if owner.name == caller.user.name {
         let Some(own) = owner.keys.iter().find(|key| key.access_key == caller.access_key) else {
-            return deny("temporary credentials cannot create or change the keys of their own user");
+            return Err(Denied("temporary credentials cannot create or change the keys of their own user"));
         };
         if ends_millis.unwrap_or(u64::MAX) > own.ends_millis.unwrap_or(u64::MAX) {
-            return deny("the key must expire no later than the key that signs the request");
+            return Err(Denied("the key must expire no later than the key that signs the request"));
         }
     } else if !caller.may("admin:CreateUser") {
         // That action can already replace the other user's secret key.
-        return deny("creating or changing another user's key also needs admin:CreateUser");
+        return Err(Denied("creating or changing another user's key also needs admin:CreateUser"));
     } else if owner.declared_in.is_some() && !action::ADMIN.iter().all(|action| caller.may(action)) {
-        return deny("creating or changing the key of another configured user needs admin:*");
+        return Err(Denied("creating or changing the key of another configured user needs admin:*"));
     }
     Ok(())
 }
 
 /// Checks that a policy is not the one that restricts the caller's own key.
-pub fn check_policy(call: &AdminCall, name: &str) -> Result<(), String> {
+pub fn check_policy(call: &AdminCall, name: &str) -> Result<(), Denied> {
     if call.caller.user.session.as_ref().is_some_and(|policy| policy.name == name) {
-        return Err("Access denied: a key cannot change the policy that restricts it.".into());
+        return Err(Denied("a key cannot change the policy that restricts it"));
     }
     Ok(())
 }
 
 /// Checks that the caller may remove or disable a key of `owner`. Taking away the key that a user logs in with, or its only
 /// one, amounts to disabling the user.
-pub fn check_revocation(call: &AdminCall, owner: &ListedUser, access_key: &str) -> Result<(), String> {
+pub fn check_revocation(call: &AdminCall, owner: &ListedUser, access_key: &str) -> Result<(), Denied> {
     let is_usable =
         |key: &ListedKey| !key.disabled && key.ends_millis.is_none_or(|ends| call.objects.now_millis() < ends);
     let has_another = owner.keys.iter().any(|key| key.access_key != access_key && is_usable(key));
     let may_disable =
         ["admin:DisableUser", "admin:DeleteUser", "admin:CreateUser"].iter().any(|it| call.caller.may(it));
     if (access_key == owner.name || !has_another) && owner.name != call.caller.user.name && !may_disable {
-        return Err("Access denied: revoking another user's login key or only key also needs admin:DisableUser.".into());
+        return Err(Denied("revoking another user's login key or only key also needs admin:DisableUser"));
     }
     Ok(())
 }
@@ -65,7 +69,7 @@ pub fn check_not_self(call: &AdminCall, request: &AccountRequest) -> Result<(), 
 }
 
 /// Applies the checks to a request of the admin API. The store itself refuses a user or key that does not exist.
-pub fn check_request(call: &AdminCall, request: &AccountRequest, list: &AccountList) -> Result<(), String> {
+pub fn check_request(call: &AdminCall, request: &AccountRequest, list: &AccountList) -> Result<(), Denied> {
     match request {
         AccountRequest::AddKey { user, key } | AccountRequest::RotateKey { user, key, .. } => {
             // The user may be created before the request runs.

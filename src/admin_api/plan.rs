@@ -1,8 +1,8 @@
 //! Works out from a request what it needs, how the audit log names it, and what there is to do. Pure.
 use super::input::{JoinRequest, Query, UnknownFields, encode, parse_body};
-use super::quota::BucketQuota;
 use super::route::{Handler, Intent, Route};
 use super::{ApiError, accounts};
+use crate::admin_routes::BucketQuota;
 use crate::joining::migrate::Change;
 use crate::joining::token::Token;
 use crate::report::resources::RuleRequest;
@@ -74,6 +74,13 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             let options = [("both", rule.both), ("version_deletes", rule.version_deletes), ("dry_run", rule.dry_run)];
             let options = options.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "true")));
             intent.target = encode([("bucket", &*rule.bucket), ("peer", &*rule.peer)].into_iter().chain(options));
+            unchanged
+        }
+        Handler::ChangePeer => {
+            // Sharing users reveals their secret keys, or makes the peer's administrators valid here.
+            for (setting, action) in [("give_users", "admin:ExportIAM"), ("take_users", "admin:ImportIAM")] {
+                intent.actions.extend(query.get(setting).filter(|value| value.parse() != Ok(false)).map(|_| action));
+            }
             unchanged
         }
         Handler::ListAccounts => Work::ListAccounts,

@@ -1,20 +1,7 @@
 //! Reads and changes bucket quotas at run time. The routes authorize the caller.
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use crate::admin_routes::BucketQuota;
 use storage_engine::object::{Error, Quota};
 use storage_engine::s3::admin::AdminCall;
-
-/// The quota of a bucket. An absent limit means no limit.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct BucketQuota {
-    /// The maximum total size of all versions and open uploads.
-    pub bytes: Option<u64>,
-    /// The maximum number of versions, not counting delete markers.
-    pub objects: Option<u64>,
-    /// Where the quota is declared, if it can only be changed there. It is ignored in requests.
-    pub declared_in: Option<String>,
-}
 
 /// Returns the quota of a bucket.
 ///

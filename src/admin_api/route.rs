@@ -1,6 +1,7 @@
 //! The description of one operation of the admin API. `routes` has the table.
 use super::ApiError;
 use super::redact::{self, HideKeys};
+use crate::admin_routes::Operation;
 use bytes::Bytes;
 use hyper::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -53,6 +54,7 @@ pub enum Handler {
     Lifecycle,
     Migrate,
     CreateRule,
+    ChangePeer,
     Store,
     Locations,
     ListPools,
@@ -68,8 +70,7 @@ pub enum Handler {
 impl Route {
     /// Describes a relayed route that answers with a `T`.
     pub fn new<T: JsonSchema>(
-        method: Method,
-        path: &'static str,
+        Operation { method, path, .. }: Operation<T>,
         operation: &'static str,
         actions: &'static [&'static str],
     ) -> Route {
@@ -85,6 +86,11 @@ impl Route {
             handler: Handler::Relay,
             hide_keys: None,
         }
+    }
+
+    /// Documents a response to which the admin API adds fields.
+    pub fn answering<T: JsonSchema>(self) -> Route {
+        Route { response: SchemaGenerator::subschema_for::<T>, ..self }
     }
 
     pub fn about(self, summary: &'static str) -> Route {

@@ -79,7 +79,8 @@ async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {
 /// Returns why a request is denied although the caller has its admin actions, if it is.
 async fn further_denial(call: &AdminCall, plan: &Plan) -> Result<Option<String>, ApiError> {
     if let Work::ChangeAccounts(request) = &plan.work {
-        return Ok(escalation::check_request(call, request, &accounts::list_about(call, request).await?).err());
+        let checked = escalation::check_request(call, request, &accounts::list_about(call, request).await?);
+        return Ok(checked.err().map(|denied| denied.to_string()));
     }
     let Some(question @ AccessQuestion { action, resource, .. }) = &plan.s3_access else { return Ok(None) };
     let Decision { allowed, why } = call.caller.check_own(question).await?;

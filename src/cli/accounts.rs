@@ -4,11 +4,12 @@
 mod print;
 
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket;
 use crate::exit;
 use crate::rule::accept::parse_duration;
 use crate::rule::resource::shared::Duration;
+use anyhow::anyhow;
 use clap::Subcommand;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -192,11 +193,11 @@ pub struct KeyArgs {
 }
 
 impl KeyArgs {
-    fn given(&self) -> Result<GivenKey, String> {
+    fn given(&self) -> anyhow::Result<GivenKey> {
         let secret = self.secret_key_file.as_deref().map(read).transpose()?;
         let ends_millis = self.expires.as_ref().map(|text| {
             let date = text.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
-            date.ok_or_else(|| format!("invalid time {text:?}: expected a form such as 2027-01-31T00:00:00Z"))
+            date.ok_or_else(|| anyhow!("invalid time {text:?}: expected a form such as 2027-01-31T00:00:00Z"))
         });
         Ok(GivenKey {
             access_key: self.access_key.clone(),
@@ -206,12 +207,12 @@ impl KeyArgs {
     }
 }
 
-fn read(file: &Path) -> Result<String, String> {
+pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     let text = match file.as_os_str() == "-" {
         true => std::io::read_to_string(std::io::stdin()),
         false => std::fs::read_to_string(file),
     };
-    text.map_err(|e| format!("cannot read {}: {e}", file.display()))
+    text.map_err(|e| anyhow!("cannot read {}: {e}", file.display()))
 }
 
 /// Runs an `isthmus store user` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
@@ -255,7 +256,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
         },
         UserVerb::Import { file, from, request } => {
             let accounts = read(file).and_then(|text| {
-                parse_export(&text).map_err(|e| format!("{}: invalid user export: {e}", file.display()))
+                parse_export(&text).map_err(|e| anyhow!("{}: invalid user export: {e}", file.display()))
             });
             let from = format!("site {from}");
             let change = accounts.map(|accounts| AccountRequest::Replace { from, accounts, kept: None });
@@ -304,7 +305,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
         PolicyVerb::Show(of) => show(of, print::policy).await,
         PolicyVerb::Add { name, file, replace, request } => {
             let document = read(file).and_then(|text| {
-                serde_json::from_str(&text).map_err(|e| format!("{}: invalid JSON: {e}", file.display()))
+                serde_json::from_str(&text).map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))
             });
             let (policy, replace) = (name.clone(), *replace);
             let change = document.map(|document| AccountRequest::AddPolicy { policy, document, replace });
@@ -334,7 +335,7 @@ pub async fn key(verb: &KeyVerb) -> u8 {
         KeyVerb::Rotate { user, overlap, key, request } => {
             let change = key.given().and_then(|key| {
                 let overlap_millis = parse_duration(&Duration(overlap.clone()))
-                    .ok_or_else(|| format!("invalid duration {overlap:?}: expected a form such as 24h or 30m"))?;
+                    .ok_or_else(|| anyhow!("invalid duration {overlap:?}: expected a form such as 24h or 30m"))?;
                 Ok(AccountRequest::RotateKey { user: user.clone(), key, overlap_millis })
             });
             change_to(request, change, &format!("new key for {user} created; the others expire in {overlap}")).await
@@ -343,15 +344,15 @@ pub async fn key(verb: &KeyVerb) -> u8 {
 }
 
 async fn ask(request: &RequestArgs, change: &AccountRequest) -> Result<AccountAnswer, u8> {
-    socket::send(&request.socket, "/accounts", change).await.map_err(|e| e.report())
+    call(&request.socket, api::CHANGE_ACCOUNTS).json(change).send().await.map_err(|e| e.report())
 }
 
 /// Asks for a change, and prints what was done.
-async fn change_to(request: &RequestArgs, change: Result<AccountRequest, String>, done: &str) -> u8 {
+async fn change_to(request: &RequestArgs, change: anyhow::Result<AccountRequest>, done: &str) -> u8 {
     let change = match change {
         Ok(change) => change,
         Err(why) => {
-            eprintln!("{why}");
+            eprintln!("{why:#}");
             return exit::USAGE;
         }
     };
@@ -362,12 +363,11 @@ async fn change_to(request: &RequestArgs, change: Result<AccountRequest, String>
     };
     match (request.output, &answer.key) {
         (format @ (Format::Json | Format::Yaml), Some(key)) => output::data(format, key),
-        (format @ (Format::Json | Format::Yaml), None) => output::data(format, &serde_json::json!({ "done": done })),
         (_, Some(key)) => {
             say!("DONE  {done}\n\naccess key  {}\nsecret key  {}\n", key.access_key, key.secret_key.0);
             say!("The secret is not shown again.");
         }
-        (_, None) => say!("DONE  {done}"),
+        (format, None) => return output::done(format, done),
     }
     exit::OK
 }

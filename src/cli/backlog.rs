@@ -1,13 +1,14 @@
 //! `isthmus backlog`: shows what each link has not replicated yet. With options, lists the failed versions or the
 //! deletes held by a mass-delete brake.
 use super::RequestArgs;
+use super::client::{api, call, measured_status};
 use super::long_list;
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::socket;
 use super::watch::Watch;
 use crate::exit;
+use crate::report::LinkReport;
 use crate::report::answer::{DeleteReport, RowReport};
-use crate::report::{LinkReport, SiteReport};
 
 /// Arguments of `isthmus backlog`.
 #[derive(clap::Args, Debug)]
@@ -41,7 +42,7 @@ pub async fn run(args: &Args) -> u8 {
 }
 
 async fn links(args: &Args) -> Result<u8, socket::Error> {
-    let report: SiteReport = socket::ask(&args.request.socket, Method::GET, socket::MEASURED_STATUS).await?;
+    let report = measured_status(&args.request.socket).send().await?;
     let links = report.links;
     let (headline, code) = verdict(&links);
     match args.request.output {
@@ -86,8 +87,8 @@ fn verdict(links: &[LinkReport]) -> (String, u8) {
 }
 
 async fn deletes(args: &Args) -> Result<u8, socket::Error> {
-    let path = socket::with_query("/deletes", &[("limit", &args.limit.to_string())]);
-    let deletes: Vec<DeleteReport> = socket::ask(&args.request.socket, Method::GET, &path).await?;
+    let deletes =
+        call(&args.request.socket, api::LIST_HELD_DELETES).query(&[("limit", &args.limit.to_string())]).send().await?;
     if args.request.output.is_data() {
         output::data(args.request.output, &deletes);
     } else {
@@ -112,8 +113,10 @@ async fn deletes(args: &Args) -> Result<u8, socket::Error> {
 }
 
 async fn rows(args: &Args) -> Result<u8, socket::Error> {
-    let path = socket::with_query("/rows", &[("limit", &args.limit.to_string())]);
-    let mut rows: Vec<RowReport> = socket::ask(&args.request.socket, Method::GET, &path).await?;
+    let mut rows = call(&args.request.socket, api::LIST_FAILED_VERSIONS)
+        .query(&[("limit", &args.limit.to_string())])
+        .send()
+        .await?;
     rows.retain(|row| args.failed || row.is_parked);
     if args.request.output.is_data() {
         output::data(args.request.output, &rows);

@@ -1,7 +1,5 @@
 //! `isthmus completions SHELL`: prints a shell completion script.
-use super::Cli;
 use crate::exit;
-use clap::CommandFactory;
 use clap_complete::Shell;
 use std::io::Write;
 
@@ -16,7 +14,7 @@ pub struct Args {
 /// Prints the script and returns the exit code.
 pub fn run(args: &Args) -> u8 {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "isthmus", &mut script);
+    clap_complete::generate(args.shell, &mut super::parse::documented(), "isthmus", &mut script);
     // An error means that the reader closed the pipe, which is fine.
     let _ = std::io::stdout().write_all(&script);
     exit::OK

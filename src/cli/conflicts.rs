@@ -1,8 +1,8 @@
 //! `isthmus conflicts`: lists pairs of versions of one key that were written concurrently at two sites. Both versions
 //! are kept, and the list shows which one is ordered as the newer.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output;
-use super::socket::{self, Method};
 use crate::exit;
 use crate::report::answer::{ConflictReport, VersionMark};
 
@@ -18,11 +18,12 @@ pub struct Args {
 
 /// Prints the conflicts. Exit code: 0 with or without conflicts; 2 if they are unknown.
 pub async fn run(args: &Args) -> u8 {
-    let path = socket::with_query("/conflicts", &[("limit", &args.limit.to_string())]);
-    let pairs: Vec<ConflictReport> = match socket::ask(&args.request.socket, Method::GET, &path).await {
-        Ok(pairs) => pairs,
-        Err(e) => return e.report(),
-    };
+    let pairs =
+        match call(&args.request.socket, api::LIST_CONFLICTS).query(&[("limit", &args.limit.to_string())]).send().await
+        {
+            Ok(pairs) => pairs,
+            Err(e) => return e.report(),
+        };
     if args.request.output.is_data() {
         output::data(args.request.output, &pairs);
         return exit::OK;

@@ -1,10 +1,10 @@
 //! `isthmus store consumers` lists the consumers of the store's change feeds with their backlog. `isthmus store
 //! drop-consumer` removes one that is no longer needed.
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
 use super::{RequestArgs, heal};
 use crate::exit;
-use crate::report::{ConsumerReport, DroppedConsumer};
+use crate::report::ConsumerReport;
 
 /// Arguments of `isthmus store drop-consumer`.
 #[derive(clap::Args, Debug)]
@@ -26,7 +26,7 @@ pub struct DropArgs {
 /// if one is unused, 2 if the store cannot be queried.
 pub async fn run(args: &heal::Args) -> u8 {
     let request = &args.request;
-    let consumers: Vec<ConsumerReport> = match socket::ask(&request.socket, Method::GET, "/consumers").await {
+    let consumers = match call(&request.socket, api::LIST_CONSUMERS).send().await {
         Ok(consumers) => consumers,
         Err(e) => return e.report(),
     };
@@ -44,8 +44,7 @@ pub async fn run(args: &heal::Args) -> u8 {
 pub async fn drop_one(args: &DropArgs) -> u8 {
     let mut query = vec![("bucket", args.bucket.as_str()), ("consumer", args.consumer.as_str())];
     query.extend(args.confirm.as_deref().map(|bucket| ("confirm", bucket)));
-    let path = socket::with_query("/consumers/drop", &query);
-    let answer: DroppedConsumer = match socket::ask(&args.request.socket, Method::POST, &path).await {
+    let answer = match call(&args.request.socket, api::DROP_CONSUMER).query(&query).send().await {
         Ok(answer) => answer,
         Err(e) => return e.report(),
     };

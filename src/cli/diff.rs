@@ -1,8 +1,7 @@
 //! `isthmus diff`: compares all versions of one bucket on two sites.
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket;
 use crate::exit;
-use crate::report::answer::VersionRow;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -66,7 +65,7 @@ async fn versions(site: &Path, bucket: &str) -> anyhow::Result<Versions> {
         if let Some((key, id)) = &after {
             query.extend([("after_key", key.as_str()), ("after_id", id.as_str())]);
         }
-        let page: Vec<VersionRow> = socket::get(site, &socket::with_query("/versions", &query)).await?;
+        let page = call(site, api::LIST_VERSION_STATES).query(&query).read().await?;
         let Some(last) = page.last() else { return Ok(all) };
         after = Some((last.key.clone(), last.id.clone()));
         all.extend(page.into_iter().map(|row| ((row.key, row.id), row.state)));

@@ -1,14 +1,17 @@
 //! `isthmus drill run|list|report|abort`: starts failover drills and shows their reports. The running process performs
 //! the drill (`replicator/drill.rs`), on a temporary canary bucket or on the named rules.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::resource::OnePeer;
+use super::socket;
 use crate::drill::report::{Report, Verdict};
 use crate::drill::trend;
 use crate::drill::{BESIDE_MILLIS, Direction, Load, Type, confirmed};
 use crate::exit;
 use crate::rule::accept::parse_duration;
 use crate::rule::resource::shared::Duration as DurationText;
+use anyhow::anyhow;
 use clap::{Subcommand, ValueEnum};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,12 +49,10 @@ enum Scope {
 }
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "The peer must allow drills. Run this there first: isthmus peer allow THIS_SITE drills")]
 struct Run {
     #[command(flatten)]
-    request: RequestArgs,
-    /// Run the drill with this Peer. Its Peer resource for this site must set `drills: Enabled`.
-    #[arg(long)]
-    peer: String,
+    peer: OnePeer,
     /// Choose the failure to inject.
     #[arg(long = "type", value_enum, default_value_t)]
     kind: Type,
@@ -95,8 +96,8 @@ struct ReportArgs {
     markdown: bool,
 }
 
-fn millis(text: &str) -> Result<u64, String> {
-    parse_duration(&DurationText(text.into())).ok_or_else(|| "expected a duration such as 30s or 1m30s".into())
+fn millis(text: &str) -> anyhow::Result<u64> {
+    parse_duration(&DurationText(text.into())).ok_or_else(|| anyhow!("expected a duration such as 30s or 1m30s"))
 }
 
 /// Runs a drill subcommand. Exit code: 0 if the drill passed or was listed; 1 if it failed, was aborted or failed its
@@ -122,7 +123,7 @@ async fn start(run: &Run) -> u8 {
     }
     match run_to_end(run).await {
         Ok(report) => {
-            print(run.request.output, &report);
+            print(run.peer.request.output, &report);
             code(&report)
         }
         Err(e) => e.report(),
@@ -133,7 +134,7 @@ async fn start(run: &Run) -> u8 {
 async fn run_to_end(run: &Run) -> Result<Report, socket::Error> {
     let deadline = run.deadline.unwrap_or(run.duration.saturating_add(BESIDE_MILLIS));
     let query = [
-        ("peer", run.peer.clone()),
+        ("peer", run.peer.name().to_owned()),
         ("type", run.kind.name().into()),
         ("direction", run.direction.name().into()),
         ("duration_millis", run.duration.to_string()),
@@ -145,9 +146,8 @@ async fn run_to_end(run: &Run) -> Result<Report, socket::Error> {
         ("confirm", run.confirm.join(",")),
     ];
     let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let socket = &run.request.socket;
-    let mut report: Report = socket::ask(socket, Method::POST, &socket::with_query("/drill", &query)).await?;
-    let state = socket::with_query("/drill", &[("id", &report.plan.id)]);
+    let socket = &run.peer.request.socket;
+    let mut report = call(socket, api::START_DRILL).query(&query).send().await?;
     let (began, mut printed) = (Instant::now(), 0);
     while !report.is_over() {
         for entry in report.steps.iter().skip(printed) {
@@ -155,7 +155,7 @@ async fn run_to_end(run: &Run) -> Result<Report, socket::Error> {
         }
         printed = report.steps.len();
         tokio::time::sleep(POLL).await;
-        report = socket::ask(socket, Method::GET, &state).await?;
+        report = call(socket, api::GET_DRILL).query(&[("id", &report.plan.id)]).send().await?;
     }
     Ok(report)
 }
@@ -176,7 +176,7 @@ fn print(format: Format, report: &Report) {
 }
 
 async fn list(request: &RequestArgs) -> u8 {
-    let all: Vec<Report> = match socket::ask(&request.socket, Method::GET, "/drills").await {
+    let all = match call(&request.socket, api::LIST_DRILLS).send().await {
         Ok(all) => all,
         Err(e) => return e.report(),
     };
@@ -211,8 +211,7 @@ async fn list(request: &RequestArgs) -> u8 {
 
 async fn report(args: &ReportArgs) -> u8 {
     let query: Vec<(&str, &str)> = args.id.iter().map(|id| ("id", id.as_str())).collect();
-    let path = socket::with_query("/drill", &query);
-    let report: Report = match socket::ask(&args.request.socket, Method::GET, &path).await {
+    let report = match call(&args.request.socket, api::GET_DRILL).query(&query).send().await {
         Ok(report) => report,
         Err(e) => return e.report(),
     };
@@ -224,7 +223,7 @@ async fn report(args: &ReportArgs) -> u8 {
 }
 
 async fn abort(request: &RequestArgs) -> u8 {
-    let answer: String = match socket::ask(&request.socket, Method::POST, "/drill/abort").await {
+    let answer = match call(&request.socket, api::ABORT_DRILL).send().await {
         Ok(answer) => answer,
         Err(e) => return e.report(),
     };

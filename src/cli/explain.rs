@@ -1,14 +1,16 @@
-//! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not. With
-//! `--peer`, shows why that peer is behind, or measures the link to it.
+//! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not.
+//! `isthmus peer explain` shows why a peer is behind, or measures the link to it.
 use super::RequestArgs;
+use super::client::{api, call, measured_status};
 use super::long_list;
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::socket;
 use crate::exit;
-use crate::report::answer::{Explained, VersionPlaces};
+use crate::report::answer::{Explained, VersionPlaces, VersionState};
 use crate::report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
 use crate::report::verdict::why;
-use crate::report::{LinkReport, PeerReport, SiteReport};
+use crate::report::{LinkReport, PeerReport};
+use anyhow::anyhow;
 use std::time::Duration;
 
 /// Arguments of `isthmus explain`.
@@ -39,14 +41,20 @@ struct PeerWithTransport {
 /// Prints the explanation. Exit code: 0 if every version is replicated, 1 if one is not, 2 if unknown, 64 if the object
 /// does not exist at this site.
 pub async fn run(args: &Args) -> u8 {
-    if let Some(peer) = &args.peer {
-        let result = match args.measure {
-            Some(seconds) => measure(args, peer, seconds).await,
-            None => of_peer(args, peer).await,
-        };
-        return result.unwrap_or_else(|e| e.report());
+    match &args.peer {
+        Some(name) => peer(&args.request, name, args.measure).await.unwrap_or_else(|e| e.report()),
+        None => object(&args.request, args.object.as_deref().unwrap_or_default()).await,
     }
-    let named = args.object.as_deref().unwrap_or_default();
+}
+
+pub(super) async fn peer(request: &RequestArgs, name: &str, seconds: Option<u64>) -> Result<u8, socket::Error> {
+    match seconds {
+        Some(seconds) => measure(request, name, seconds).await,
+        None => of_peer(request, name).await,
+    }
+}
+
+pub(super) async fn object(request: &RequestArgs, named: &str) -> u8 {
     let (object, version) = match named.rsplit_once("?versionId=") {
         Some((object, version)) => (object, Some(version)),
         None => (named, None),
@@ -57,13 +65,12 @@ pub async fn run(args: &Args) -> u8 {
     };
     let mut query = vec![("bucket", bucket), ("key", key)];
     query.extend(version.map(|version| ("version", version)));
-    let path = socket::with_query("/explain", &query);
-    let explained: Explained = match socket::ask(&args.request.socket, Method::GET, &path).await {
+    let explained = match call(&request.socket, api::EXPLAIN_OBJECT).query(&query).send().await {
         Ok(explained) => explained,
         Err(e) => return e.report(),
     };
     let (headline, code) = verdict(&explained);
-    match args.request.output {
+    match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &explained),
         Format::Table | Format::Wide => {
             let rows = explained.versions.iter().flat_map(|version| rows(&explained.site, version)).collect();
@@ -76,8 +83,8 @@ pub async fn run(args: &Args) -> u8 {
     code
 }
 
-async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
-    let mut report: SiteReport = socket::ask(&args.request.socket, Method::GET, socket::MEASURED_STATUS).await?;
+async fn of_peer(request: &RequestArgs, name: &str) -> Result<u8, socket::Error> {
+    let mut report = measured_status(&request.socket).send().await?;
     let Some(peer) = report.peers.iter().find(|p| p.peer == name).cloned() else {
         let known: Vec<_> = report.peers.iter().map(|p| p.peer.as_str()).collect();
         return Err(socket::Error::Refused(format!("peer {name} not found; known peers: {}", known.join(", "))));
@@ -85,9 +92,9 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
     report.links.retain(|l| l.peer == name);
     let (headline, code) = peer_verdict(&peer, &report.links);
     // An older replicator lacks the route.
-    let transports: Vec<TransportReport> = socket::get(&args.request.socket, "/transport").await.unwrap_or_default();
+    let transports = call(&request.socket, api::GET_TRANSPORT).read().await.unwrap_or_default();
     let transport = transports.into_iter().find(|transport| transport.peer == name);
-    match args.request.output {
+    match request.output {
         format @ (Format::Json | Format::Yaml) => {
             output::data(format, &(PeerWithTransport { peer, transport }, report.links))
         }
@@ -98,7 +105,7 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
             };
             let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
             say!("{headline}\n");
-            say_all!(long_list::links(args.request.output, &head, &report.links, row) + "\n");
+            say_all!(long_list::links(request.output, &head, &report.links, row) + "\n");
             if let Some(transport) = transport {
                 let facts = [transport.network_facts(), transport.backlog_facts()].concat();
                 say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));
@@ -108,23 +115,26 @@ async fn of_peer(args: &Args, name: &str) -> Result<u8, socket::Error> {
     Ok(code)
 }
 
-async fn measure(args: &Args, name: &str, seconds: u64) -> Result<u8, socket::Error> {
-    let request = |seconds: u64| async move {
-        let path = socket::with_query("/transport", &[("peer", name), ("seconds", &seconds.to_string())]);
+async fn measure(request: &RequestArgs, name: &str, seconds: u64) -> Result<u8, socket::Error> {
+    let send = |seconds: u64| async move {
         let timeout = Duration::from_secs(seconds + 20);
-        socket::ask_within::<TransportReport>(&args.request.socket, Method::POST, &path, timeout).await
+        call(&request.socket, api::MEASURE_TRANSPORT)
+            .query(&[("peer", name), ("seconds", &seconds.to_string())])
+            .within(timeout)
+            .send()
+            .await
     };
     let answer = tokio::select! {
         biased;
         Ok(()) = tokio::signal::ctrl_c() => {
             // A site finishes a command whose client has gone, so it must be told to stop.
-            request(0).await?;
+            send(0).await?;
             return Err(socket::Error::Unknown(anyhow::anyhow!("the measurement was interrupted")));
         }
-        answer = request(seconds) => answer,
+        answer = send(seconds) => answer,
     };
     if matches!(answer, Err(socket::Error::Unknown(_)))
-        && let Ok(site) = socket::get::<SiteReport>(&args.request.socket, "/status").await
+        && let Ok(site) = call(&request.socket, api::GET_STATUS).read().await
         && let Some(peer) = site.peers.iter().find(|peer| peer.peer == name && !peer.is_up)
     {
         let (headline, code) = peer_verdict(peer, &[]);
@@ -138,8 +148,8 @@ async fn measure(args: &Args, name: &str, seconds: u64) -> Result<u8, socket::Er
         }
         answer => answer?,
     };
-    if args.request.output.is_data() {
-        output::data(args.request.output, &report);
+    if request.output.is_data() {
+        output::data(request.output, &report);
     } else {
         let rate = report.sent_bytes_per_second.map_or("an unknown rate".into(), mbit);
         say!("MEASURED  {rate} to {name}\n\n{}", output::table(&FACTS_HEAD, fact_rows(report.network_facts())));
@@ -153,10 +163,10 @@ fn fact_rows(facts: Vec<(&str, String)>) -> Vec<Vec<String>> {
     facts.into_iter().map(|(name, value)| vec![name.into(), value]).collect()
 }
 
-fn parse_seconds(text: &str) -> Result<u64, String> {
+pub(super) fn parse_seconds(text: &str) -> anyhow::Result<u64> {
     let seconds = text.strip_suffix('s').unwrap_or(text).parse().ok();
     let seconds = seconds.filter(|seconds| (2..=MEASURE_SECONDS_MAX).contains(seconds));
-    seconds.ok_or(format!("expected 2 to {MEASURE_SECONDS_MAX} seconds"))
+    seconds.ok_or_else(|| anyhow!("expected 2 to {MEASURE_SECONDS_MAX} seconds"))
 }
 
 /// Returns the first line on a peer and the exit code. `CURRENT` means that the peer has acknowledged every change.
@@ -191,10 +201,11 @@ pub fn peer_verdict(peer: &PeerReport, links: &[LinkReport]) -> (String, u8) {
 /// every version that a rule sends to it.
 pub fn verdict(explained: &Explained) -> (String, u8) {
     let places = || explained.versions.iter().flat_map(|version| &version.places);
-    let count = |states: &[&str]| places().filter(|place| states.contains(&place.state.as_str())).count();
-    let (unknown, there, deleted) = (count(&["unknown"]), count(&["there"]), count(&["deleted_at_peer"]));
+    let count = |states: &[VersionState]| places().filter(|place| states.contains(&place.state())).count();
+    let (unknown, there, deleted) =
+        (count(&[VersionState::Unknown]), count(&[VersionState::Replicated]), count(&[VersionState::DeletedAtPeer]));
     let object = output::object(&explained.bucket, &explained.key);
-    match places().count() - there - count(&["not_in_scope"]) - unknown - deleted {
+    match places().count() - there - count(&[VersionState::NotInScope]) - unknown - deleted {
         0 if deleted > 0 => {
             (format!("DELETED  {object}: {deleted} replicas were permanently deleted at a peer"), exit::DEGRADED)
         }
@@ -218,7 +229,7 @@ fn rows(site: &str, version: &VersionPlaces) -> Vec<Vec<String>> {
     let origin = version.origin.clone().unwrap_or("-".into());
     let here = vec![version.version_id.clone(), origin, born, site.into(), kind.into(), "-".into()];
     let place = |p: &crate::report::answer::Place| {
-        let state = if p.state == "flying" { "in flight" } else { p.state.as_str() };
+        let state = if p.state() == VersionState::InFlight { "in flight" } else { p.state.as_str() };
         let why = if p.why.is_empty() { "-".into() } else { p.why.clone() };
         vec![String::new(), String::new(), String::new(), p.peer.clone(), state.into(), why]
     };

@@ -1,10 +1,11 @@
 //! `isthmus store explain-access`: reports whether a user may perform an action, and which policy statement decides.
 //!
 //! The users come from a running store, or from a configuration file without a running process.
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket;
-use super::target::TargetArgs;
+use super::target::{SiteArgs, TargetArgs};
 use crate::{config, exit};
+use anyhow::{anyhow, bail};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ const NOBODY: &str = "anonymous";
 pub struct Args {
     /// Read the users from this site or store configuration instead of asking a running process, which also knows
     /// StoreUsers and users created with the CLI.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["socket", "profile", "endpoint", "endpoint_ca"])]
+    #[arg(long, value_name = "FILE", conflicts_with = "socket", conflicts_with_all = SiteArgs::IDS)]
     config: Option<PathBuf>,
     #[command(flatten)]
     target: TargetArgs,
@@ -83,7 +84,7 @@ pub async fn run(args: &Args) -> u8 {
     let explained = match known.and_then(|known| explain(args, &known)) {
         Ok(explained) => explained,
         Err(why) => {
-            eprintln!("{why}");
+            eprintln!("{why:#}");
             return exit::USAGE;
         }
     };
@@ -94,11 +95,11 @@ pub async fn run(args: &Args) -> u8 {
     if explained.allowed { exit::OK } else { exit::DEGRADED }
 }
 
-fn explain(args: &Args, known: &Known) -> Result<Explained, String> {
+fn explain(args: &Args, known: &Known) -> anyhow::Result<Explained> {
     let user = match args.user.as_str() {
         NOBODY => None,
         name => Some(known.user.as_deref().ok_or_else(|| {
-            format!("user {name:?} not found in {}; use {NOBODY} for unsigned requests", known.place)
+            anyhow!("user {name:?} not found in {}; use {NOBODY} for unsigned requests", known.place)
         })?),
     };
     if known.is_disabled {
@@ -131,57 +132,55 @@ fn explain(args: &Args, known: &Known) -> Result<Explained, String> {
 }
 
 /// Returns the action in its canonical spelling, and the resource without its ARN prefix.
-fn action_and_resource(args: &Args) -> Result<(String, &str), String> {
+fn action_and_resource(args: &Args) -> anyhow::Result<(String, &str)> {
     if let Some(action) = action::ADMIN.iter().find(|name| name.eq_ignore_ascii_case(&args.action)) {
         let of_bucket = [&args.bucket_owner, &args.bucket_acl, &args.object_acl].iter().any(|option| option.is_some());
         if of_bucket || args.bucket_policy.is_some() || args.resource.as_deref().is_some_and(|given| given != "*") {
-            return Err(format!("{action} applies to the whole site; omit the resource and the bucket's options"));
+            bail!("{action} applies to the whole site; omit the resource and the bucket's options");
         }
         return Ok(((*action).to_owned(), ""));
     }
     let [name] = action::named(&args.action)[..] else {
         let action = &args.action;
-        return Err(format!(
-            "invalid action {action:?}: expected one S3 action, such as s3:GetObject, or one admin action"
-        ));
+        bail!("invalid action {action:?}: expected one S3 action, such as s3:GetObject, or one admin action");
     };
     let resource =
-        args.resource.as_deref().ok_or_else(|| format!("s3:{name} needs a resource, such as photos/cat.jpg"))?;
+        args.resource.as_deref().ok_or_else(|| anyhow!("s3:{name} needs a resource, such as photos/cat.jpg"))?;
     Ok((format!("s3:{name}"), resource.strip_prefix(BUCKET_ARN).unwrap_or(resource)))
 }
 
 /// A user of a configuration.
-fn declared(file: &Path, name: &str) -> Result<Known, String> {
+fn declared(file: &Path, name: &str) -> anyhow::Result<Known> {
     let place = file.display().to_string();
-    let inspection = config::inspect(file, None, false).map_err(|problem| problem.to_string())?;
+    let inspection = config::inspect(file, None, false).map_err(|problem| anyhow!("{problem}"))?;
     let problems = || inspection.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
     match &inspection.store {
         Some(store) => Ok(Known {
-            user: store.access().map_err(|problems| problems.join("\n"))?.by_name(name).cloned(),
+            user: store.access().map_err(|problems| anyhow!(problems.join("\n")))?.by_name(name).cloned(),
             is_disabled: store.users.iter().any(|user| user.name == name && user.disabled),
             place,
         }),
-        None if inspection.problems.is_empty() => Err(format!("{place} has no store section, so it defines no users")),
-        None => Err(problems()),
+        None if inspection.problems.is_empty() => Err(anyhow!("{place} has no store section, so it defines no users")),
+        None => Err(anyhow!(problems())),
     }
 }
 
 /// A user of a running store. The outer error is an exit code; its reason was printed.
-async fn running(target: &TargetArgs, name: &str) -> Result<Result<Known, String>, u8> {
+async fn running(target: &TargetArgs, name: &str) -> Result<anyhow::Result<Known>, u8> {
     let socket = match target.resolve() {
         Ok(socket) => socket,
         Err(why) => return Ok(Err(why)),
     };
-    let answer = socket::send(&socket, "/accounts", &AccountRequest::List).await;
+    let answer = call(&socket, api::CHANGE_ACCOUNTS).json(&AccountRequest::List).send().await;
     let AccountAnswer { accounts, .. } = answer.map_err(|e| e.report())?;
     let accounts = accounts.unwrap_or_default();
     let is_disabled = accounts.users.iter().find(|user| user.name == name).is_some_and(|user| user.disabled);
     let known = |user| Known { user, is_disabled, place: format!("the store at {}", socket.display()) };
-    Ok(accounts.access_of(name).map(known).map_err(|problems| problems.join("\n")))
+    Ok(accounts.access_of(name).map(known).map_err(|problems| anyhow!(problems.join("\n"))))
 }
 
-fn policy(file: &Path, bucket: &str) -> Result<Policy, String> {
-    let said = |why: String| format!("{}: {why}", file.display());
+fn policy(file: &Path, bucket: &str) -> anyhow::Result<Policy> {
+    let said = |why: String| anyhow!("{}: {why}", file.display());
     let text = std::fs::read_to_string(file).map_err(|e| said(e.to_string()))?;
     let document = serde_json::from_str(&text).map_err(|e| said(format!("invalid JSON: {e}")))?;
     let policy = Policy::parse(&document, Owner::Bucket(bucket)).map_err(said)?;
@@ -197,7 +196,7 @@ pub(super) fn print_warnings(warnings: &[String]) {
 }
 
 /// An ACL by its name in S3, or as the AWS CLI prints it.
-fn acl(given: &str) -> Result<Acl, String> {
+fn acl(given: &str) -> anyhow::Result<Acl> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Printed {
@@ -221,7 +220,7 @@ fn acl(given: &str) -> Result<Acl, String> {
         return Ok(canned);
     }
     let said = |why: String| {
-        format!("invalid ACL {given:?}: expected a canned ACL such as public-read, or a file with an ACL: {why}")
+        anyhow!("invalid ACL {given:?}: expected a canned ACL such as public-read, or a file with an ACL: {why}")
     };
     let text = std::fs::read_to_string(given).map_err(|e| said(e.to_string()))?;
     let printed: Printed = serde_json::from_str(&text).map_err(|e| said(e.to_string()))?;
@@ -236,18 +235,18 @@ fn acl(given: &str) -> Result<Acl, String> {
     Ok(Acl { owner: printed.owner.id, grants: printed.grants.into_iter().map(grant).collect::<Result<_, _>>()? })
 }
 
-fn facts(given: &[String]) -> Result<BTreeMap<String, Vec<String>>, String> {
+fn facts(given: &[String]) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     let mut facts: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for fact in given {
         let (key, value) = fact
             .split_once('=')
-            .ok_or_else(|| format!("invalid --with {fact:?}: expected KEY=VALUE, such as aws:SourceIp=10.1.2.3"))?;
+            .ok_or_else(|| anyhow!("invalid condition {fact:?}: expected KEY=VALUE, such as aws:SourceIp=10.1.2.3"))?;
         let key = key.to_ascii_lowercase();
         if !is_condition_key(&key) {
-            return Err(format!(
+            bail!(
                 "unsupported condition key {key:?}; supported are {}, and tag keys such as s3:ExistingObjectTag/team",
                 CONDITION_KEYS.join(", ")
-            ));
+            );
         }
         facts.entry(key).or_default().push(value.to_owned());
     }

@@ -6,15 +6,19 @@
 mod deciding;
 
 use super::RequestArgs;
+use super::client::{api, call, measured_status};
 use super::long_list;
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::resource::OnePeer;
+use super::socket;
 use crate::exit;
 use crate::joining::readiness::{self, Readiness};
 use crate::joining::verdict::Difference;
+use crate::report::LinkState;
 use crate::report::guarantee::RoleMove;
 use crate::report::{LinkReport, SiteReport};
 use crate::words::printable;
+use anyhow::bail;
 use serde::Serialize;
 use std::collections::HashMap;
 
@@ -22,19 +26,59 @@ use std::collections::HashMap;
 #[derive(clap::Args, Debug)]
 pub struct PlanArgs {
     #[command(flatten)]
-    request: RequestArgs,
-    /// Plan a failover to this Peer.
-    #[arg(long)]
-    peer: String,
+    peer: OnePeer,
 }
 
-/// Arguments of `isthmus failover`. It requires an action, so that nobody takes its exit code for a completed failover.
+#[derive(clap::Subcommand, Debug)]
+pub(super) enum FailoverCommand {
+    /// Show what a failover to a peer would lose, and the steps to perform it.
+    Plan(PlanArgs),
+    /// Make a peer the deciding site. All sites must be reachable, and nothing is lost.
+    HandOver(MoveArgs),
+    /// Make this site the deciding site in place of a peer.
+    TakeOver {
+        #[command(flatten)]
+        role: MoveArgs,
+        /// Take over without the unreachable sites. Conditional writes that they have not replicated can be lost, and they may
+        /// keep deciding until they reach this site again.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Rehearse a failure with a peer, and measure RPO and RTO.
+    Drill(super::drill::Args),
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct MoveArgs {
+    #[command(flatten)]
+    peer: OnePeer,
+    /// Move the role only for this rule, instead of all rules that replicate to the peer.
+    #[arg(long)]
+    rule: Option<String>,
+}
+
+impl FailoverCommand {
+    pub async fn run(self) -> u8 {
+        let (MoveArgs { peer, rule }, how) = match self {
+            Self::Plan(args) => return plan(&args).await,
+            Self::Drill(args) => return super::drill::run(&args).await,
+            Self::HandOver(role) => (role, RoleMove::HandOver),
+            Self::TakeOver { role, force } => (role, if force { RoleMove::Force } else { RoleMove::TakeOver }),
+        };
+        deciding::run(&peer.request, peer.name(), rule.as_deref(), how).await
+    }
+}
+
+/// The options of `failover` in earlier releases. They require an action, so that nobody takes its exit code for a completed failover.
 #[derive(clap::Args, Debug)]
 #[command(group = clap::ArgGroup::new("action").required(true).args(["dry_run", "hand_over", "take_over"]))]
 pub struct Args {
     #[command(flatten)]
-    plan: PlanArgs,
-    /// Change nothing, and show what `failover-plan` shows.
+    request: RequestArgs,
+    /// Plan a failover to this Peer.
+    #[arg(long)]
+    peer: String,
+    /// Change nothing, and show what `failover plan` shows.
     #[arg(long)]
     dry_run: bool,
     /// Make the peer the deciding site. All sites must be reachable, and nothing is lost.
@@ -93,26 +137,30 @@ struct Link {
 /// site decides, 1 if the role cannot move, and 2 if it has not arrived in time.
 pub async fn run(args: &Args) -> u8 {
     let how = match (args.hand_over, args.force) {
-        _ if args.dry_run => return plan(&args.plan).await,
+        _ if args.dry_run => return print_plan(&args.request, &args.peer).await,
         (true, _) => RoleMove::HandOver,
         (false, false) => RoleMove::TakeOver,
         (false, true) => RoleMove::Force,
     };
-    deciding::run(&args.plan.request, &args.plan.peer, args.rule.as_deref(), how).await
+    deciding::run(&args.request, &args.peer, args.rule.as_deref(), how).await
 }
 
 /// Prints the plan. Exit code: 0 if nothing would be lost, 1 if something would, 2 if unknown, 64 if no rule replicates
 /// to the peer.
 pub async fn plan(args: &PlanArgs) -> u8 {
-    let report: SiteReport = match socket::ask(&args.request.socket, Method::GET, socket::MEASURED_STATUS).await {
+    print_plan(&args.peer.request, args.peer.name()).await
+}
+
+async fn print_plan(request: &RequestArgs, peer: &str) -> u8 {
+    let report = match measured_status(&request.socket).send().await {
         Ok(report) => report,
         Err(e) => return e.report(),
     };
-    let cost = match cost(&report, &args.peer, args.request.output) {
-        Ok(cost) => Cost { readiness: ask_readiness(args).await, ..cost },
-        Err(why) => return socket::Error::Refused(why).report(),
+    let cost = match cost(&report, peer, request.output) {
+        Ok(cost) => Cost { readiness: ask_readiness(request, peer).await, ..cost },
+        Err(why) => return socket::Error::refused(why).report(),
     };
-    match args.request.output {
+    match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &cost),
         format => say_all!(text(&cost, format)),
     }
@@ -124,9 +172,13 @@ pub async fn plan(args: &PlanArgs) -> u8 {
 }
 
 /// Asks the site what the peer lacks besides versions.
-async fn ask_readiness(args: &PlanArgs) -> Readiness {
-    let path = socket::with_query("/readiness", &[("peer", &args.peer)]);
-    let why = match socket::ask_within(&args.request.socket, Method::GET, &path, readiness::TIMEOUT * 2).await {
+async fn ask_readiness(request: &RequestArgs, peer: &str) -> Readiness {
+    let why = match call(&request.socket, api::GET_FAILOVER_READINESS)
+        .query(&[("peer", peer)])
+        .within(readiness::TIMEOUT * 2)
+        .send()
+        .await
+    {
         Ok(readiness) => return readiness,
         Err(socket::Error::Refused(why)) if why.is_empty() => {
             "the running site is an older version; restart it with this version of isthmus".into()
@@ -178,10 +230,10 @@ fn readiness_lines(readiness: &Readiness, peer: &str, format: Format) -> Vec<Str
 ///
 /// # Errors
 /// Why the peer could not take over.
-fn cost(report: &SiteReport, peer: &str, format: Format) -> Result<Cost, String> {
+fn cost(report: &SiteReport, peer: &str, format: Format) -> anyhow::Result<Cost> {
     let Some(peer_report) = report.peers.iter().find(|p| p.peer == peer) else {
         let names: Vec<_> = report.peers.iter().map(|p| p.peer.as_str()).collect();
-        return Err(format!("peer {peer} not found; known peers: {}", names.join(", ")));
+        bail!("peer {peer} not found; known peers: {}", names.join(", "));
     };
     // Nobody misses what a drill wrote to its canary bucket.
     let counts = |l: &&LinkReport| l.peer == peer && !l.is_import && !crate::drill::is_canary(&l.bucket);
@@ -195,7 +247,7 @@ fn cost(report: &SiteReport, peer: &str, format: Format) -> Result<Cost, String>
     };
     let links: Vec<Link> = report.links.iter().filter(counts).map(link).map(counted).collect();
     if links.is_empty() {
-        return Err(format!("no rule replicates from this site to {peer}, so it cannot take over"));
+        bail!("no rule replicates from this site to {peer}, so it cannot take over");
     }
     let sum = |of: fn(&Link) -> Option<u64>| links.iter().map(of).sum::<Option<u64>>();
     let lags = links.iter().map(|l| l.lag_seconds).collect::<Option<Vec<_>>>();
@@ -248,7 +300,9 @@ fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>, form
              {rule} or isthmus release-deletes {rule}"
         ));
     }
-    for blocked in links.iter().filter(|l| matches!(l.state.as_str(), "suspended" | "blocked" | "braked")) {
+    for blocked in links.iter().filter(|l| {
+        matches!(LinkState::parse(&l.state), Some(LinkState::Suspended | LinkState::Blocked | LinkState::Braked))
+    }) {
         all.push(format!(
             "rule {} is {}: fix that, or accept the loss of its backlog (isthmus explain --peer {peer})",
             blocked.rule, blocked.state
@@ -337,7 +391,7 @@ mod tests {
     use super::*;
     use crate::report::PeerReport;
 
-    fn cost(report: &SiteReport, peer: &str) -> Result<Cost, String> {
+    fn cost(report: &SiteReport, peer: &str) -> anyhow::Result<Cost> {
         super::cost(report, peer, Format::Table)
     }
 
@@ -404,8 +458,8 @@ mod tests {
 
     #[test]
     fn a_peer_nothing_is_sent_to_cannot_take_over() {
-        assert!(cost(&report(vec![]), "nyc").unwrap_err().contains("known peers: ams"));
-        assert!(cost(&report(vec![]), "ams").unwrap_err().contains("no rule"));
+        assert!(cost(&report(vec![]), "nyc").unwrap_err().to_string().contains("known peers: ams"));
+        assert!(cost(&report(vec![]), "ams").unwrap_err().to_string().contains("no rule"));
         let parked = LinkReport { parked_versions: 3, ..live("a", Some(3), Some(9.0)) };
         let steps = cost(&report(vec![parked]), "ams").unwrap().steps;
         assert!(steps[0].contains("3 versions need manual action"), "{steps:?}");

@@ -26,7 +26,7 @@ impl GeneratedFiles<'_> {
                 exit::OK
             }
             Err((path, e)) => {
-                eprintln!("isthmus {}: cannot write {}: {e}", self.command, path.display());
+                eprintln!("isthmus tools {}: cannot write {}: {e}", self.command, path.display());
                 exit::INTERNAL
             }
         }
@@ -43,7 +43,7 @@ impl GeneratedFiles<'_> {
             return exit::OK;
         }
         let (command, dir) = (self.command, dir.display());
-        say!("DIFFERENT  {}; to regenerate, run: isthmus {command} --dir {dir}", differing.join(", "));
+        say!("DIFFERENT  {}; to regenerate, run: isthmus tools {command} --dir {dir}", differing.join(", "));
         exit::DEGRADED
     }
 }

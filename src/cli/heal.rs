@@ -2,18 +2,18 @@
 //!
 //! The store heals its drives automatically; this command only reports. Use `--watch` to follow a rebuild.
 use super::RequestArgs;
+use super::client::fresh_status;
 use super::output::{self, Format};
-use super::socket::{self, Method};
-use super::status::{self, FRESH_STATUS};
+use super::status;
 use super::watch::Watch;
 use crate::exit;
 use crate::report::health::node_reasons;
 use crate::report::redundancy::Safety;
-use crate::report::{DriveReport, SiteReport, StoreReport, locations};
+use crate::report::{DriveReport, StoreReport, locations};
 
 /// Arguments of the commands that show a state and support `--watch`.
 #[derive(clap::Args, Debug)]
-#[command(mut_arg("socket", |socket| socket.visible_alias("config")))]
+#[command(mut_arg("socket", |socket| socket.alias("config")))]
 pub struct Args {
     #[command(flatten)]
     pub request: RequestArgs,
@@ -51,7 +51,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
 
 /// Asks the site for the current state of its store. If that is unknown, prints why and returns the exit code.
 pub(super) async fn store_report(request: &RequestArgs) -> Result<StoreReport, u8> {
-    let report: SiteReport = match socket::ask(&request.socket, Method::GET, FRESH_STATUS).await {
+    let report = match fresh_status(&request.socket).send().await {
         Ok(report) => report,
         Err(error) => return status::store_alone(&request.socket).await.ok_or_else(|| error.report()),
     };
@@ -118,14 +118,15 @@ fn lacks_primary(store: &StoreReport) -> bool {
 fn row(store: &StoreReport, drive: &DriveReport) -> Vec<String> {
     let healing = store.healing_of(drive);
     let lacks_sources = || store.sets().iter().any(|set| !set.is_readable() && set.drives.contains(&drive));
+    let is_waiting = || lacks_primary(store) || lacks_sources();
     let (state, error) = match (healing, &drive.offline, &drive.slow) {
-        (Some(_), ..) if lacks_primary(store) || lacks_sources() => ("waiting", None),
+        (Some(_), ..) if is_waiting() => ("waiting", None),
         (Some(healing), _, slow) => (healing.state(), slow.as_ref()),
         (None, Some(why), _) => ("offline", Some(why)),
         (None, None, Some(why)) => ("slow", Some(why)),
         (None, None, None) => ("in sync", None),
     };
-    let left = healing.filter(|_| state != "waiting").and_then(|healing| healing.seconds_left);
+    let left = healing.filter(|_| !is_waiting()).and_then(|healing| healing.seconds_left);
     vec![
         drive.drive.to_string(),
         state.into(),

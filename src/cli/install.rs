@@ -8,6 +8,7 @@ use crate::install::layout::StoreLayout;
 use crate::install::{ClusterSite, Component, yaml};
 use crate::joining::token::Token;
 use crate::joining::{is_endpoint, is_site};
+use anyhow::{anyhow, bail};
 use std::path::{Path, PathBuf};
 
 /// Port that peers dial, where none is given.
@@ -74,36 +75,36 @@ pub fn run(args: &Args) -> u8 {
             exit::OK
         }
         Err(why) => {
-            eprintln!("isthmus install: {why}");
+            eprintln!("isthmus install: {why:#}");
             exit::USAGE
         }
     }
 }
 
-fn documents(args: &Args) -> Result<String, String> {
+fn documents(args: &Args) -> anyhow::Result<String> {
     if !is_site(&args.site) {
-        return Err(format!(
-            "invalid --site {:?}: use 1 to 32 lower-case letters, digits and hyphens, such as fra",
-            args.site
-        ));
+        bail!("invalid --site {:?}: use 1 to 32 lower-case letters, digits and hyphens, such as fra", args.site);
     }
     let address = args.address.as_deref().map(host_and_port).transpose()?;
     check_quantity(&args.drive_size)?;
-    let token = args.join.as_deref().map(|text| Token::read(text).map(|token| (text, token))).transpose()?;
+    let token = args
+        .join
+        .as_deref()
+        .map(|text| Token::read(text).map(|token| (text, token)))
+        .transpose()
+        .map_err(anyhow::Error::msg)?;
     if let Some((_, token)) = token.as_ref().filter(|(_, token)| token.to != args.site) {
         let (from, to, site) = (&token.from, &token.to, &args.site);
-        return Err(format!(
-            "the join token is for site {to}; to get one for this site, run at {from}: isthmus invite {site}"
-        ));
+        bail!("the join token is for site {to}; to get one for this site, run at {from}: isthmus invite {site}");
     }
     let layout = StoreLayout::new(args.nodes, args.drives)
-        .map_err(|error| format!("invalid --nodes {} with --drives {}: {error}", args.nodes, args.drives))?;
+        .map_err(|error| anyhow!("invalid --nodes {} with --drives {}: {error}", args.nodes, args.drives))?;
     let mut components = args.with.clone();
     components.push(Component::Layout(layout.with_parity(args.parity)));
     components.sort();
     components.dedup();
     if components.contains(&Component::Postgres) && !components.contains(&Component::Ha) {
-        return Err("--with postgres requires the ha component; use --with ha,postgres".into());
+        bail!("--with postgres requires the ha component; use --with ha,postgres");
     }
     let mut site = ClusterSite {
         site: args.site.clone(),
@@ -123,16 +124,17 @@ fn documents(args: &Args) -> Result<String, String> {
             key if key.starts_with("store.buckets") => "--bucket",
             key => key,
         };
-        return Err(format!("{option}: {}", problem.message));
+        bail!("{option}: {}", problem.message);
     }
     let dir = args.keys.clone().unwrap_or_else(|| format!("isthmus-{}", args.site).into());
     let by_files = !site.components.contains(&Component::CertManager);
-    let mut keys = Keys::open(&dir, &args.site, address.as_ref().map(|(host, _)| host.as_str()), by_files)?;
+    let mut keys = Keys::open(&dir, &args.site, address.as_ref().map(|(host, _)| host.as_str()), by_files)
+        .map_err(anyhow::Error::msg)?;
     if let Some((text, _)) = token {
         keys.add_token(text);
     }
     site.trust_domain = keys.trust_domain.clone();
-    let mut all = site.documents(&keys)?;
+    let mut all = site.documents(&keys).map_err(anyhow::Error::msg)?;
     if let Some(tree) = &args.write {
         write(tree, &site)?;
         all.retain(|document| document["kind"] == "Namespace" || document["kind"] == "Secret");
@@ -142,13 +144,13 @@ fn documents(args: &Args) -> Result<String, String> {
 }
 
 /// Writes the kustomize tree. An existing overlay is left unchanged, because the operator may have edited it.
-fn write(tree: &Path, site: &ClusterSite) -> Result<(), String> {
+fn write(tree: &Path, site: &ClusterSite) -> anyhow::Result<()> {
     let own = tree.join(site.folder());
     let is_there = own.exists();
     for (path, text) in site.tree() {
         let path = tree.join(path);
         if !(is_there && path.starts_with(&own)) {
-            certificate::write(&path, &text, 0o644).map_err(|e| format!("{e:#}"))?;
+            certificate::write(&path, &text, 0o644)?;
         }
     }
     let what = if is_there {
@@ -201,7 +203,7 @@ fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path) {
 }
 
 /// A host with its port, as people type it.
-fn host_and_port(typed: &str) -> Result<(String, u16), String> {
+fn host_and_port(typed: &str) -> anyhow::Result<(String, u16)> {
     let bare = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
     let (host, port) = match bare.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port.parse().ok()),
@@ -210,7 +212,7 @@ fn host_and_port(typed: &str) -> Result<(String, u16), String> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     match port.filter(|port| is_endpoint(&format!("{host}:{port}"))) {
         Some(port) => Ok((host.into(), port)),
-        None => Err(format!(
+        None => Err(anyhow!(
             "invalid --address {typed:?}: expected a host name or IP address, such as replication.fra.example.org \
              or 10.0.0.4:30443"
         )),
@@ -218,11 +220,11 @@ fn host_and_port(typed: &str) -> Result<(String, u16), String> {
 }
 
 /// A size as Kubernetes writes it: an API server refuses others only after the rest was applied.
-fn check_quantity(size: &str) -> Result<(), String> {
+fn check_quantity(size: &str) -> anyhow::Result<()> {
     let digits = size.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let is_size = digits.parse::<u64>().is_ok_and(|n| n > 0)
         && ["Gi", "Ti", "Pi", "G", "T", "P"].contains(&&size[digits.len()..]);
-    if is_size { Ok(()) } else { Err(format!("invalid --drive-size {size:?}: expected a size such as 200Gi or 2Ti")) }
+    if is_size { Ok(()) } else { Err(anyhow!("invalid --drive-size {size:?}: expected a size such as 200Gi or 2Ti")) }
 }
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
 //! `isthmus invite`, `isthmus join` and `isthmus leave`: connect two sites as peers, or disconnect them. The running
 //! sites do the work (`joining.rs`).
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output;
-use super::socket::{self, Method};
+use super::socket;
 use crate::exit;
 use crate::joining::requests::{Invited, Joined, LeaveReport};
 use crate::joining::token::Token;
-use crate::report::SiteReport;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-/// Timeout of a join or leave. The other site may have to call back, and both wait until their resources are applied.
-const TIMEOUT: Duration = Duration::from_secs(45);
+/// Timeout of a change to resources. The other site may have to call back, and both wait until their resources are applied.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
 /// How long to wait for the connection between two new peers.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
 
@@ -52,8 +52,7 @@ pub struct LeaveArgs {
 pub async fn invite(args: &InviteArgs) -> u8 {
     let address = args.address.as_deref().map(|address| ("address", address));
     let query: Vec<_> = [("site", args.site.as_str())].into_iter().chain(address).collect();
-    let path = socket::with_query("/invite", &query);
-    match socket::ask::<Invited>(&args.request.socket, Method::POST, &path).await {
+    match call(&args.request.socket, api::INVITE_SITE).query(&query).send().await {
         Ok(invited) if args.request.output.is_data() => output::data(args.request.output, &invited),
         Ok(Invited { site, token, until_millis, endpoint }) => {
             let until = output::utc(until_millis);
@@ -86,9 +85,9 @@ pub async fn join(args: &JoinArgs) -> u8 {
     }
     // Proxies log URLs, so the token crosses the network in the body.
     let answer = if is_remote {
-        socket::send_within(socket, "/join", &serde_json::json!({ "token": args.token }), TIMEOUT).await
+        call(socket, api::JOIN_SITE).json(&serde_json::json!({ "token": args.token })).within(TIMEOUT).send().await
     } else {
-        socket::ask_within(socket, Method::POST, &socket::with_query("/join", &[("token", &args.token)]), TIMEOUT).await
+        call(socket, api::JOIN_SITE).query(&[("token", &args.token)]).within(TIMEOUT).send().await
     };
     let joined: Joined = match answer {
         Ok(joined) => joined,
@@ -117,7 +116,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
 async fn connected(args: &JoinArgs, peer: &str) -> bool {
     let since = Instant::now();
     while since.elapsed() < CONNECT_MAX {
-        let report: anyhow::Result<SiteReport> = socket::get(&args.request.socket, "/status").await;
+        let report = call(&args.request.socket, api::GET_STATUS).read().await;
         if report.is_ok_and(|report| report.peers.iter().any(|line| line.peer == peer && line.is_up)) {
             return true;
         }
@@ -129,11 +128,11 @@ async fn connected(args: &JoinArgs, peer: &str) -> bool {
 /// Removes a peer. Exit code: 0 if removed at both sites, 1 if the command must also be run at the peer, 2 if the local
 /// site is unreachable, 64 if the request was refused.
 pub async fn leave(args: &LeaveArgs) -> u8 {
-    let path = socket::with_query("/leave", &[("peer", &args.peer)]);
-    let left: LeaveReport = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
-        Ok(left) => left,
-        Err(e) => return e.report(),
-    };
+    let left =
+        match call(&args.request.socket, api::LEAVE_PEER).query(&[("peer", &args.peer)]).within(TIMEOUT).send().await {
+            Ok(left) => left,
+            Err(e) => return e.report(),
+        };
     let code = if left.trouble.is_some() { exit::DEGRADED } else { exit::OK };
     if args.request.output.is_data() {
         output::data(args.request.output, &left);

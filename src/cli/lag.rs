@@ -1,17 +1,17 @@
 //! `isthmus lag`: shows the replication lag of each link, worst first, and compares it with the rule's recovery point
 //! objective.
 use super::RequestArgs;
+use super::client::measured_status;
 use super::long_list;
 use super::output::{self, Format};
-use super::socket::{self, Method};
 use crate::exit;
-use crate::report::{LinkReport, SiteReport};
+use crate::report::LinkReport;
 
 pub use super::heal::Args;
 
 /// Prints the lags. Exit code: 0 if every link is within its objective, 1 if one is not, 2 if a lag is unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
-    let report: SiteReport = match socket::ask(&request.socket, Method::GET, socket::MEASURED_STATUS).await {
+    let report = match measured_status(&request.socket).send().await {
         Ok(report) => report,
         Err(e) => return e.report(),
     };

@@ -3,6 +3,7 @@
 mod rules;
 
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
 use super::socket;
 use crate::exit;
@@ -44,12 +45,12 @@ struct Shown<'a> {
 pub async fn run(args: &Args) -> u8 {
     let rules = match args.rules.as_deref().map(read_rules).transpose() {
         Ok(rules) => rules,
-        Err(why) => return socket::Error::Refused(why).report(),
+        Err(why) => return socket::Error::refused(why).report(),
     };
     let mut question = LifecycleQuestion { bucket: args.bucket.clone(), rules, place: None, sets: false };
     let mut whole: Option<LifecycleAnswer> = None;
     loop {
-        let part: LifecycleAnswer = match socket::send(&args.request.socket, "/lifecycle", &question).await {
+        let part = match call(&args.request.socket, api::PREVIEW_LIFECYCLE).json(&question).send().await {
             Ok(part) => part,
             Err(e) => return e.report(),
         };
@@ -65,8 +66,10 @@ pub async fn run(args: &Args) -> u8 {
     let mut answer = whole.expect("one part was read");
     let needs_a_word = answer.forecast.rules.iter().any(empties) && !args.empty_bucket;
     if args.apply && !needs_a_word {
-        let set: Result<LifecycleAnswer, _> =
-            socket::send(&args.request.socket, "/lifecycle", &LifecycleQuestion { sets: true, ..question }).await;
+        let set = call(&args.request.socket, api::PREVIEW_LIFECYCLE)
+            .json(&LifecycleQuestion { sets: true, ..question })
+            .send()
+            .await;
         match set {
             Ok(set) if set.is_set => answer = LifecycleAnswer { forecast: answer.forecast, ..set },
             Ok(_) => {

@@ -1,10 +1,10 @@
 //! `isthmus store locks`: lists the Object Lock retention and legal hold of every version in a bucket, for audits. Rows
 //! are streamed, so the bucket can have any size.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
 use crate::exit;
-use crate::report::lock::{LockPage, LockReport};
+use crate::report::lock::LockReport;
 
 /// Arguments of `isthmus store locks`.
 #[derive(clap::Args, Debug)]
@@ -27,8 +27,7 @@ pub async fn run(args: &Args) -> u8 {
     loop {
         let mut query = vec![("bucket", &args.bucket[..]), ("prefix", args.prefix.as_deref().unwrap_or_default())];
         query.extend(after.as_deref().map(|after| ("after", after)));
-        let path = socket::with_query("/locks", &query);
-        let page: LockPage = match socket::ask(&args.request.socket, Method::GET, &path).await {
+        let page = match call(&args.request.socket, api::LIST_LOCKS).query(&query).send().await {
             Ok(page) => page,
             Err(e) => return e.report(),
         };

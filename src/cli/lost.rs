@@ -1,7 +1,8 @@
 //! `isthmus store lost`: lists the versions whose data the drives can no longer reconstruct.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output;
-use super::socket::{self, Method};
+use super::socket;
 use crate::exit;
 use crate::report::lost::{LostReport, LostVersionReport};
 
@@ -40,7 +41,7 @@ async fn all_pages(request: &RequestArgs) -> Result<LostReport, socket::Error> {
     let mut report = LostReport::default();
     loop {
         let query: Vec<_> = report.next.iter().map(|after| ("after", after.as_str())).collect();
-        let page: LostReport = socket::ask(&request.socket, Method::GET, &socket::with_query("/lost", &query)).await?;
+        let page = call(&request.socket, api::LIST_LOST_VERSIONS).query(&query).send().await?;
         report.versions.extend(page.versions);
         report.incomplete = report.incomplete.or(page.incomplete);
         report.next = page.next;

@@ -1,8 +1,7 @@
 //! `isthmus man`: generates one man page for each command from the `--help` texts.
-use super::Cli;
 use super::generated_files::GeneratedFiles;
 use crate::exit;
-use clap::{Command, CommandFactory};
+use clap::Command;
 use clap_mangen::Man;
 use std::path::PathBuf;
 
@@ -16,8 +15,8 @@ pub struct Args {
 
 /// Writes the man pages and returns the exit code.
 pub fn run(args: &Args) -> u8 {
-    let mut command = Cli::command();
-    // Fills in the full names of subcommands, such as `isthmus-drill-run`.
+    let mut command = super::parse::documented();
+    // Fills in the full names of subcommands, such as `isthmus-rule-list`.
     command.build();
     let mut all = Vec::new();
     if let Err(e) = pages(&command, &mut all) {

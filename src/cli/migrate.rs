@@ -4,11 +4,12 @@ mod follow;
 mod source;
 mod text;
 
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::socket;
 use super::{RequestArgs, status, verify, watch};
 use crate::exit;
-use crate::joining::migrate::{Change, Changed, Setup};
+use crate::joining::migrate::{Change, Setup};
 use crate::migration::plan;
 use crate::report::coverage::Coverage;
 use crate::report::migration::{MigrationReport, Phase};
@@ -176,7 +177,7 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
 
 /// Makes the site list the buckets of its old stores. The result is empty if its release cannot.
 async fn coverage(socket: &Path) -> Result<Vec<Coverage>, socket::Error> {
-    match socket::ask(socket, Method::GET, "/migrations/coverage").await {
+    match call(socket, api::GET_MIGRATION_COVERAGE).send().await {
         Err(socket::Error::Refused(_)) => Ok(Vec::new()),
         answer => answer,
     }
@@ -190,7 +191,7 @@ async fn submit(args: &ChangeArgs, change: Change) -> Result<u8, socket::Error> 
     if matches!(change.phase, DesiredPhase::Copy | DesiredPhase::Rollback) && change.setup.is_none() {
         coverage(socket).await?;
     }
-    let changed: Changed = socket::send(socket, "/migrate", &change).await?;
+    let changed = call(socket, api::CHANGE_MIGRATION).json(&change).send().await?;
     let report = follow::follow(socket, &changed, args.no_wait).await?;
     // A rollback or an abandonment can lose the race against a cutover, and the other way round.
     let expected = match change.phase {
@@ -212,7 +213,7 @@ async fn status(selection: &Selection, request: &RequestArgs) -> Result<u8, sock
 
 /// Returns the reports on the selected buckets.
 async fn selected(selection: &Selection, socket: &Path) -> Result<Vec<MigrationReport>, socket::Error> {
-    let mut reports: Vec<MigrationReport> = socket::ask(socket, Method::GET, follow::REPORTS).await?;
+    let mut reports = call(socket, api::LIST_MIGRATIONS).send().await?;
     reports.retain_mut(|report| {
         report.buckets.retain(|it| selection.buckets.is_empty() || selection.buckets.contains(&it.bucket));
         !report.buckets.is_empty() && selection.from.as_ref().is_none_or(|from| *from == report.from)

@@ -2,10 +2,10 @@
 //!
 //! They connect to the node port with the store's certificate, so they need neither a primary nor a replicator. The state
 //! of the nodes is also available from the admin API.
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
-use super::target::RemoteArgs;
-use crate::report::StoreReport;
+use super::socket;
+use super::target::{SiteArgs, is_remote};
 use crate::report::health::node_reasons;
 use crate::setup::CONFIGURATION;
 use crate::setup::node::STORE;
@@ -19,23 +19,29 @@ use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Connect to the node that runs with this YAML configuration file, or in this directory. The default finds a node in or directly
-    /// below the current directory.
-    #[arg(long, visible_alias = "socket", value_name = "FILE")]
+    #[arg(long, alias = "socket", hide = true, value_name = "FILE", conflicts_with_all = SiteArgs::IDS)]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    site: SiteArgs,
     /// Choose the output format.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
 }
 
+impl Args {
+    fn selected(&self) -> Result<Option<PathBuf>, socket::Error> {
+        match &self.config {
+            Some(config) => Ok(Some(config.clone())),
+            None => Ok(self.site.resolve().map_err(socket::Error::refused)?.map(PathBuf::from)),
+        }
+    }
+}
+
 /// Arguments of `isthmus store nodes`.
 #[derive(clap::Args, Debug)]
-#[command(group = clap::ArgGroup::new("site").args(["config", "profile", "endpoint"]))]
 pub struct StatusArgs {
     #[command(flatten)]
     request: Args,
-    #[command(flatten)]
-    remote: RemoteArgs,
 }
 
 /// Arguments of `isthmus store move-primary`.
@@ -65,12 +71,11 @@ pub async fn status(args: &Args) -> u8 {
 }
 
 /// Prints the state of the nodes like [`status`], from the admin API if an endpoint or a profile is selected.
-pub async fn show(StatusArgs { request, remote }: &StatusArgs) -> u8 {
-    let site = if request.config.is_some() { Ok(None) } else { remote.resolve() };
-    let store = match site {
-        Ok(None) => return status(request).await,
-        Ok(Some(site)) => socket::ask::<StoreReport>(&site, Method::GET, "/store").await,
-        Err(why) => Err(socket::Error::Refused(why)),
+pub async fn show(StatusArgs { request }: &StatusArgs) -> u8 {
+    let store = match request.selected() {
+        Ok(Some(site)) if is_remote(&site) => call(&site, api::GET_STORE).send().await,
+        Ok(_) => return status(request).await,
+        Err(error) => Err(error),
     };
     match store.map(|store| store.cluster) {
         Ok(Some(report)) => {
@@ -95,7 +100,12 @@ pub async fn recover(args: &Args) -> u8 {
 /// Sends a command and prints its result. The error is the exit code.
 async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
     let nearby = || socket::find(".").ok().filter(|_| !fs::exists(STORE).unwrap_or_default());
-    let given = args.config.clone().or_else(nearby).unwrap_or(STORE.into());
+    let given =
+        if args.site.is_profile_variable() { args.config.clone() } else { args.selected().map_err(|e| e.report())? };
+    if given.as_deref().is_some_and(is_remote) {
+        return Err(socket::Error::refused("run this command on a node, and name its directory with --site").report());
+    }
+    let given = given.or_else(nearby).unwrap_or(STORE.into());
     let given = if given.ends_with(socket::SOCKET) { given.with_file_name(STORE) } else { given };
     let file = if given.is_dir() { given.join(STORE) } else { given.clone() };
     let site_file = if !file.exists() && file.ends_with(STORE) { &file.with_file_name(CONFIGURATION) } else { &file };

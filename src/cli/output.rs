@@ -105,6 +105,16 @@ pub fn data<T: Serialize>(format: Format, value: &T) {
     say_all!(format_args!("---\n{}", if is_safe { yaml } else { json() }));
 }
 
+/// Confirms a change, and returns the exit code for success.
+pub(super) fn done(format: Format, what: &str) -> u8 {
+    if format.is_data() {
+        data(format, &serde_json::json!({ "done": what }));
+    } else {
+        say!("DONE  {what}");
+    }
+    crate::exit::OK
+}
+
 /// Prints a value as indented JSON.
 pub(super) fn indented_json(value: &Value) {
     say_all!(format_args!("{}\n", escape_json(&format!("{value:#}"))));

@@ -176,11 +176,15 @@ fn decimal(bytes: u64) -> String {
     format!("{:.1}{unit}", bytes as f64 / factor)
 }
 
-fn drive_bytes(text: &str) -> Result<u64, String> {
+fn drive_bytes(text: &str) -> Result<u64, &'static str> {
+    let bytes = parse_size(text).filter(|bytes| (1e6..=DRIVE_BYTES_MAX).contains(bytes));
+    bytes.map(|bytes| bytes.round() as u64).ok_or("expected a size from 1MB to 10PB, such as 4TB or 500GiB")
+}
+
+/// Parses a size such as `1.5TB` or `500Gi` into bytes.
+pub(super) fn parse_size(text: &str) -> Option<f64> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let unit = unit.to_ascii_uppercase().replace('I', "i");
     let factor = parse_bytes(&Bytes(format!("1{}", unit.strip_suffix('B').unwrap_or(&unit)))).ok();
-    let bytes = number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| number * factor as f64);
-    let bytes = bytes.filter(|bytes| (1e6..=DRIVE_BYTES_MAX).contains(bytes));
-    bytes.map(|bytes| bytes.round() as u64).ok_or("expected a size from 1MB to 10PB, such as 4TB or 500GiB".into())
+    Some(number.trim().parse::<f64>().ok()? * factor? as f64)
 }

@@ -2,11 +2,12 @@
 mod abandon;
 mod add;
 mod disks;
-mod file;
+pub(super) mod file;
 mod nodes;
 
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Error, Method};
+use super::socket::Error;
 use super::status;
 use super::target::TargetArgs;
 use super::watch::Watch;
@@ -100,7 +101,7 @@ impl StoreArgs {
     fn site(&self) -> Result<PathBuf, Error> {
         match self.config.as_deref().map(ConfigFile::read).transpose()? {
             Some(file) if !self.target.is_given() => Ok(file.socket),
-            _ => self.target.resolve().map_err(Error::Refused),
+            _ => self.target.resolve().map_err(Error::refused),
         }
     }
 
@@ -135,12 +136,16 @@ pub async fn run(verb: &PoolVerb) -> u8 {
 }
 
 async fn list(site: &Path) -> Result<PoolList, Error> {
-    socket::ask(site, Method::GET, "/pools").await.map_err(explain_unknown_route)
+    call(site, api::LIST_POOLS).send().await.map_err(explain_unknown_route)
 }
 
-async fn change(site: &Path, path: &str, id: PoolId) -> Result<PoolList, Error> {
-    let path = socket::with_query(path, &[("id", &id.to_string())]);
-    socket::ask_within(site, Method::POST, &path, CHANGE_TIMEOUT).await.map_err(explain_unknown_route)
+async fn change(site: &Path, operation: api::Operation<PoolList>, id: PoolId) -> Result<PoolList, Error> {
+    call(site, operation)
+        .query(&[("id", &id.to_string())])
+        .within(CHANGE_TIMEOUT)
+        .send()
+        .await
+        .map_err(explain_unknown_route)
 }
 
 /// The admin socket answers a route that it lacks without a message.
@@ -184,7 +189,7 @@ fn problem(list: &PoolList) -> Option<String> {
 
 async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Error> {
     let site = store.site()?;
-    let mut list = change(&site, "/pools/drain", *id).await?;
+    let mut list = change(&site, api::DRAIN_POOL, *id).await?;
     if wait {
         let ended = follow_drain(&site, *id, list).await;
         output::progress("");
@@ -235,7 +240,7 @@ async fn follow_drain(site: &Path, id: PoolId, mut latest: PoolList) -> Result<P
 async fn cancel(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
     let site = store.site()?;
     let was_active = find(&list(&site).await?, *id).is_some_and(|pool| pool.state == PoolState::Active);
-    let list = change(&site, "/pools/cancel", *id).await?;
+    let list = change(&site, api::CANCEL_DRAIN, *id).await?;
     let headline = if was_active {
         format!("OK  pool {id} was not draining")
     } else {
@@ -258,7 +263,7 @@ async fn remove(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
     }
     let begun = Instant::now();
     let list = loop {
-        match change(&site, "/pools/remove", *id).await {
+        match change(&site, api::REMOVE_POOL, *id).await {
             // A new term begins as soon as a pool of nodes is drained.
             Err(Error::Unknown(_)) if begun.elapsed() < TAKEOVER_MAX => sleep(POLL_INTERVAL).await,
             changed => break changed?,

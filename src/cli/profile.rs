@@ -1,4 +1,4 @@
-//! `isthmus profile`: saves the endpoints and keys of sites under names, for `--profile`.
+//! `isthmus profile`: saves the endpoints and keys of sites under names, for `--site`.
 pub(super) mod file;
 
 use super::output::{self, Format};
@@ -6,6 +6,7 @@ use super::remote::Remote;
 use super::socket::Error;
 use crate::https::signing::Keys;
 use crate::{document, exit};
+use anyhow::{anyhow, bail};
 use file::Profile;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -58,48 +59,58 @@ pub fn run(verb: &ProfileVerb) -> u8 {
         ProfileVerb::List { output } => list(*output),
         ProfileVerb::Remove { name } => remove(name),
     };
-    result.map_or_else(|why| Error::Refused(why).report(), |()| exit::OK)
+    result.map_or_else(|why| Error::refused(why).report(), |()| exit::OK)
 }
 
-fn add(args: &AddArgs) -> Result<(), String> {
+/// Sets or clears the default profile.
+pub(super) fn choose(name: Option<&str>) -> Result<u8, Error> {
+    file::set_default(name).map_err(Error::refused)?;
+    say!("DONE  commands without --site now use {}", name.unwrap_or("a site in the current directory"));
+    Ok(exit::OK)
+}
+
+fn add(args: &AddArgs) -> anyhow::Result<()> {
     let name = &args.name;
     if !is_valid_name(name) {
-        return Err(format!("invalid profile name {name:?}: use letters, digits and . _ -"));
+        bail!("invalid profile name {name:?}: use letters, digits and . _ -");
     }
     let keys = match args.access_key.clone().zip(args.secret_key_file.as_deref()) {
         Some((access_key, file)) => Keys { access_key, secret_key: read_secret(file)?, session_token: None },
         None => {
-            file::keys_of_environment().map_err(|why| format!("{why}, or pass --access-key and --secret-key-file"))?
+            file::keys_of_environment().map_err(|why| anyhow!("{why}, or pass --access-key and --secret-key-file"))?
         }
     };
     let profile = Profile::new(&args.endpoint, keys, args.endpoint_ca.as_deref())?;
     Remote::new(profile.clone())?;
     let path = file::change(|profiles| match profiles.insert(name.clone(), profile) {
-        Some(_) if !args.replace => Err(format!("profile {name} already exists; pass --replace to overwrite it")),
+        Some(_) if !args.replace => Err(anyhow!("profile {name} already exists; pass --replace to overwrite it")),
         _ => Ok(()),
     })?;
-    say!("DONE  profile {name} saved in {}. Test it with: isthmus status --profile {name}", path.display());
+    let prefix = if Path::new(name).exists() { "profile:" } else { "" };
+    say!("DONE  profile {name} saved in {}. Test it with: isthmus status --site {prefix}{name}", path.display());
     Ok(())
 }
 
-fn read_secret(file: &Path) -> Result<String, String> {
+fn read_secret(file: &Path) -> anyhow::Result<String> {
     let text = if file == Path::new("-") {
-        std::io::read_to_string(std::io::stdin()).map_err(|error| format!("cannot read standard input: {error}"))?
+        std::io::read_to_string(std::io::stdin()).map_err(|error| anyhow!("cannot read standard input: {error}"))?
     } else {
-        document::file::read(file)?
+        document::file::read(file).map_err(anyhow::Error::msg)?
     };
     let secret = text.trim_end();
     if secret.lines().count() != 1 {
-        return Err("--secret-key-file must hold only the secret key, on one line".into());
+        bail!("--secret-key-file must hold only the secret key, on one line");
     }
     Ok(secret.into())
 }
 
-fn list(format: Format) -> Result<(), String> {
+fn list(format: Format) -> anyhow::Result<()> {
     let profiles = file::load()?;
+    let default = file::default();
     if format.is_data() {
         let listed = profiles.iter().map(|(name, Profile { endpoint, keys, ca_file })| {
-            json!({"name": name, "endpoint": endpoint, "access_key": keys.access_key, "ca_file": ca_file})
+            let is_default = default.as_ref() == Some(name);
+            json!({"name": name, "endpoint": endpoint, "access_key": keys.access_key, "ca_file": ca_file, "default": is_default})
         });
         output::data(format, &Vec::from_iter(listed));
     } else if profiles.is_empty() {
@@ -110,12 +121,18 @@ fn list(format: Format) -> Result<(), String> {
             vec![name.clone(), endpoint.clone(), keys.access_key.clone(), ca]
         });
         say!("{}", output::table(&["NAME", "ENDPOINT", "ACCESS KEY", "CA"], rows.collect()));
+        if let Some(name) = default {
+            say!("\nThe default is {name}.");
+        }
     }
     Ok(())
 }
 
-fn remove(name: &str) -> Result<(), String> {
+fn remove(name: &str) -> anyhow::Result<()> {
     file::change(|profiles| file::take(profiles, name).map(drop))?;
+    if file::default().as_deref() == Some(name) {
+        file::set_default(None)?;
+    }
     say!("DONE  profile {name} removed");
     Ok(())
 }

@@ -1,19 +1,23 @@
 //! The client of the admin API. It presents responses as the admin socket gives them, so commands behave alike on both.
+use super::client::{api, connect_error};
+use super::pool::file::ConfigFile;
 use super::profile::file::Profile;
+use super::socket::Error;
+use super::target;
 use crate::admin_api::PREFIX;
+use crate::https::signing::Keys;
 use crate::https::transport::Transport;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
+use storage_engine::config::Settings;
 use storage_engine::s3::admin::relay::REPLY_BYTES_MAX;
-
-/// The routes for which the admin socket reports an unreachable peer as a refusal, which decides the exit code.
-const JOINING_ROUTES: [&str; 6] = ["/invite", "/join", "/replicate", "/readiness", "/leave", "/migrate"];
 
 /// A client for one site. Clones share their connections.
 #[derive(Clone)]
@@ -31,7 +35,7 @@ struct ErrorBody {
 
 impl Remote {
     /// Returns the one client that this process has for `site`, so that commands that poll keep their connection.
-    pub fn cached(site: &str, load: impl FnOnce() -> Result<Profile, String>) -> Result<Remote, String> {
+    pub fn cached(site: &str, load: impl FnOnce() -> anyhow::Result<Profile>) -> anyhow::Result<Remote> {
         static CLIENTS: Mutex<BTreeMap<String, Remote>> = Mutex::new(BTreeMap::new());
         let mut clients = CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
         if !clients.contains_key(site) {
@@ -41,33 +45,63 @@ impl Remote {
     }
 
     /// Creates a client without connecting. It fails if the CA file is unusable.
-    pub fn new(profile: Profile) -> Result<Remote, String> {
+    pub fn new(profile: Profile) -> anyhow::Result<Remote> {
         let transport = match &profile.ca_file {
             Some(file) => {
-                let ca = crate::document::file::read(file)?;
-                Transport::new(Some(ca.as_bytes())).map_err(|why| format!("{}: {why}", file.display()))?
+                let ca = crate::document::file::read(file).map_err(anyhow::Error::msg)?;
+                Transport::new(Some(ca.as_bytes())).map_err(|why| anyhow!("{}: {why}", file.display()))?
             }
-            None => Transport::new(None)?,
+            None => Transport::new(None).map_err(anyhow::Error::msg)?,
         };
         Ok(Remote { profile, transport })
     }
 
-    /// Sends a signed request. Returns the status with the JSON response, or with the message of an error.
-    pub async fn fetch(&self, method: Method, path: &str, json: Vec<u8>) -> anyhow::Result<(StatusCode, Bytes)> {
+    /// Returns the client for a site's S3 endpoint. For a local site, it signs as an administrator in the site's configuration.
+    pub fn of_site(site: &Path) -> Result<Remote, Error> {
+        if let Some(remote) = target::remote(site).map_err(Error::refused)? {
+            return Ok(remote);
+        }
+        // Another process may have the port of a site that is stopped.
+        UnixStream::connect(site).map_err(|error| Error::Unknown(connect_error(site, error)))?;
+        let profile = ConfigFile::beside(site)?.and_then(|file| local_profile(&file.settings)).context(
+            "this command needs the site's S3 endpoint and an administrator's keys, which no local configuration has; use \
+             --site with a profile or a URL",
+        );
+        profile.and_then(Remote::new).map_err(Error::refused)
+    }
+
+    /// Sends a signed request to the S3 endpoint, and returns the status and body of any response.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
         let endpoint = &self.profile.endpoint;
-        let json = Bytes::from(json);
-        let request = Request::builder().method(method).uri(format!("{endpoint}{PREFIX}{path}"));
-        let mut request = request.header(CONTENT_TYPE, "application/json").body(Full::new(json.clone()))?;
-        self.profile.keys.sign(&mut request, Some(&json))?;
+        let request = Request::builder().method(method).uri(format!("{endpoint}{path}"));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let mut request = request.body(Full::new(body.clone()))?;
+        self.profile.keys.sign(&mut request, Some(&body))?;
         let response = self.transport.send(request).await.map_err(|error| {
             let cause = anyhow::Error::from_boxed(error).root_cause().to_string();
+            if cause.contains("InvalidContentType") {
+                return anyhow!("{endpoint} does not use TLS; try {}", endpoint.replacen("https", "http", 1));
+            }
             let hint = if cause.contains("UnknownIssuer") { "; name the site's CA with --endpoint-ca" } else { "" };
             anyhow!("the request to {endpoint} failed: {cause}{hint}")
         })?;
         let status = response.status();
         let body =
             Limited::new(response.into_body(), REPLY_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed);
-        let body = body.with_context(|| format!("cannot read the response of {endpoint}"))?.to_bytes();
+        Ok((status, body.with_context(|| format!("cannot read the response of {endpoint}"))?.to_bytes()))
+    }
+
+    /// Calls the admin API. Returns the status with the JSON response, or with the message of an error.
+    pub async fn fetch(&self, method: Method, path: &str, json: Vec<u8>) -> anyhow::Result<(StatusCode, Bytes)> {
+        let endpoint = &self.profile.endpoint;
+        let headers = [("content-type", "application/json")];
+        let (status, body) = self.send(method, &format!("{PREFIX}{path}"), &headers, json.into()).await?;
         if status.is_success() {
             return Ok((status, body));
         }
@@ -77,7 +111,16 @@ impl Remote {
                  right scheme, and that the site runs this release"
             );
         };
-        let is_joining = JOINING_ROUTES.contains(&path.split('?').next().unwrap_or_default());
+        // For these routes the admin socket reports an unreachable peer as a refusal, which decides the exit code.
+        let joining = [
+            api::INVITE_SITE.path,
+            api::JOIN_SITE.path,
+            api::SET_UP_REPLICATION.path,
+            api::GET_FAILOVER_READINESS.path,
+            api::LEAVE_PEER.path,
+            api::CHANGE_MIGRATION.path,
+        ];
+        let is_joining = joining.contains(&path.split('?').next().unwrap_or_default());
         Ok(match code.as_str() {
             "Unavailable" if is_joining => (StatusCode::BAD_REQUEST, message.into()),
             "SignatureDoesNotMatch" => (status, format!("{endpoint} rejects the access key or the secret key").into()),
@@ -85,4 +128,17 @@ impl Remote {
             _ => (status, message.into()),
         })
     }
+}
+
+fn local_profile(store: &Settings) -> Option<Profile> {
+    let administrators =
+        store.users.iter().filter(|user| !user.disabled && user.policies.is_none() && user.groups.is_empty());
+    let key = administrators.flat_map(|user| &user.keys).find(|key| key.expires_millis.is_none())?;
+    let secret_key = crate::document::file::read(&key.secret_key_file).ok()?.trim().into();
+    let scheme = if store.s3_tls_dir.is_some() { "https" } else { "http" };
+    (store.s3_listen.port() != 0).then(|| Profile {
+        endpoint: format!("{scheme}://{}", crate::config::address::near(store.s3_listen)),
+        keys: Keys { access_key: key.access_key.clone(), secret_key, session_token: None },
+        ca_file: store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file()),
+    })
 }

@@ -2,13 +2,16 @@
 //!
 //! The running site does the work (`joining/replicate.rs`), and `joining/verdict.rs` decides what is reported.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::invite::say_files;
 use super::output;
-use super::socket::{self, Method};
+use super::socket;
 use crate::exit;
 use crate::joining::requests::Replicated;
 use crate::joining::terms::{Copyable, Terms, copyable};
 use crate::joining::verdict::{ReadBack, Verdict};
+use crate::report::resources::RuleRequest;
+use anyhow::anyhow;
 use clap::ArgGroup;
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -48,6 +51,9 @@ pub struct Args {
     /// Do not wait until the existing objects are replicated.
     #[arg(long)]
     no_wait: bool,
+    /// Change nothing, and print this site's resources as YAML, for example to commit them to Git.
+    #[arg(long, conflicts_with_all = ["from", "copy_settings", "no_wait"])]
+    dry_run: bool,
 }
 
 impl Args {
@@ -70,13 +76,24 @@ impl Args {
     }
 }
 
+/// How far the replication has come. Its name in capitals begins the output.
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Replicated,
+    Sent,
+    Started,
+    Waiting,
+    Partial,
+    Held,
+    Unknown,
+}
+
 /// What the command prints as JSON or YAML.
 #[derive(Serialize)]
 struct Outcome<'a> {
     #[serde(flatten)]
     done: &'a Replicated,
-    /// REPLICATED, SENT, STARTED, WAITING, PARTIAL, HELD or UNKNOWN.
-    verdict: &'static str,
+    verdict: String,
     message: String,
     notes: Vec<String>,
 }
@@ -84,6 +101,9 @@ struct Outcome<'a> {
 /// Runs `isthmus replicate`. Exit code: 0 if the bucket is replicated; 1 if replication is partial, blocked or waiting
 /// for the matching command at the peer; 2 if the local site is unreachable; 64 if the request was refused.
 pub async fn run(args: &Args) -> u8 {
+    if args.dry_run {
+        return preview(args).await.unwrap_or_else(|error| error.report());
+    }
     let (peer, terms) = (args.peer(), args.terms());
     let flag = |is_set: bool| if is_set { "true" } else { "false" };
     let query = [
@@ -94,8 +114,7 @@ pub async fn run(args: &Args) -> u8 {
         ("version_deletes", flag(terms.version_deletes)),
         ("copy_settings", &terms.copy_list()),
     ];
-    let path = socket::with_query("/replicate", &query);
-    let done: Replicated = match socket::ask_within(&args.request.socket, Method::POST, &path, TIMEOUT).await {
+    let done = match call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await {
         Ok(done) => done,
         Err(socket::Error::Refused(why)) => return report_refusal(&why, &args.bucket),
         Err(e) => return e.report(),
@@ -105,16 +124,18 @@ pub async fn run(args: &Args) -> u8 {
         say_files("written here", &done.files);
         say_files(&format!("created at {peer}"), &done.there);
     }
-    let ((word, code, message), notes) = match follow(args, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
+    let ((state, code, message), notes) = match follow(args, &terms, !args.no_wait && done.run_at_peer.is_none()).await
+    {
         Ok((verdict, state)) => (summary(args, &done, verdict), state.notes(&terms)),
-        Err(why) => (("UNKNOWN", exit::UNKNOWN, format!("cannot confirm the result: {why}")), Vec::new()),
+        Err(why) => ((State::Unknown, exit::UNKNOWN, format!("cannot confirm the result: {why:#}")), Vec::new()),
     };
+    let word = format!("{state:?}").to_uppercase();
     if is_data {
         output::data(args.request.output, &Outcome { done: &done, verdict: word, message, notes });
         return code;
     }
-    match word {
-        "HELD" | "UNKNOWN" => eprintln!("{word}  {message}"),
+    match state {
+        State::Held | State::Unknown => eprintln!("{word}  {message}"),
         _ => say!("{word}  {message}"),
     }
     if let Some(command) = &done.run_at_peer {
@@ -124,6 +145,24 @@ pub async fn run(args: &Args) -> u8 {
         say!("{note}");
     }
     code
+}
+
+async fn preview(args: &Args) -> Result<u8, socket::Error> {
+    let rule = RuleRequest {
+        bucket: args.bucket.clone(),
+        peer: args.peer().into(),
+        both: args.with.is_some(),
+        version_deletes: args.version_deletes,
+        dry_run: true,
+    };
+    let outcome = call(&args.request.socket, api::CREATE_RULE).json(&rule).within(TIMEOUT).send().await?;
+    if args.request.output.is_data() {
+        output::data(args.request.output, &outcome);
+    } else {
+        say_all!(outcome.yaml);
+        outcome.peer_error.iter().for_each(|why| eprintln!("WARNING  {why}"));
+    }
+    Ok(exit::OK)
 }
 
 /// Prints a refusal and returns the exit code. A command to run at the peer stays on a line of its own.
@@ -143,13 +182,13 @@ fn split_off_command<'a>(why: &'a str, bucket: &str) -> Option<(&'a str, &'a str
 }
 
 /// The first word, the exit code and the rest of the verdict's line.
-fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u8, String) {
+fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (State, u8, String) {
     let (bucket, peer) = (&args.bucket, args.peer());
     if done.run_at_peer.is_some() {
         let why = done.peer_error.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its side{why}");
         return (
-            "WAITING",
+            State::Waiting,
             if args.no_wait { exit::OK } else { exit::DEGRADED },
             format!("{message}. Run this at {peer}:"),
         );
@@ -158,7 +197,7 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
         Verdict::Partial(limits) => {
             let limits = limits.join("; ");
             (
-                "PARTIAL",
+                State::Partial,
                 exit::DEGRADED,
                 format!(
                     "only part of bucket {bucket} is replicated: {limits}. Change that setting to replicate the whole bucket"
@@ -166,17 +205,21 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
             )
         }
         Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => {
-            ("STARTED", exit::OK, "the command did not wait for the result; to follow it: isthmus status".into())
+            (State::Started, exit::OK, "the command did not wait for the result; to follow it: isthmus status".into())
         }
         Verdict::Copying { versions, .. } => {
-            ("HELD", exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
+            (State::Held, exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
         }
         Verdict::Blocked(why) | Verdict::Parked(why) => {
-            ("HELD", exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
+            (State::Held, exit::DEGRADED, format!("{why}; replication resumes automatically once that is fixed"))
         }
         Verdict::Sent => {
             let unread = "runs an older version, so the result could not be verified there";
-            ("SENT", exit::OK, format!("{peer} has acknowledged every version of {bucket} from here, but it {unread}"))
+            (
+                State::Sent,
+                exit::OK,
+                format!("{peer} has acknowledged every version of {bucket} from here, but it {unread}"),
+            )
         }
         Verdict::Replicated => {
             let message = match (&args.to, &args.from) {
@@ -188,7 +231,7 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
                 }
                 _ => format!("{bucket} is in sync at both sites, and new writes at either site replicate to the other"),
             };
-            ("REPLICATED", exit::OK, message)
+            (State::Replicated, exit::OK, message)
         }
     }
 }
@@ -197,19 +240,22 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (&'static str, u
 ///
 /// # Errors
 /// The local site does not answer.
-async fn follow(args: &Args, terms: &Terms, waits: bool) -> Result<(Verdict, ReadBack), String> {
-    let path = socket::with_query("/replicate", &[("bucket", &args.bucket), ("peer", args.peer())]);
+async fn follow(args: &Args, terms: &Terms, waits: bool) -> anyhow::Result<(Verdict, ReadBack)> {
     let (mut since_here, mut since_there) = (None, None);
     let mut unblocked_at = Instant::now();
     loop {
-        let state = socket::ask_within::<ReadBack>(&args.request.socket, Method::GET, &path, TIMEOUT).await;
+        let state = call(&args.request.socket, api::GET_REPLICATION_SETUP)
+            .query(&[("bucket", &args.bucket), ("peer", args.peer())])
+            .within(TIMEOUT)
+            .send()
+            .await;
         output::progress("");
         let state = state.map_err(|error| match error {
             socket::Error::Refused(why) if why.is_empty() => {
-                "the running site is an older version; restart it with this version of isthmus".into()
+                anyhow!("the running site is an older version; restart it with this version of isthmus")
             }
-            socket::Error::Refused(why) => why,
-            socket::Error::Unknown(error) => format!("{error:#}"),
+            socket::Error::Refused(why) => anyhow!(why),
+            socket::Error::Unknown(error) => error,
         })?;
         let (here, there) = state.read_millis();
         since_there = since_there.or(there);

@@ -1,16 +1,16 @@
 //! `isthmus retry`: resends failed and parked versions now, without waiting for their backoff.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::resource::for_rule;
 use crate::exit;
-use crate::report::answer::RetryReport;
 
 /// Arguments of `isthmus retry`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
-    /// Name of the ReplicationRule.
+    /// Name of the rule, or of a bucket that has only one.
     #[arg(value_name = "RULE", required_unless_present = "all")]
     rule: Option<String>,
     /// Retry the versions of every rule.
@@ -30,13 +30,19 @@ pub struct Args {
 /// Retries the versions. Exit code: 0 if they are resent or none had failed, 1 if the named object or version has not
 /// failed, 2 on failure, 64 if the rule does not exist.
 pub async fn run(args: &Args) -> u8 {
-    let named = [("rule", &args.rule), ("key", &args.key), ("version", &args.version)];
+    let named = [("key", &args.key), ("version", &args.version)];
     let mut query: Vec<(&str, &str)> = named.iter().filter_map(|(n, v)| Some((*n, v.as_deref()?))).collect();
     if args.parked {
         query.push(("parked", "true"));
     }
-    let path = socket::with_query("/retry", &query);
-    let report: RetryReport = match socket::ask(&args.request.socket, Method::POST, &path).await {
+    let site = &args.request.socket;
+    let send =
+        async |rule: &[(&str, &str)]| call(site, api::RETRY_VERSIONS).query(&[rule, &query].concat()).send().await;
+    let answer = match &args.rule {
+        Some(name) => for_rule(site, name, async |rule| send(&[("rule", rule)]).await).await,
+        None => send(&[]).await,
+    };
+    let report = match answer {
         Ok(report) => report,
         Err(e) => return e.report(),
     };

@@ -11,6 +11,7 @@ pub(super) mod node;
 use crate::config::{self, Problem};
 use crate::exit;
 use crate::setup::{self, CONFIGURATION, DRIVES, Found, NewSite, address, drives};
+use anyhow::{anyhow, bail};
 use lines::Typed;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -26,6 +27,9 @@ const PORTS_TRIED: u16 = 100;
 const ACCESS_KEY: &str = "admin";
 const ACCESS_KEY_VARIABLE: &str = "ISTHMUS_ACCESS_KEY";
 const SECRET_KEY_VARIABLE: &str = "ISTHMUS_SECRET_KEY";
+/// Words that are more likely a guessed subcommand than the directory of a new site.
+const VERBS: &[&str] =
+    &["add", "create", "delete", "help", "info", "list", "ls", "remove", "rm", "show", "start", "status", "stop"];
 /// Longest path of a Unix socket, on any system.
 const SOCKET_CHARS_MAX: usize = 103;
 
@@ -42,7 +46,7 @@ pub struct Args {
     dir: Option<PathBuf>,
     /// Run the site with this YAML configuration file instead of a directory.
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     /// Initialize a new store on empty drives, even though this site had a store before. Peers resync the data that
     /// they have.
     #[arg(long)]
@@ -113,49 +117,57 @@ impl Prepared {
 /// Returns the exit code if there is nothing to run, after printing the problem or the requested token.
 pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     let typed = Typed::now();
-    let refuse = |why: String| {
-        eprintln!("isthmus site: {why}");
+    let refuse = |why: anyhow::Error| {
+        eprintln!("isthmus site: {why:#}");
         exit::USAGE
     };
     if let Some(dir) = args.dir.as_ref().filter(|_| args.cluster.print_token) {
-        let token = node::current_token(dir).map_err(|e| refuse(format!("{e:#}")))?;
+        let token = node::current_token(dir).map_err(refuse)?;
         say!("{token}");
         return Err(exit::OK);
     }
     find_or_make(args, &typed).map_err(refuse)
 }
 
-fn find_or_make(args: &Args, typed: &Typed) -> Result<Prepared, String> {
+fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
     let Some(dir) = &args.dir else {
         let config = args.config.clone().expect("clap asks for one of them");
         if config.is_dir() {
-            return Err(format!("{0} is a directory; run: isthmus site {0}", config.display()));
+            bail!("{0} is a directory; run: isthmus site {0}", config.display());
         }
         let is_node = node::is_configured_by(&config);
         return Ok(Prepared { config, reserved: Vec::new(), dir: None, is_node, next_steps: Vec::new() });
     };
+    if !dir.exists() && VERBS.iter().any(|verb| dir.as_os_str() == *verb) && args.name.is_none() {
+        let name = dir.display().to_string();
+        bail!(
+            "this would create a site named {name}. To see existing sites, run `isthmus status`, `isthmus peer list` or \
+             `isthmus profile list`. To create it, run: {}",
+            typed.with("--name", &name)
+        );
+    }
     if dir.is_file() {
-        return Err(format!("{0} is a file; run: isthmus site --config {0}", dir.display()));
+        bail!("{0} is a file; run: isthmus site --config {0}", dir.display());
     }
     if args.external.apply_to(dir) {
         return external::prepare(args, dir, typed);
     }
     if args.cluster.apply_to(dir) {
-        return node::prepare(args, dir, typed).map_err(|e| format!("{e:#}"));
+        return node::prepare(args, dir, typed);
     }
     let config = dir.join(CONFIGURATION);
     let mut reserved = Vec::new();
-    match setup::look(dir).map_err(|e| format!("cannot read {}: {e}", dir.display()))? {
+    match setup::look(dir).map_err(|e| anyhow!("cannot read {}: {e}", dir.display()))? {
         Found::Site => again::check(args, dir, &config, typed)?,
         Found::Other(files) => {
             let new = dir.join("site");
             let shown = some(&files);
             let line = typed.with_dir(dir, &new);
-            return Err(format!(
+            bail!(
                 "{} is not a site directory and is not empty: it contains {shown}. To create a site in a new \
                  directory, run: {line}",
                 dir.display()
-            ));
+            );
         }
         Found::Nothing => reserved = make(args, dir, &config, typed)?,
     }
@@ -170,12 +182,12 @@ fn some(names: &[String]) -> String {
 }
 
 /// Validates the options, then creates the directory of a new site. Returns its bound listeners.
-fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<TcpListener>, String> {
+fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> anyhow::Result<Vec<TcpListener>> {
     let full = absolute_dir(dir)?;
     let name = name(args, &full, typed)?;
     let drives = new_drives(args, &full)?;
     let listeners = ports(args, typed)?;
-    let bound = |index: usize| listeners[index].local_addr().map_err(|e| e.to_string());
+    let bound = |index: usize| listeners[index].local_addr();
     let (s3_listen, peer_listen, admin_listen) = (bound(0)?, bound(1)?, bound(2)?);
     let console = Some(bound(3)?);
     let host = advertised_host(args, s3_listen, typed)?;
@@ -186,14 +198,14 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> Result<Vec<Tcp
         NewSite { dir, name, drives, s3_listen, peer_listen, admin_listen, host, access_key, secret_key, buckets };
     let problems = config::site_text(config, &new.configuration_with(console)).err().unwrap_or_default();
     if !problems.is_empty() {
-        return Err(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("; "));
+        bail!(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("; "));
     }
-    new.write_all(console, args.encryption).map_err(|e| format!("{e:#}"))?;
+    new.write_all(console, args.encryption)?;
     Ok(listeners.into())
 }
 
 /// Returns the host name or IP address at which other sites reach a new site that listens on `listen`.
-fn advertised_host(args: &Args, listen: SocketAddr, typed: &Typed) -> Result<String, String> {
+fn advertised_host(args: &Args, listen: SocketAddr, typed: &Typed) -> anyhow::Result<String> {
     match &args.address {
         Some(host) => checked_host(host, typed),
         None if !listen.ip().is_unspecified() => Ok(listen.ip().to_string()),
@@ -202,24 +214,21 @@ fn advertised_host(args: &Args, listen: SocketAddr, typed: &Typed) -> Result<Str
 }
 
 /// Returns the absolute path of a new site's directory, which must be short enough for the admin socket.
-fn absolute_dir(dir: &Path) -> Result<PathBuf, String> {
-    let full = std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+fn absolute_dir(dir: &Path) -> anyhow::Result<PathBuf> {
+    let full = std::path::absolute(dir).map_err(|e| anyhow!("{}: {e}", dir.display()))?;
     if full.join("admin.sock").as_os_str().len() > SOCKET_CHARS_MAX && dir.is_absolute() {
-        return Err(format!(
-            "the path {} is too long for a Unix socket; choose a shorter directory path",
-            dir.display()
-        ));
+        bail!("the path {} is too long for a Unix socket; choose a shorter directory path", dir.display());
     }
     Ok(full)
 }
 
 /// Returns the first user's access key and secret key.
-fn credentials() -> Result<(String, String), String> {
+fn credentials() -> anyhow::Result<(String, String)> {
     let access_key = std::env::var(ACCESS_KEY_VARIABLE).unwrap_or_else(|_| ACCESS_KEY.into());
     let secret_key = match std::env::var(SECRET_KEY_VARIABLE) {
         Ok(secret) if secret.trim().len() < storage_engine::config::SECRET_BYTES_MIN => {
             let least = storage_engine::config::SECRET_BYTES_MIN;
-            return Err(format!("{SECRET_KEY_VARIABLE} is too short; use at least {least} characters, or unset it"));
+            bail!("{SECRET_KEY_VARIABLE} is too short; use at least {least} characters, or unset it");
         }
         Ok(secret) => secret.trim().into(),
         Err(_) => storage_engine::entropy::id().as_simple().to_string(),
@@ -242,7 +251,7 @@ fn in_words_of_options(problem: &Problem) -> String {
 
 /// Returns the site ID: `--name`, or DIR if it is a plain name, or else HOSTNAME-DIR, so that two machines that both
 /// use /data get different IDs.
-fn name(args: &Args, dir: &Path, typed: &Typed) -> Result<String, String> {
+fn name(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<String> {
     const CHARS_MAX: usize = 32;
     let plain = |text: &str| {
         let letters =
@@ -256,7 +265,7 @@ fn name(args: &Args, dir: &Path, typed: &Typed) -> Result<String, String> {
         Some(name) => {
             let better = Some(plain(name)).filter(|name| !name.is_empty()).unwrap_or_else(|| "fra".into());
             let line = typed.with("--name", &better);
-            Err(format!(
+            Err(anyhow!(
                 "invalid --name {name:?}: use at most {CHARS_MAX} lower-case letters, digits and hyphens; run: {line}"
             ))
         }
@@ -271,7 +280,7 @@ fn name(args: &Args, dir: &Path, typed: &Typed) -> Result<String, String> {
 }
 
 /// Returns the drives of a new site: those from `--drives`, which must be empty, or the defaults in the site directory.
-fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
+fn new_drives(args: &Args, dir: &Path) -> anyhow::Result<Vec<String>> {
     if args.drives.is_empty() {
         return Ok((0..DRIVES).map(|n| format!("drives/{n}")).collect());
     }
@@ -285,42 +294,36 @@ fn new_drives(args: &Args, dir: &Path) -> Result<Vec<String>, String> {
 }
 
 /// Checks that `path` can become a drive of the site in `dir`.
-pub(super) fn check_empty_drive(path: &Path, dir: &Path) -> Result<(), String> {
+pub(super) fn check_empty_drive(path: &Path, dir: &Path) -> anyhow::Result<()> {
     let drive = path.display();
     let parent = path.parent().unwrap_or(path);
     if !parent.is_dir() && !parent.starts_with(dir) {
-        return Err(format!(
-            "--drives: directory {} does not exist; mount the disk there, or choose another path",
-            parent.display()
-        ));
+        bail!("--drives: directory {} does not exist; mount the disk there, or choose another path", parent.display());
     }
-    match setup::look(path).map_err(|e| format!("--drives: cannot use {drive}: {e}"))? {
+    match setup::look(path).map_err(|e| anyhow!("--drives: cannot use {drive}: {e}"))? {
         Found::Nothing => {}
         Found::Other(files) if files.iter().any(|file| file.starts_with("superblock")) => {
-            return Err(format!("--drives: {drive} is a drive of another site or pool; choose an empty directory"));
+            bail!("--drives: {drive} is a drive of another site or pool; choose an empty directory");
         }
         Found::Other(files) => {
-            return Err(format!(
-                "--drives: {drive} contains {}; choose an empty directory, such as {drive}/isthmus",
-                some(&files)
-            ));
+            bail!("--drives: {drive} contains {}; choose an empty directory, such as {drive}/isthmus", some(&files));
         }
-        Found::Site => return Err(format!("--drives: {drive} is a site directory; choose an empty directory")),
+        Found::Site => bail!("--drives: {drive} is a site directory; choose an empty directory"),
     }
     Ok(())
 }
 
 /// Expands `--drives` to absolute paths.
-fn given_drives(args: &Args) -> Result<Vec<PathBuf>, String> {
+fn given_drives(args: &Args) -> anyhow::Result<Vec<PathBuf>> {
     expand_drives(&args.drives)
 }
 
 /// Expands the ranges in drive paths, and makes the paths absolute.
-pub(super) fn expand_drives(patterns: &[String]) -> Result<Vec<PathBuf>, String> {
+pub(super) fn expand_drives(patterns: &[String]) -> anyhow::Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     for pattern in patterns {
-        for path in drives::expand(pattern).map_err(|e| format!("--drives: {e}"))? {
-            all.push(std::path::absolute(&path).map_err(|e| format!("--drives: {path:?}: {e}"))?);
+        for path in drives::expand(pattern).map_err(|e| anyhow!("--drives: {e}"))? {
+            all.push(std::path::absolute(&path).map_err(|e| anyhow!("--drives: {path:?}: {e}"))?);
         }
     }
     Ok(all)
@@ -328,9 +331,9 @@ pub(super) fn expand_drives(patterns: &[String]) -> Result<Vec<PathBuf>, String>
 
 /// Binds a new site's S3, peer, admin and console listeners. The S3 port must be free, because clients are configured with it.
 /// The other listeners take the next free port.
-fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 4], String> {
+fn ports(args: &Args, typed: &Typed) -> anyhow::Result<[TcpListener; 4]> {
     let s3 = match &args.listen {
-        Some(text) => config::address::listen(text, S3_PORT).map_err(|e| format!("--listen: {e}"))?,
+        Some(text) => config::address::listen(text, S3_PORT).map_err(|e| anyhow!("--listen: {e}"))?,
         None => SocketAddr::from(([0, 0, 0, 0], S3_PORT)),
     };
     let bind = setup::ports::bind;
@@ -342,9 +345,9 @@ fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 4], String> {
         (std::io::ErrorKind::AddrInUse, Some(other)) => {
             let port = other.local_addr().map_or(0, |address| address.port());
             let ip = if s3.ip().is_unspecified() { String::new() } else { s3.ip().to_string() };
-            format!("port {} is already in use; run: {}", s3.port(), typed.with("--listen", &format!("{ip}:{port}")))
+            anyhow!("port {} is already in use; run: {}", s3.port(), typed.with("--listen", &format!("{ip}:{port}")))
         }
-        _ => format!("cannot listen on {s3}: {e}"),
+        _ => anyhow!("cannot listen on {s3}: {e}"),
     })?;
     // The status page is for this machine; it shows no keys, but neither is it anybody's business.
     let local = if s3.is_ipv6() { IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]) } else { IpAddr::from([127, 0, 0, 1]) };
@@ -352,14 +355,14 @@ fn ports(args: &Args, typed: &Typed) -> Result<[TcpListener; 4], String> {
     let other = |ip: IpAddr, port: u16| {
         let port = if s3.port() == 0 { 0 } else { port };
         free(ip, port).ok_or_else(|| {
-            format!("no free port at or just above {port} on {ip}; stop a program that uses one of these ports")
+            anyhow!("no free port at or just above {port} on {ip}; stop a program that uses one of these ports")
         })
     };
     Ok([held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?, other(s3.ip(), CONSOLE_PORT)?])
 }
 
 /// A host name or IP address, without the port and scheme that people may add.
-fn checked_host(host: &str, typed: &Typed) -> Result<String, String> {
+fn checked_host(host: &str, typed: &Typed) -> anyhow::Result<String> {
     let is_name = |text: &str| {
         !text.is_empty()
             && text.len() <= 253
@@ -372,7 +375,7 @@ fn checked_host(host: &str, typed: &Typed) -> Result<String, String> {
     }
     let bare = host.split("://").last().unwrap_or_default().split(['/', ':']).next().unwrap_or_default();
     let better = if is_name(bare) { bare } else { "fra.example.org" };
-    Err(format!(
+    Err(anyhow!(
         "invalid --address {host:?}: expected a host name or IP address; run: {}",
         typed.with("--address", better)
     ))

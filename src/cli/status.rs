@@ -1,13 +1,16 @@
 //! `isthmus status`: shows the health of a running process, with its peers, links, store and journal.
 //!
 //! `report/health.rs` decides the verdict; this file only formats the report.
-mod access;
+pub(super) mod access;
 pub(super) mod pools;
 mod scans;
 
+use super::client::{api, call, fresh_status};
 use super::long_list;
 use super::output::{self, Format};
-use super::socket;
+use super::socket::Error;
+use super::target::TargetArgs;
+use super::watch::Watch;
 use crate::exit;
 use crate::joining::access::PeerAccess;
 use crate::report::health::node_reasons;
@@ -25,8 +28,33 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use storage_engine::object::locations::Locations;
 
-/// The request for a status report for which the store is asked again. An older process ignores the parameter.
-pub(super) const FRESH_STATUS: &str = "/status?fresh=true";
+#[derive(clap::Args, Debug)]
+#[command(mut_arg("socket", |socket| socket.alias("config")))]
+pub(super) struct StatusArgs {
+    /// Site to show, as for --site.
+    #[arg(conflicts_with_all = ["selected", "socket", "profile", "endpoint"])]
+    site: Option<String>,
+    /// List the background workers instead, with their state, progress and last error.
+    #[arg(long)]
+    workers: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Choose the output format.
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
+    output: Format,
+    #[command(flatten)]
+    watch: Watch,
+}
+
+impl StatusArgs {
+    pub async fn run(self) -> Result<u8, Error> {
+        let StatusArgs { site, workers, mut target, output, watch } = self;
+        target.site.selected = site.or(target.site.selected);
+        let site = target.resolve().map_err(Error::refused)?;
+        let show = async || if workers { super::workers::show(&site, output).await } else { run(&site, output).await };
+        Ok(watch.run(show).await)
+    }
+}
 
 /// What the command prints as JSON or YAML.
 #[derive(Serialize)]
@@ -43,12 +71,12 @@ struct Status<'a> {
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
 pub async fn run(path: &Path, format: Format) -> u8 {
-    let mut report: SiteReport = match socket::get(path, FRESH_STATUS).await {
+    let mut report = match fresh_status(path).read().await {
         Ok(report) => report,
         Err(error) => return without_replicator(path, format, &error).await,
     };
-    let peer_access: Option<Vec<PeerAccess>> = socket::get(path, "/peer-access").await.ok();
-    let software: Option<SoftwareReport> = socket::get(path, "/software").await.ok();
+    let peer_access = call(path, api::GET_PEER_ACCESS).read().await.ok();
+    let software = call(path, api::GET_SOFTWARE).read().await.ok();
     let locations = locations(path).await;
     let external_requests = external_requests(path).await;
     let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
@@ -74,17 +102,17 @@ pub async fn run(path: &Path, format: Format) -> u8 {
 
 /// Asks for the state of a store whose replicator has not answered.
 pub(super) async fn store_alone(site: &Path) -> Option<StoreReport> {
-    socket::get(site, "/store").await.ok()
+    call(site, api::GET_STORE).read().await.ok()
 }
 
 /// Asks where the drives are. An older process does not say.
 pub(super) async fn locations(site: &Path) -> Locations {
-    socket::get(site, "/locations").await.unwrap_or_default()
+    call(site, api::GET_LOCATIONS).read().await.unwrap_or_default()
 }
 
 /// Asks for the rate of requests to external stores. An older process does not say.
 pub(super) async fn external_requests(site: &Path) -> Vec<RequestRate> {
-    socket::get(site, "/external-requests").await.unwrap_or_default()
+    call(site, api::LIST_EXTERNAL_REQUESTS).read().await.unwrap_or_default()
 }
 
 fn request_lines(rates: &[RequestRate]) -> String {

@@ -1,8 +1,10 @@
 //! `isthmus suspend` and `isthmus resume`: pause and resume replication for a rule, for a peer, or on one link.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::long_list;
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::resource::for_rule;
+use super::socket;
 use crate::exit;
 use crate::report::LinkReport;
 
@@ -12,27 +14,40 @@ pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
     /// Select the links of this ReplicationRule.
-    #[arg(long, value_name = "RULE", required_unless_present = "peer")]
+    #[arg(long, value_name = "RULE", required_unless_present_any = ["peer", "name"])]
     rule: Option<String>,
     /// Select the links to this Peer; with --rule, only that rule's link.
     #[arg(long, value_name = "PEER")]
     peer: Option<String>,
+    /// Name of the rule, in place of --rule.
+    #[arg(value_name = "RULE", conflicts_with = "rule")]
+    name: Option<String>,
+}
+
+impl Args {
+    pub(super) fn new(rule: Option<String>, peer: Option<String>, request: RequestArgs) -> Args {
+        Args { request, rule, peer, name: None }
+    }
+
+    fn rule(&self) -> Option<&str> {
+        self.rule.as_deref().or(self.name.as_deref())
+    }
 }
 
 /// Pauses replication; changes stay in the change feed. Exit code: 0 on success, 2 on failure, 64 if the rule or peer
 /// does not exist.
 pub async fn suspend(args: &Args) -> u8 {
-    let links = match ask(args, "/suspend").await {
+    let links = match ask(args, api::SUSPEND_REPLICATION).await {
         Ok(links) => links,
         Err(e) => return e.report(),
     };
-    let named = [("--rule", &args.rule), ("--peer", &args.peer)];
-    let named: String =
-        named.into_iter().filter_map(|(flag, name)| Some(format!(" {flag} {}", name.as_ref()?))).collect();
-    let headline = format!(
-        "SUSPENDED  {}; this persists across restarts. Next: isthmus resume{named}",
-        output::count(links.len(), "link")
-    );
+    let resume = match (args.rule(), args.peer.as_deref()) {
+        (Some(rule), Some(peer)) => format!("isthmus rule resume {rule} --peer {peer}"),
+        (Some(rule), None) => format!("isthmus rule resume {rule}"),
+        (None, peer) => format!("isthmus peer resume {}", peer.unwrap_or_default()),
+    };
+    let headline =
+        format!("SUSPENDED  {}; this persists across restarts. Next: {resume}", output::count(links.len(), "link"));
     print(args.request.output, &headline, &links);
     exit::OK
 }
@@ -40,7 +55,7 @@ pub async fn suspend(args: &Args) -> u8 {
 /// Resumes replication. Exit code: 0 on success, 1 if a link remains suspended for another reason, 2 on failure, 64 if
 /// the rule or peer does not exist.
 pub async fn resume(args: &Args) -> u8 {
-    let links = match ask(args, "/resume").await {
+    let links = match ask(args, api::RESUME_REPLICATION).await {
         Ok(links) => links,
         Err(e) => return e.report(),
     };
@@ -56,10 +71,16 @@ pub async fn resume(args: &Args) -> u8 {
     if suspended == 0 { exit::OK } else { exit::DEGRADED }
 }
 
-async fn ask(args: &Args, path: &str) -> Result<Vec<LinkReport>, socket::Error> {
-    let names = [("rule", &args.rule), ("peer", &args.peer)];
-    let query: Vec<(&str, &str)> = names.iter().filter_map(|(n, v)| Some((*n, v.as_deref()?))).collect();
-    socket::ask(&args.request.socket, Method::POST, &socket::with_query(path, &query)).await
+async fn ask(args: &Args, operation: api::Operation<Vec<LinkReport>>) -> Result<Vec<LinkReport>, socket::Error> {
+    let site = &args.request.socket;
+    let send = async |rule: Option<(&str, &str)>| {
+        let query = Vec::from_iter(rule.into_iter().chain(args.peer.as_deref().map(|peer| ("peer", peer))));
+        call(site, operation.clone()).query(&query).send().await
+    };
+    match args.rule() {
+        Some(name) => for_rule(site, name, async |rule| send(Some(("rule", rule))).await).await,
+        None => send(None).await,
+    }
 }
 
 fn print(format: Format, headline: &str, links: &[LinkReport]) {

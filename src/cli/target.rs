@@ -6,6 +6,7 @@ use super::profile::file::{self, Profile};
 use super::remote::Remote;
 use super::{RequestArgs, output::Format, socket};
 use crate::words::printable;
+use anyhow::{Context, ensure};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches};
 use std::ops::Deref;
@@ -13,59 +14,100 @@ use std::path::{Path, PathBuf};
 
 const PROFILE_PREFIX: &str = "profile:";
 
-/// The options that select a site on the network.
+/// `--site`, and the options of earlier releases for a site on the network.
 #[derive(clap::Args, Debug)]
-pub(super) struct RemoteArgs {
-    /// Connect to the site of this profile. Default: ISTHMUS_PROFILE, unless another option selects a site.
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["endpoint", "endpoint_ca"])]
+pub(super) struct SiteArgs {
+    /// Use the site with this profile, directory or S3 endpoint. An endpoint needs ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY.
+    /// Default: ISTHMUS_SITE, then the default profile, then a site in or directly below the current directory.
+    #[arg(short = 's', long = "site", value_name = "NAME|DIR|URL", conflicts_with_all = ["profile", "endpoint"])]
+    pub selected: Option<String>,
+    #[arg(long, hide = true, value_name = "NAME", conflicts_with_all = ["endpoint", "endpoint_ca"])]
     profile: Option<String>,
-    /// Connect to this S3 endpoint, with the keys in ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY or in AWS's variables.
-    #[arg(long, value_name = "URL")]
+    #[arg(long, hide = true, value_name = "URL")]
     endpoint: Option<String>,
-    /// Trust the CA certificates in this PEM file for --endpoint. Default: AWS_CA_BUNDLE, or the system's CAs.
-    #[arg(long, value_name = "FILE", requires = "endpoint")]
+    /// Trust the CA certificates in this PEM file for a --site URL. Default: AWS_CA_BUNDLE, or the system's CAs.
+    #[arg(long, value_name = "FILE")]
     endpoint_ca: Option<String>,
 }
 
-impl RemoteArgs {
-    /// Returns the site that the options or the environment select, if any, after checking that its keys are available.
-    pub fn resolve(&self) -> Result<Option<PathBuf>, String> {
-        let site = match (&self.endpoint, self.profile.clone().or_else(|| file::variable("ISTHMUS_PROFILE"))) {
-            (Some(url), _) => {
-                let ca = self.endpoint_ca.as_ref().map(|file| format!("#{file}")).unwrap_or_default();
-                PathBuf::from(file::parse_endpoint(url)? + &ca)
-            }
-            (None, Some(name)) => format!("{PROFILE_PREFIX}{name}").into(),
-            (None, None) => return Ok(None),
-        };
-        remote(&site)?;
-        Ok(Some(site))
+impl SiteArgs {
+    /// The IDs of these options, for others that conflict with them.
+    pub const IDS: [&str; 4] = ["selected", "profile", "endpoint", "endpoint_ca"];
+
+    fn is_given(&self) -> bool {
+        self.selected.is_some() || self.profile.is_some() || self.endpoint.is_some()
     }
+
+    /// Whether nothing but the variable of earlier releases selects a site. Commands that work only locally ignore it.
+    pub fn is_profile_variable(&self) -> bool {
+        !self.is_given() && file::variable("ISTHMUS_SITE").is_none() && file::variable("ISTHMUS_PROFILE").is_some()
+    }
+
+    /// Returns the selected site, if any, after checking that its keys are available. A local path is returned as it was typed.
+    pub fn resolve(&self) -> anyhow::Result<Option<String>> {
+        let of_profile = |name: String| format!("{PROFILE_PREFIX}{name}");
+        let endpoint = self.endpoint.as_deref().map(file::parse_endpoint).transpose()?;
+        let typed = (self.selected.clone().or(endpoint).or(self.profile.clone().map(of_profile)))
+            .or_else(|| file::variable("ISTHMUS_SITE"))
+            .or_else(|| file::variable("ISTHMUS_PROFILE").or_else(file::default).map(of_profile));
+        let mut site = typed.as_deref().map(interpret).transpose()?;
+        if let Some(ca) = &self.endpoint_ca {
+            let url = site.filter(|site| site.contains("://")).context("--endpoint-ca needs --site with a URL")?;
+            site = Some(format!("{url}#{ca}"));
+        }
+        site.as_deref().map(Path::new).map(remote).transpose()?;
+        Ok(site)
+    }
+}
+
+/// Decides whether the value of `--site` is a URL, a profile or a local path.
+fn interpret(typed: &str) -> anyhow::Result<String> {
+    if typed.contains("://") {
+        return file::parse_endpoint(typed);
+    }
+    if typed.contains('/') || typed.starts_with(PROFILE_PREFIX) {
+        return Ok(typed.into());
+    }
+    let is_profile = file::load().map(|profiles| profiles.contains_key(typed));
+    if Path::new(typed).exists() {
+        ensure!(
+            !is_profile.unwrap_or_default(),
+            "{typed} is both a profile and a local path; write {PROFILE_PREFIX}{typed} or ./{typed}"
+        );
+        return Ok(typed.into());
+    }
+    ensure!(
+        is_profile?,
+        "site {typed:?} not found: expected a profile, a directory or a URL; see `isthmus profile list`"
+    );
+    Ok(format!("{PROFILE_PREFIX}{typed}"))
+}
+
+/// Returns the site that an argument names in the way of `--site`.
+pub(super) fn find(typed: &str) -> anyhow::Result<PathBuf> {
+    socket::find(&interpret(typed)?).map_err(anyhow::Error::msg)
 }
 
 /// The options that select a site.
 #[derive(clap::Args, Debug)]
 pub(super) struct TargetArgs {
-    /// Connect to this admin socket or site directory. The default finds a site in or directly below the current
-    /// directory.
-    #[arg(long, value_name = "PATH", value_parser = socket::find)]
-    #[arg(conflicts_with_all = ["profile", "endpoint", "endpoint_ca"])]
+    #[arg(long, hide = true, value_name = "PATH", value_parser = socket::find, conflicts_with_all = SiteArgs::IDS)]
     socket: Option<PathBuf>,
     #[command(flatten)]
-    remote: RemoteArgs,
+    pub site: SiteArgs,
 }
 
 impl TargetArgs {
     /// Whether an option selects the site.
     pub fn is_given(&self) -> bool {
-        self.socket.is_some() || self.remote.profile.is_some() || self.remote.endpoint.is_some()
+        self.socket.is_some() || self.site.is_given()
     }
 
     /// Returns the selected site.
-    pub fn resolve(&self) -> Result<PathBuf, String> {
+    pub fn resolve(&self) -> anyhow::Result<PathBuf> {
         match &self.socket {
             Some(socket) => Ok(socket.clone()),
-            None => self.remote.resolve()?.map_or_else(|| socket::find("."), Ok),
+            None => socket::find(self.site.resolve()?.as_deref().unwrap_or(".")).map_err(anyhow::Error::msg),
         }
     }
 }
@@ -76,7 +118,7 @@ pub(super) fn is_remote(site: &Path) -> bool {
 }
 
 /// Returns the client for a site on the network, or `None` for a socket.
-pub(super) fn remote(site: &Path) -> Result<Option<Remote>, String> {
+pub(super) fn remote(site: &Path) -> anyhow::Result<Option<Remote>> {
     let Some(text) = site.to_str().filter(|_| is_remote(site)) else { return Ok(None) };
     Remote::cached(text, || match (text.strip_prefix(PROFILE_PREFIX), text.split_once('#')) {
         (Some(name), _) => file::find(name),
@@ -113,9 +155,9 @@ macro_rules! parsed_from {
     ($parsed:ty, $options:ty, $convert:expr) => {
         impl FromArgMatches for $parsed {
             fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-                let convert: fn($options) -> Result<Self, String> = $convert;
+                let convert: fn($options) -> anyhow::Result<Self> = $convert;
                 convert(<$options>::from_arg_matches(matches)?)
-                    .map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, printable(&why)))
+                    .map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, printable(&format!("{why:#}"))))
             }
 
             fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -1,10 +1,11 @@
 //! `isthmus verify RULE [--repair [--existing]]`: starts a comparison in a running process
 //! (`replicator/compare/verify.rs`), shows its progress, and prints the verdict.
-use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::resource::{OneRule, for_rule};
+use super::socket;
 use crate::exit;
-use crate::report::verification::Outcome;
+use crate::report::verification::{DifferenceKind, Outcome};
 use crate::report::{LinkVerify, VerifyReport};
 use std::path::Path;
 use std::time::Duration;
@@ -20,14 +21,12 @@ pub struct Args {
     #[command(flatten)]
     comparison: Comparison,
     #[command(flatten)]
-    request: RequestArgs,
+    rule: OneRule,
 }
 
-/// What to compare, and how.
+/// How to compare.
 #[derive(clap::Args, Debug)]
 struct Comparison {
-    /// Name of the ReplicationRule.
-    rule: String,
     /// Resend the versions that are missing or different at a peer.
     #[arg(long)]
     repair: bool,
@@ -42,11 +41,13 @@ struct Comparison {
 /// Runs the comparison and prints the result. Exit code: 0 if equal or repaired, 1 if different or behind, 2 if
 /// unknown.
 pub async fn run(args: &Args) -> u8 {
-    let report = match compare(&args.request.socket, &args.comparison).await {
+    let site = &args.rule.request.socket;
+    let report = match for_rule(site, args.rule.name(), async |rule| compare(site, rule, &args.comparison).await).await
+    {
         Ok(report) => report,
         Err(e) => return e.report(),
     };
-    match args.request.output {
+    match args.rule.request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &report),
         Format::Table | Format::Wide => say_all!(text(&output::escaped(&report))),
     }
@@ -55,29 +56,28 @@ pub async fn run(args: &Args) -> u8 {
 
 /// Compares a rule's buckets, including their data, and repairs what it can.
 pub(super) async fn compare_contents(socket: &Path, rule: String) -> Result<VerifyReport, socket::Error> {
-    compare(socket, &Comparison { rule, repair: true, existing: false, content: true }).await
+    compare(socket, &rule, &Comparison { repair: true, existing: false, content: true }).await
 }
 
 /// Starts a comparison and waits for its end.
-async fn compare(socket: &Path, args: &Comparison) -> Result<VerifyReport, socket::Error> {
+async fn compare(socket: &Path, rule: &str, args: &Comparison) -> Result<VerifyReport, socket::Error> {
     let (repair, existing) = (args.repair.to_string(), args.existing.to_string());
-    let start = socket::with_query("/verify", &[("rule", &args.rule), ("repair", &repair), ("existing", &existing)]);
-    let start = if args.content { start + "&content=true" } else { start };
-    let state = socket::with_query("/verify", &[("rule", &args.rule)]);
-    let mut report: VerifyReport = socket::ask(socket, Method::POST, &start).await?;
+    let mut query = vec![("rule", rule), ("repair", &repair), ("existing", &existing)];
+    query.extend(args.content.then_some(("content", "true")));
+    let mut report = call(socket, api::START_VERIFICATION).query(&query).send().await?;
     if (report.repair, report.existing) != (args.repair, args.existing) {
         let how = match (report.repair, report.existing) {
             (false, _) => "without --repair",
             (true, false) => "with --repair but without --existing",
             (true, true) => "with --repair --existing",
         };
-        let why = format!("a verification of rule {} is already running {how}; wait for it to finish", args.rule);
+        let why = format!("a verification of rule {rule} is already running {how}; wait for it to finish");
         return Err(socket::Error::Refused(why));
     }
     let mut last_progress = tokio::time::Instant::now();
     while report.is_running() {
         tokio::time::sleep(POLL).await;
-        report = socket::ask(socket, Method::GET, &state).await?;
+        report = call(socket, api::GET_VERIFICATION).query(&[("rule", rule)]).send().await?;
         if last_progress.elapsed() >= PROGRESS {
             last_progress = tokio::time::Instant::now();
             for link in report.links.iter().filter(|link| link.outcome() == Outcome::Running) {
@@ -164,11 +164,11 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     }
     for sample in &link.samples {
         let reason = sample.reason.as_ref().map_or(String::new(), |reason| format!("  {reason}"));
-        let kind = match sample.kind.as_str() {
-            "missing_there" => "missing at peer",
-            "missing_here" => "missing here",
-            "unlike" => "mismatched",
-            other => other,
+        let kind = match DifferenceKind::parse(&sample.kind) {
+            Some(DifferenceKind::MissingAtPeer) => "missing at peer",
+            Some(DifferenceKind::MissingHere) => "missing here",
+            Some(DifferenceKind::Mismatched) => "mismatched",
+            None => &sample.kind,
         };
         out += &format!("{kind}  {}  {}{reason}\n", sample.key, sample.version_id);
     }

@@ -1,10 +1,12 @@
 //! `isthmus workers`: lists the background workers of a replicator and its store, with their state and last error.
 use super::RequestArgs;
+use super::client::{api, call};
 use super::output::{self, Format};
-use super::socket::{self, Method};
+use super::socket;
 use super::watch::Watch;
 use crate::exit;
 use crate::report::WorkersReport;
+use std::path::Path;
 use storage_engine::worker::{WorkerState, WorkerStatus};
 
 /// Arguments of `isthmus workers`.
@@ -22,11 +24,14 @@ pub struct Args {
 /// Prints the workers. Exit code: 0 if all are working, 1 if one is failing or stopped, 2 if the list is incomplete or a
 /// pass is stalled.
 pub async fn run(args: &Args) -> u8 {
-    let format = if args.json { Format::Json } else { args.request.output };
-    let report: WorkersReport = match socket::ask(&args.request.socket, Method::GET, "/workers").await {
+    show(&args.request.socket, if args.json { Format::Json } else { args.request.output }).await
+}
+
+pub(super) async fn show(site: &Path, format: Format) -> u8 {
+    let report = match call(site, api::LIST_WORKERS).send().await {
         Ok(report) => report,
         // The request has no arguments, so a socket only refuses it if it lacks the route.
-        Err(socket::Error::Refused(_)) if !super::target::is_remote(&args.request.socket) => {
+        Err(socket::Error::Refused(_)) if !super::target::is_remote(site) => {
             let why = "the process runs an older release that does not report its workers; upgrade it";
             if format.is_data() {
                 output::data(format, &WorkersReport { store_error: Some(why.into()), ..WorkersReport::default() });

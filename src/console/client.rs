@@ -1,6 +1,7 @@
 //! The console's client of the S3 API and the admin API, which acts for one user.
 use super::error::{Error, Result};
 use super::params::url;
+use crate::admin_api::operations::Operation;
 use crate::https::signing::Keys;
 use axum::body::Body;
 use base64::Engine;
@@ -58,22 +59,23 @@ impl Client<'_> {
         self.send(Method::GET, &url(&url(PERMISSIONS, &[("event", event)]), details), &[], "").await.map(drop)
     }
 
-    /// Reads from the admin API.
-    pub async fn get<T: DeserializeOwned>(&self, route: &str, query: Pairs<'_>) -> Result<T> {
-        self.command(Method::GET, route, query).await
+    /// Calls an admin operation that takes no body.
+    pub async fn call<T: DeserializeOwned>(&self, operation: Operation<T>, query: Pairs<'_>) -> Result<T> {
+        json(self.send(operation.method, &format!("{ADMIN}{}", url(operation.path, query)), &[], "").await?).await
     }
 
-    /// Calls an admin route that takes no body.
-    pub async fn command<T: DeserializeOwned>(&self, method: Method, route: &str, query: Pairs<'_>) -> Result<T> {
-        json(self.send(method, &format!("{ADMIN}{}", url(route, query)), &[], "").await?).await
-    }
-
-    /// Calls an admin route with a JSON body.
-    pub async fn submit<T: DeserializeOwned>(&self, method: Method, route: &str, body: impl Serialize) -> Result<T> {
+    /// Calls an admin operation with a JSON body.
+    pub async fn submit<T: DeserializeOwned>(
+        &self,
+        operation: Operation<T>,
+        query: Pairs<'_>,
+        body: impl Serialize,
+    ) -> Result<T> {
+        let path = format!("{ADMIN}{}", url(operation.path, query));
         let text = serde_json::to_string(&body).map_err(Error::upstream)?;
         // A parsed policy is many times larger than its text, and the store may keep this request waiting.
         drop(body);
-        json(self.send(method, &format!("{ADMIN}{route}"), &[("content-type", "application/json")], &text).await?).await
+        json(self.send(operation.method, &path, &[("content-type", "application/json")], &text).await?).await
     }
 
     /// Reads an XML document from the S3 API.

@@ -21,6 +21,7 @@ use super::client::{Client, Permissions, bucket_path, object_path};
 use super::error::{Error, Result};
 use super::params::{Params, url};
 use super::session::{Kind, Session};
+use crate::admin_api::operations::Operation;
 use axum::response::Response;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -154,16 +155,21 @@ impl Visit<'_> {
     }
 
     /// Reads a part of a page from the admin API, or returns null if the user lacks the action.
-    async fn section(&self, action: &str, route: &str, query: &[(&str, &str)]) -> Json {
-        self.part::<Json>(action, route, query).await.map_or(Json::Null, section)
+    async fn section<T>(&self, action: &str, operation: Operation<T>, query: &[(&str, &str)]) -> Json {
+        self.part(action, operation.untyped(), query).await.map_or(Json::Null, section)
     }
 
     /// Reads like [`Visit::section`], but into a type. The status of a large site takes far more memory as untyped JSON.
-    async fn part<T: DeserializeOwned>(&self, action: &str, route: &str, query: &[(&str, &str)]) -> Option<Result<T>> {
+    async fn part<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        operation: Operation<T>,
+        query: &[(&str, &str)],
+    ) -> Option<Result<T>> {
         if !self.may(action) {
             return None;
         }
-        let answer = tokio::time::timeout(SECTION_TIMEOUT, self.client.get::<T>(route, query)).await;
+        let answer = tokio::time::timeout(SECTION_TIMEOUT, self.client.call(operation, query)).await;
         Some(answer.unwrap_or_else(|_| Err(Error::upstream("the site did not answer in time"))))
     }
 }

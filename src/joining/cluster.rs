@@ -74,13 +74,7 @@ impl Documents for Objects {
         match (mode, rule.existing) {
             (Mode::DryRun, _) => {}
             (Mode::Apply, None) => self.cluster.create(KIND, &manifest).await?,
-            (Mode::Apply, Some(_)) => {
-                let mut patch = json!({"spec": {"mode": manifest["spec"]["mode"]}});
-                if rule.version_deletes {
-                    patch["spec"]["replicate"] = json!({"versionDeletes": "Enabled"});
-                }
-                self.cluster.merge(KIND, &name, &patch).await?;
-            }
+            (Mode::Apply, Some(_)) => self.cluster.merge(KIND, &name, &json!({"spec": rule.patch()})).await?,
         }
         Ok((name.clone(), format!("{KIND}/{name}")))
     }
@@ -102,6 +96,11 @@ impl Documents for Objects {
             }
         }
         Ok(Inventory { resources, managed_by: None })
+    }
+
+    async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
+        self.cluster.merge(kind, name, &json!({ "spec": patch })).await.map_err(anyhow::Error::msg)?;
+        Ok(format!("{kind}/{name}"))
     }
 
     async fn remove_rule(&self, name: &str) -> Result<String, String> {

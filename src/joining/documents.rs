@@ -4,7 +4,7 @@ use super::message::Introduction;
 use super::stored::Inventory;
 use crate::setup::documents;
 use async_trait::async_trait;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
 /// Whether a change is applied or only checked.
@@ -32,6 +32,15 @@ impl RuleChange<'_> {
     pub fn manifest(&self, name: &str) -> String {
         let rule = documents::rule(name, self.site, self.bucket, self.peer, self.active_active);
         if self.version_deletes { rule + "  replicate: {versionDeletes: Enabled}\n" } else { rule }
+    }
+
+    /// The merge patch that makes this change to the spec of an existing rule.
+    pub(super) fn patch(&self) -> Json {
+        let mut patch = json!({"mode": if self.active_active { "ActiveActive" } else { "OneWay" }});
+        if self.version_deletes {
+            patch["replicate"] = json!({"versionDeletes": "Enabled"});
+        }
+        patch
     }
 
     /// Returns an unused name for a new rule. Names can collide: bucket `a-to-b` with peer `c` and bucket `a` with peer
@@ -111,6 +120,10 @@ pub trait Documents: Send + Sync {
     /// Removes a rule. The caller checks who manages it.
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
         Err(format!("cannot remove rule {name}: this resource writer does not implement remove_rule"))
+    }
+    /// Applies a JSON merge patch to the spec of a Peer or a rule. The caller checks who manages it.
+    async fn patch_spec(&self, kind: &str, name: &str, _patch: &Json) -> anyhow::Result<String> {
+        anyhow::bail!("cannot change {kind} {name}: this resource writer does not implement patch_spec")
     }
     /// Checks that a Peer and its rules can be removed without affecting anything else.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;

@@ -4,6 +4,7 @@ mod git;
 mod grant;
 mod inventory;
 pub(crate) mod managers;
+mod patch;
 
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
@@ -22,6 +23,9 @@ use tokio::sync::Notify;
 
 /// The size above which only those documents of a file are parsed that may hold the wanted resource.
 const LARGE_FILE_BYTES: usize = 64 << 10;
+
+/// The first line of a generated rule that a command has changed, by which isthmus still recognizes the file as its own.
+const PATCHED: &str = "# Managed by isthmus. Remove this line to manage the rule by hand.\n";
 
 /// Writes a site's resources as files.
 #[derive(Clone)]
@@ -44,6 +48,17 @@ struct Place {
 }
 
 impl Place {
+    fn is_patched(&self) -> bool {
+        read_text(&self.file).is_ok_and(|text| text.starts_with(PATCHED))
+    }
+
+    /// Returns the text of the file with a merge patch applied to the spec.
+    fn patched(&self, spec: &Json) -> anyhow::Result<String> {
+        let text =
+            read_text(&self.file).ok().and_then(|text| patch::apply(&text, &serde_json::json!({ "spec": spec })));
+        text.ok_or_else(|| anyhow::anyhow!("cannot edit {} safely; set {spec} in its spec by hand", shown(&self.file)))
+    }
+
     /// Whether the file holds nothing but the generated manifest of this rule, with any of its options.
     fn holds_only(&self, name: &str, rule: &RuleChange<'_>) -> bool {
         let is_generated = |(active_active, version_deletes)| {
@@ -68,6 +83,13 @@ impl Documents for Folder {
     }
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
         let (name, file) = match rule.existing {
+            Some(name) if let Some(place) = self.rule(name).ok().filter(Place::is_patched) => {
+                let text = place.patched(&rule.patch()).map_err(|e| format!("{e:#}"))?;
+                if mode == Mode::Apply {
+                    self.told(write(&place.file, &text))?;
+                }
+                return Ok((name.into(), shown(&place.file)));
+            }
             Some(name) => (name.to_owned(), self.generated_rule(name, rule)?),
             None => self.new_rule(rule)?,
         };
@@ -79,6 +101,12 @@ impl Documents for Folder {
     async fn inventory(&self) -> Result<Inventory, String> {
         let folder = self.clone();
         tokio::task::spawn_blocking(move || inventory::read(&folder)).await.map_err(|e| e.to_string())?
+    }
+    async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
+        let place = if kind == RULE { self.rule(name) } else { self.peer(name) }.map_err(anyhow::Error::msg)?;
+        let mark = if kind == RULE && !place.is_patched() { PATCHED } else { "" };
+        self.told(write(&place.file, &format!("{mark}{}", place.patched(patch)?))).map_err(anyhow::Error::msg)?;
+        Ok(shown(&place.file))
     }
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
         let Place { file, line, among, .. } = self.rule(name)?;

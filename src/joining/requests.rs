@@ -2,17 +2,37 @@
 //! An error is returned as plain text with status 400.
 use super::error::Error;
 use super::migrate::Change;
+use super::settings::{PeerSettings, RuleSettings};
 use super::terms::{Terms, copyable};
 use super::{Joining, access};
 use crate::admin_error::RouteGroup;
+use crate::admin_routes::{self as api, Serve};
 use crate::report::resources::RuleRequest;
 use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::handler::Handler as _;
 use axum::response::Response;
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The rows of the route table whose responses are types of this module.
+pub(crate) mod setup {
+    use super::{Invited, Joined, LeaveReport, Replicated};
+    use crate::admin_routes::{Operation, operations};
+    use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
+
+    operations! {
+        GET_PEER_ACCESS: GET "/peer-access" => Vec<PeerAccess>;
+        GET_REPLICATION_SETUP: GET "/replicate" => ReadBack;
+        INVITE_SITE: POST "/invite" => Invited;
+        JOIN_SITE: POST "/join" => Joined;
+        LEAVE_PEER: POST "/leave" => LeaveReport;
+        SET_UP_REPLICATION: POST "/replicate" => Replicated;
+        CHANGE_MIGRATION: POST "/migrate" => Changed;
+        GET_FAILOVER_READINESS: GET "/readiness" => Readiness;
+    }
+}
 
 /// The largest request of `isthmus migrate`, which may contain an IAM export.
 const MIGRATE_BYTES_MAX: usize = 64 << 20;
@@ -103,15 +123,19 @@ struct RuleQuery {
 /// Returns the admin socket's routes for joining, leaving and setting up replication.
 pub fn routes(joining: Arc<Joining>) -> Router {
     Router::new()
-        .route("/invite", post(invite))
-        .route("/join", post(join))
-        .route("/replicate", post(replicate).get(read_back))
-        .route("/peer-access", get(peer_access))
-        .route("/readiness", get(readiness))
-        .route("/resources", get(resources))
-        .route("/rules", post(create_rule).delete(remove_rule))
-        .route("/leave", post(leave))
-        .route("/migrate", post(migrate).layer(DefaultBodyLimit::max(MIGRATE_BYTES_MAX)))
+        .serve(setup::INVITE_SITE, invite)
+        .serve(setup::JOIN_SITE, join)
+        .serve(setup::SET_UP_REPLICATION, replicate)
+        .serve(setup::GET_REPLICATION_SETUP, read_back)
+        .serve(setup::GET_PEER_ACCESS, peer_access)
+        .serve(setup::GET_FAILOVER_READINESS, readiness)
+        .serve(api::LIST_RESOURCES, resources)
+        .serve(api::CREATE_RULE, create_rule)
+        .serve(api::DELETE_RULE, remove_rule)
+        .serve(setup::LEAVE_PEER, leave)
+        .serve(setup::CHANGE_MIGRATION, migrate.layer(DefaultBodyLimit::max(MIGRATE_BYTES_MAX)))
+        .serve(api::CHANGE_RULE, change_rule)
+        .serve(api::CHANGE_PEER, change_peer)
         .with_state(joining)
 }
 
@@ -170,4 +194,12 @@ async fn create_rule(State(joining): State<Arc<Joining>>, Json(request): Json<Ru
 
 async fn remove_rule(State(joining): State<Arc<Joining>>, Query(query): Query<RuleQuery>) -> Response {
     answer(joining.remove_rule(&query.name).await)
+}
+
+async fn change_rule(State(joining): State<Arc<Joining>>, Query(settings): Query<RuleSettings>) -> Response {
+    answer(settings.apply(&joining).await)
+}
+
+async fn change_peer(State(joining): State<Arc<Joining>>, Query(settings): Query<PeerSettings>) -> Response {
+    answer(settings.apply(&joining).await)
 }

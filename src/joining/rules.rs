@@ -13,7 +13,7 @@ use crate::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use crate::words::printable;
 
 impl Joining {
-    async fn inventory(&self) -> Result<Inventory, Error> {
+    pub(super) async fn inventory(&self) -> Result<Inventory, Error> {
         self.documents.inventory().await.map_err(Error::Unavailable)
     }
 
@@ -91,7 +91,7 @@ impl Joining {
         let mut rules = self.inventory().await?.resources;
         rules.retain(|rule| rule.kind == RULE && rule.name == name);
         if rules.is_empty() {
-            return Err(Error::NotFound(format!("rule {name:?} not found; run `isthmus status` to list the rules")));
+            return Err(Error::NotFound(format!("rule {name:?} not found; run `isthmus rule list` to list the rules")));
         }
         for StoredResource { place, managed_by, .. } in &rules {
             if let Some(manager) = managed_by {

@@ -1,6 +1,7 @@
 //! The state of one bucket's replication with one peer, at one site: the bucket, the grant, the rules and their links. Pure.
 use super::terms::Terms;
 use crate::report::LinkReport;
+use crate::report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
 use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -181,11 +182,11 @@ fn link_state(link: &LinkReport) -> LinkState {
         LinkState::Parked
     } else if let Some(condition) = link.conditions.iter().find(|it| it.holds || is_blocking(&it.reason)) {
         LinkState::Blocked(condition.message.clone())
-    } else if link.state == "standby" {
+    } else if link.is_standby() {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
-    } else if matches!(link.state.as_str(), "peer_down" | "suspended" | "blocked" | "braked") {
+    } else if matches!(link.state(), PeerDown | Suspended | Blocked | Braked) {
         LinkState::Blocked(format!("the link is {}: isthmus explain --peer {}", link.state, link.peer))
-    } else if link.state == "live" && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {
+    } else if link.state() == Live && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {
         LinkState::Drained { at_millis: link.measured_at }
     } else {
         LinkState::Copying { versions: link.backlog_versions.unwrap_or(0), bytes: link.backlog_bytes.unwrap_or(0) }

@@ -74,6 +74,20 @@ fn redact_urls(field: &str, value: &mut Json) {
     }
 }
 
+/// Applies a JSON merge patch (RFC 7386), in which null removes a field.
+pub(super) fn merge(target: &mut Json, patch: &Json) {
+    let Json::Object(changes) = patch else { return target.clone_from(patch) };
+    let mut fields = target.as_object_mut().map(std::mem::take).unwrap_or_default();
+    for (name, change) in changes {
+        if change.is_null() {
+            fields.remove(name);
+        } else {
+            merge(fields.entry(name).or_insert(Json::Null), change);
+        }
+    }
+    *target = fields.into();
+}
+
 /// Adds an entry for a bucket to a Peer's `inbound` list, or enables `versionDeletes` in the existing one.
 pub(super) fn add_grant(inbound: &mut Vec<Json>, bucket: &str, version_deletes: bool) {
     if !inbound.iter().any(|entry| entry["bucket"] == bucket) {

@@ -47,7 +47,8 @@ impl Token {
     /// # Errors
     /// The text is not a token, is damaged, or comes from an incompatible version.
     pub fn read(text: &str) -> Result<Token, &'static str> {
-        let text = text.trim().trim_start_matches("isthmus join ");
+        // The whole command may have been pasted, in the spelling of any release.
+        let text = text.split_once(" join ").map_or(text, |(_, token)| token);
         let plain: String = text.chars().filter(|c| !c.is_whitespace() && !"'\"`".contains(*c)).collect();
         let coded = plain.strip_prefix(BEGIN).ok_or("invalid join token: expected text that starts with isthmus1-")?;
         let cut = "the join token is cut off or altered; copy the whole line that `isthmus invite` printed";

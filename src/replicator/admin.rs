@@ -22,6 +22,7 @@ pub mod verbs {
 use super::verifications::Scope;
 use super::{Replicator, transport};
 use crate::admin_error::{AdminError, RouteGroup};
+use crate::admin_routes::{self as api, Serve};
 use crate::report::LinkReport;
 use crate::report::answer::VersionRow;
 use crate::report::software::SoftwareReport;
@@ -68,19 +69,21 @@ pub fn public(replicator: Arc<Replicator>) -> Router {
 /// The routes served on the local admin socket, including those that reveal object keys or change state.
 pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
-        .route("/status", get(status))
-        .route("/software", get(software))
-        .route("/transport", get(transports).post(measure_transport))
-        .route("/migrations", get(migrations))
-        .route("/migrations/coverage", get(coverage))
-        .route("/external-requests", get(async || Json(crate::store::s3::meter::rates())))
-        .route("/versions", get(versions))
-        .route("/lost", get(lost))
-        .route("/locations", get(locations))
+        .serve(api::GET_STATUS, status)
+        .serve(api::GET_SOFTWARE, software)
+        .serve(api::GET_TRANSPORT, transports)
+        .serve(api::MEASURE_TRANSPORT, measure_transport)
+        .serve(api::LIST_MIGRATIONS, migrations)
+        .serve(api::GET_MIGRATION_COVERAGE, coverage)
+        .serve(api::LIST_EXTERNAL_REQUESTS, async || Json(crate::store::s3::meter::rates()))
+        .serve(api::LIST_VERSION_STATES, versions)
+        .serve(api::LIST_LOST_VERSIONS, lost)
+        .serve(api::GET_LOCATIONS, locations)
         .merge(requests::routes())
         .merge(drills::routes())
         .merge(pools::routes())
-        .route("/verify", get(verify_report).post(verify))
+        .serve(api::GET_VERIFICATION, verify_report)
+        .serve(api::START_VERIFICATION, verify)
         .with_state(replicator.clone())
         .merge(public(replicator))
 }

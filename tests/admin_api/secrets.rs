@@ -96,7 +96,14 @@ async fn accounts_joining_sessions_and_the_console_log_no_secret() {
     let export = user.call(r#"POST /accounts "export""#).await.1.to_string();
     let mut secrets = Vec::from_iter(export.split("\"secret_key\":").skip(1).map(|rest| between(rest, "\"", "\"")));
     assert!(secrets.len() == 5 && secrets.contains(&by_api["key"]["secret_key"].as_str().unwrap()), "{export}");
-    secrets.extend([invited["token"].as_str().unwrap(), &join["join ".len()..], secret, token, web_token, signature]);
+    secrets.extend([
+        invited["token"].as_str().unwrap(),
+        join.rsplit(' ').next().unwrap(),
+        secret,
+        token,
+        web_token,
+        signature,
+    ]);
     secrets.extend(browser.cookies.values().map(String::as_str));
     assert_absent(&fra, &secrets);
     assert_absent(&ams, &secrets);

@@ -1,26 +1,37 @@
 //! How `--help` lists the commands, and the earlier names of renamed commands.
 use super::{isthmus, stderr};
-use clap::CommandFactory;
-use isthmus::cli::Cli;
 
 #[test]
 fn help_lists_each_visible_command_once_under_a_heading() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let main = Cli::command();
-    let store = main.find_subcommand("store").expect("the store command");
-    for (command, args, heading) in
-        [(&main, &["--help"][..], "\nMonitor replication:\n"), (store, &["store", "--help"], "\nManage access:\n")]
-    {
-        let help = String::from_utf8(isthmus(dir.path(), args).stdout).expect("UTF-8");
-        assert!(help.contains(heading), "{help}");
-        for subcommand in command.get_subcommands() {
-            let listed = help.matches(&format!("\n  {} ", subcommand.get_name())).count();
-            assert_eq!(listed, usize::from(!subcommand.is_hide_set()), "{}:\n{help}", subcommand.get_name());
-        }
+    let cli = isthmus::cli::command();
+    let help = String::from_utf8(isthmus(dir.path(), &["--help"]).stdout).expect("UTF-8");
+    assert!(help.contains("\nManage access:\n  user ") && help.contains("-s, --site"), "{help}");
+    for command in cli.get_subcommands() {
+        let listed = help.matches(&format!("\n  {} ", command.get_name())).count();
+        assert_eq!(listed, usize::from(!command.is_hide_set()), "{}:\n{help}", command.get_name());
     }
-    for name in ["crds", "dashboards", "metrics"] {
-        assert!(main.find_subcommand(name).expect(name).is_hide_set(), "{name}");
+    cli.debug_assert();
+}
+
+#[test]
+fn a_wrong_guess_creates_nothing_and_gets_a_hint() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    for (line, hint) in [
+        ("site list --listen 127.0.0.1:0", "isthmus peer list"),
+        ("serve status --listen 127.0.0.1:0", "--name status"),
+        ("serve fra --only store", "cannot be used with"),
+        ("serve --kubeconfig none", "--only replicator"),
+        ("-s fra check .", "unexpected argument '-s'"),
+        ("status fra", "expected a profile, a directory or a URL"),
+        ("stor", "'storage'"),
+        ("bucket remove photos/cat.jpg", "lower-case letters"),
+    ] {
+        let output = isthmus(dir.path(), &Vec::from_iter(line.split(' ')));
+        let text = stderr(&output);
+        assert!(output.status.code() == Some(64) && text.contains(hint) && !text.contains("'store'"), "{line}: {text}");
     }
+    assert_eq!(dir.path().read_dir().expect("list the directory").count(), 0);
 }
 
 #[test]
@@ -32,6 +43,14 @@ fn renamed_commands_work_under_both_names() {
         ("release photos", "release-deletes photos", 2),
         ("store heal", "store heal-status", 2),
         ("failover --dry-run --peer ams", "failover-plan --peer ams", 2),
+        ("--version", "version", 0),
+        ("failover --peer ams --hand-over", "failover hand-over ams", 2),
+        ("drill run --peer ams", "failover drill run ams", 2),
+        ("suspend --rule photos", "rule suspend photos", 2),
+        ("verify --rule photos", "rule verify photos", 2),
+        ("store user list --socket ./none", "-s ./none user -ojson ls", 2),
+        ("workers --json", "--json status --workers", 2),
+        ("diff ./a ./a --bucket photos", "bucket diff photos ./a ./a", 2),
     ] {
         let output = run(old);
         assert_eq!(output.status.code(), Some(code), "{old}: {}", stderr(&output));

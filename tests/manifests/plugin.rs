@@ -1,7 +1,5 @@
 //! Tests `bin/kubectl-isthmus` with a stand-in for kubectl that prints its arguments.
 use super::root;
-use clap::CommandFactory;
-use isthmus::cli::Cli;
 use std::fs::{self, File};
 use std::process::Command;
 
@@ -43,14 +41,14 @@ fn plugin(line: &str) -> Outcome {
 #[test]
 #[ignore = "slow"]
 fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
-    let cli = Cli::command();
+    let cli = isthmus::cli::command();
     let mut queue = vec![(Vec::new(), &cli)];
     while let Some((path, command)) = queue.pop() {
         queue.extend(command.get_subcommands().map(|sub| ([&path[..], &[sub.get_name()]].concat(), sub)));
         if !command.has_subcommands() {
             let args = [&path[..], &["photos/a b*", "", "--", "-n"]].concat();
             let outcome = run("pod-0 True \n", &args);
-            let is_for_nodes = matches!(path[..], ["store", "nodes" | "move-primary" | "recover"]);
+            let is_for_nodes = matches!(path[..], ["storage" | "store", "nodes" | "move-primary" | "recover"]);
             let component = if is_for_nodes { "store" } else { "replicator" };
             assert!(outcome.stderr.contains(&format!("component={component} ")), "{path:?}: {}", outcome.stderr);
             let expected = format!(

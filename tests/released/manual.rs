@@ -7,6 +7,7 @@ mod links;
 mod reference;
 mod s3;
 mod schema;
+mod spellings;
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,8 @@
 //! Prints users, groups, policies and keys as tables, JSON or YAML.
 use crate::cli::output::{self, Format, utc};
 use serde::Serialize;
+use serde_json::json;
+use storage_engine::access::{canned_actions, canned_policies};
 use storage_engine::account::{AccountList, ListedKey, ListedUser};
 
 /// Prints rows for people, or the values themselves for programs.
@@ -97,14 +99,21 @@ pub fn policies(accounts: &AccountList, format: Format) {
     rows(format, &accounts.policies, &["POLICY", "DECLARED IN"], |policy| {
         vec![policy.name.clone(), place(&policy.declared_in)]
     });
+    if !format.is_data() {
+        say!("\nBuilt in: {}", Vec::from_iter(canned_policies()).join(", "));
+    }
 }
 
 /// Prints the named policy document in the form that `policy add` reads. Returns `false` if the policy does not exist.
 pub fn policy(accounts: &AccountList, name: &str, format: Format) -> bool {
-    let Some(policy) = accounts.policies.iter().find(|policy| policy.name == name) else { return false };
+    let saved = accounts.policies.iter().find(|policy| policy.name == name).map(|policy| policy.document.clone());
+    let built_in = canned_actions(name).map(|actions| {
+        json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": actions, "Resource": "*"}]})
+    });
+    let Some(document) = saved.or(built_in) else { return false };
     match format {
-        Format::Table | Format::Wide => output::indented_json(&policy.document),
-        format => output::data(format, &policy.document),
+        Format::Table | Format::Wide => output::indented_json(&document),
+        format => output::data(format, &document),
     }
     true
 }

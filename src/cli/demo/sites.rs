@@ -3,7 +3,7 @@
 use super::BUCKET;
 use super::ports::ReservedPorts;
 use crate::certificate;
-use crate::cli::socket;
+use crate::cli::client::{api, call};
 use crate::report::SiteReport;
 use crate::setup::documents;
 use anyhow::{Context, bail};
@@ -39,7 +39,7 @@ pub struct Site {
 impl Site {
     /// The status of the site's process.
     pub async fn status(&self) -> anyhow::Result<SiteReport> {
-        socket::get(&self.dir.join("admin.sock"), "/status").await
+        call(&self.dir.join("admin.sock"), api::GET_STATUS).read().await
     }
 }
 

@@ -1,5 +1,6 @@
-//! `isthmus failover --hand-over|--take-over`: moves the role of the deciding site, and waits until the new site decides.
-use crate::cli::socket::{self, Method};
+//! `isthmus failover hand-over|take-over`: moves the role of the deciding site, and waits until the new site decides.
+use crate::cli::client::{api, call};
+use crate::cli::socket;
 use crate::cli::{RequestArgs, output};
 use crate::exit;
 use crate::report::SiteReport;
@@ -53,12 +54,11 @@ async fn move_roles(
 ) -> Result<Vec<Outcome>, socket::Error> {
     let mut query = vec![("peer", peer), ("how", how.name())];
     query.extend(rule.map(|rule| ("rule", rule)));
-    let path = socket::with_query("/deciding-site", &query);
-    let roles: Vec<MovedRole> = socket::ask(&request.socket, Method::POST, &path).await?;
+    let roles = call(&request.socket, api::MOVE_DECIDING_SITE).query(&query).send().await?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
         sleep(PAUSE).await;
-        let report: SiteReport = socket::ask(&request.socket, Method::GET, "/status").await?;
+        let report = call(&request.socket, api::GET_STATUS).send().await?;
         let rules: HashMap<_, _> = report.guarantees.iter().map(|it| (&it.rule, it)).collect();
         let of = |role: &MovedRole| outcome(role, rules.get(&role.rule).copied());
         let outcomes: Vec<Outcome> = roles.iter().map(of).collect();
@@ -88,7 +88,7 @@ fn outcome(role: &MovedRole, report: Option<&GuaranteeReport>) -> Outcome {
     }
     let is_deciding = state.works == Some(true) && report.deciding_site.as_ref() == Some(to);
     if !is_deciding && role.refusal.is_none() {
-        warnings.push("if a site that it waits for is lost, only `--take-over --force` can complete the move".into());
+        warnings.push("if a site that it waits for is lost, only `take-over --force` can complete the move".into());
     }
     Outcome { role: role.clone(), is_deciding, message: state.message, warnings }
 }

@@ -1,4 +1,5 @@
 //! Reads lifecycle rules from a file, in the JSON format of the AWS CLI or of `mc ilm rule export`, or in S3's XML.
+use anyhow::{anyhow, bail};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 use storage_engine::lifecycle::Lifecycle;
@@ -6,20 +7,23 @@ use storage_engine::object::DocumentKind;
 use storage_engine::s3::{check_document, unsupported_lifecycle_element};
 
 /// Returns the rules in the file as XML, validated as the S3 API would validate them.
-pub fn read_rules(file: &Path) -> Result<String, String> {
-    let text = crate::document::file::read(file)?;
+pub fn read_rules(file: &Path) -> anyhow::Result<String> {
+    let text = crate::document::file::read(file).map_err(anyhow::Error::msg)?;
     let document = match text.trim_start().chars().next() {
         Some('{') => from_json(&text),
         Some('<') => Ok(text),
-        _ => Err(r#"expected JSON or XML that begins with {"Rules": [ or <LifecycleConfiguration>"#.to_owned()),
+        _ => {
+            Err(anyhow::Error::msg(r#"expected JSON or XML that begins with {"Rules": [ or <LifecycleConfiguration>"#))
+        }
     };
-    let checked = document.and_then(|xml| check_document(DocumentKind::Lifecycle, &xml).map(|()| xml));
-    checked.map_err(|why| format!("{}: {why}", file.display()))
+    let checked = document
+        .and_then(|xml| check_document(DocumentKind::Lifecycle, &xml).map(|()| xml).map_err(anyhow::Error::msg));
+    checked.map_err(|why| anyhow!("{}: {why}", file.display()))
 }
 
 /// The parser of the XML does not say where it fails, so each field of a rule is tried alone first.
-fn from_json(text: &str) -> Result<String, String> {
-    let mut all: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
+fn from_json(text: &str) -> anyhow::Result<String> {
+    let mut all: Value = serde_json::from_str(text)?;
     // `mc ilm rule export --json` wraps the rules.
     if all["status"] == "success" && all["config"].is_object() {
         all = all["config"].take();
@@ -31,21 +35,19 @@ fn from_json(text: &str) -> Result<String, String> {
     }
     let known = ["Rules", storage_engine::lifecycle::TransitionMinimum::ELEMENT];
     if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| !known.contains(&name.as_str())) {
-        return Err(format!("unknown field {name:?}; only \"Rules\" is allowed at the top level"));
+        bail!("unknown field {name:?}; only \"Rules\" is allowed at the top level");
     }
     for (number, rule) in (1..).zip(all["Rules"].as_array().into_iter().flatten()) {
         if rule["Status"].is_null() {
-            return Err(format!("rule {number} needs \"Status\": \"Enabled\" or \"Disabled\""));
+            bail!("rule {number} needs \"Status\": \"Enabled\" or \"Disabled\"");
         }
         for (name, value) in rule.as_object().into_iter().flatten() {
             let xml = to_xml(&json!({"Rules": [{"Status": "Disabled", name: value}]}));
             if let Some(why) = unsupported_lifecycle_element(&xml) {
-                return Err(format!("rule {number}: {why}"));
+                bail!("rule {number}: {why}");
             }
             if Lifecycle::parse(&xml).is_err() {
-                return Err(format!(
-                    "rule {number}: invalid field {name:?}: {value}; check its names, numbers and dates"
-                ));
+                bail!("rule {number}: invalid field {name:?}: {value}; check its names, numbers and dates");
             }
         }
     }
@@ -105,7 +107,7 @@ mod tests {
         let xml = read_rules(&file).expect("S3 would take it");
         assert!(xml.contains("<ID>a&lt;b</ID>") && xml.matches("<Tag>").count() == 2, "{xml}");
         std::fs::write(&file, &xml).unwrap();
-        assert_eq!(read_rules(&file), Ok(xml));
+        assert_eq!(read_rules(&file).unwrap(), xml);
         for (wrong, why) in [
             ("{", "EOF"),
             (&json.replace("3", "0"), "positive"),
@@ -115,7 +117,7 @@ mod tests {
             ("", "expected JSON or XML"),
         ] {
             std::fs::write(&file, wrong).unwrap();
-            assert!(read_rules(&file).is_err_and(|e| e.contains(why)), "{wrong}");
+            assert!(read_rules(&file).is_err_and(|e| e.to_string().contains(why)), "{wrong}");
         }
     }
 }

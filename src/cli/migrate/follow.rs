@@ -1,7 +1,8 @@
 //! Shows the progress of a migration until the selected buckets have reached their desired phase, or cannot.
 use super::text;
+use crate::cli::client::{api, call};
 use crate::cli::output;
-use crate::cli::socket::{self, Method};
+use crate::cli::socket;
 use crate::joining::migrate::Changed;
 use crate::report::migration::{MigrationReport, Phase};
 use anyhow::anyhow;
@@ -11,8 +12,6 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The admin route with the reports of all migrations.
-pub(super) const REPORTS: &str = "/migrations";
 /// The shortest and longest pause between two requests. Between them, it is a hundredth of the time that has passed.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// How long a temporary problem or an unknown state may last before the command stops waiting. Another replicator takes
@@ -57,7 +56,7 @@ pub(super) async fn follow(path: &Path, changed: &Changed, no_wait: bool) -> Res
 async fn fetch(path: &Path, changed: &Changed) -> Result<MigrationReport, socket::Error> {
     let began = Instant::now();
     let all: Vec<MigrationReport> = loop {
-        match socket::ask(path, Method::GET, REPORTS).await {
+        match call(path, api::LIST_MIGRATIONS).send().await {
             Err(socket::Error::Unknown(_)) if began.elapsed() < PROBLEM_TIMEOUT => {
                 output::progress("waiting for the site to come back");
                 sleep(PAUSE.1).await;

@@ -6,6 +6,7 @@ use crate::rule::migration::IAM_EXPORT;
 use crate::rule::refs::CREDENTIALS;
 use crate::store::s3::Endpoint;
 use crate::store::s3::rest::Rest;
+use anyhow::anyhow;
 use aws_config::environment::EnvironmentVariableRegionProvider;
 use aws_config::meta::region::RegionProviderChain;
 use aws_config::profile::ProfileFileRegionProvider;
@@ -34,14 +35,13 @@ pub(super) struct Source {
 }
 
 /// Checks the value of `--from`, and removes a trailing slash.
-pub(super) fn parse_url(typed: &str) -> Result<String, String> {
+pub(super) fn parse_url(typed: &str) -> anyhow::Result<String> {
     let url = typed.trim_end_matches('/');
     match url.strip_prefix("http://").or(url.strip_prefix("https://")) {
         Some(host) if !host.contains(['/', '?', '#', '@', ' ']) => Ok(url.to_lowercase()),
-        _ => {
-            Err("use http://host:port or https://host:port, without keys or a path; select buckets with --bucket"
-                .into())
-        }
+        _ => Err(anyhow!(
+            "use http://host:port or https://host:port, without keys or a path; select buckets with --bucket"
+        )),
     }
 }
 

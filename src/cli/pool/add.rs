@@ -68,7 +68,7 @@ pub(super) async fn run(args: &Args) -> Result<u8, Error> {
         Err(Error::Unknown(why)) => read_stopped(&file, &why).await?,
         Err(refused) => return Err(refused),
     };
-    let drives = expand_drives(&args.drives).map_err(Error::Refused)?;
+    let drives = expand_drives(&args.drives).map_err(Error::refused)?;
     let id = configure(&file, drives, args.parity, &states)?;
     if is_running {
         let list = until_active(&site, id, &file.path).await?;
@@ -114,7 +114,7 @@ fn configure(
     if let Some(problem) = settings.problems().into_iter().next() {
         return Err(Error::Refused(problem.message));
     }
-    drives.iter().try_for_each(|drive| check_empty_drive(drive, file.dir())).map_err(Error::Refused)?;
+    drives.iter().try_for_each(|drive| check_empty_drive(drive, file.dir())).map_err(Error::refused)?;
     check_new_directories(&drives).map_err(|error| Error::Refused(error.reason()))?;
     let mut others = file.settings.all_pools();
     others.retain(|other| states.get(&other.id).is_none_or(|state| state.holds_data()));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use storage_engine::config::Settings;
 
 /// The valid configuration of a site or a standalone store.
-pub(super) struct ConfigFile {
+pub(in crate::cli) struct ConfigFile {
     /// An absolute path, so that the drives in `settings` are absolute too.
     pub path: PathBuf,
     pub text: String,

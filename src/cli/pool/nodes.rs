@@ -1,12 +1,11 @@
 //! Adds and removes a pool of nodes. Each running node changes its own configuration, and applies it without a restart.
 use super::file::ConfigFile;
 use super::{POLL_INTERVAL, StoreArgs, list};
+use crate::cli::client::fresh_status;
 use crate::cli::output;
 use crate::cli::site::lines::quoted;
 use crate::cli::site::node::{TOKEN_VARIABLE, current_token};
-use crate::cli::socket::{self, Error};
-use crate::cli::status::FRESH_STATUS;
-use crate::report::SiteReport;
+use crate::cli::socket::Error;
 use crate::setup::node::members;
 use crate::{config, exit, setup};
 use anyhow::anyhow;
@@ -95,7 +94,7 @@ impl Node {
 pub(super) async fn until_primary_leaves(site: &Path, id: PoolId) -> Result<(), Error> {
     let begun = Instant::now();
     while begun.elapsed() < LEAVE_WAIT_MAX {
-        let cluster = match socket::ask::<SiteReport>(site, hyper::Method::GET, FRESH_STATUS).await {
+        let cluster = match fresh_status(site).send().await {
             Err(Error::Refused(why)) => {
                 eprintln!("UNCHECKED  whether a node of pool {id} is still the primary: {why}");
                 return Ok(());
@@ -125,7 +124,7 @@ pub(super) async fn add(
         ));
     };
     let members = members::parse(addresses).map_err(|error| Error::Refused(format!("--nodes: {error:#}")))?;
-    let drives_per_node = crate::cli::site::expand_drives(drives).map_err(Error::Refused)?.len().max(1);
+    let drives_per_node = crate::cli::site::expand_drives(drives).map_err(Error::refused)?.len().max(1);
     let used = list(site).await?.pools.iter().map(|pool| pool.id).max();
     let report = node.report().await?;
     let pool = define(&node.cluster, &report, used, PoolSettings { id: 0, members, drives_per_node, parity })?;

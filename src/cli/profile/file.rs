@@ -2,6 +2,7 @@
 use crate::config::address;
 use crate::document::{self, Node};
 use crate::https::signing::Keys;
+use anyhow::{anyhow, bail};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -27,19 +28,19 @@ pub struct Profile {
 
 impl Profile {
     /// Creates a profile from options. The path of the CA file is made absolute.
-    pub fn new(url: &str, keys: Keys, ca_file: Option<&Path>) -> Result<Profile, String> {
+    pub fn new(url: &str, keys: Keys, ca_file: Option<&Path>) -> anyhow::Result<Profile> {
         let endpoint = parse_endpoint(url)?;
         let bundle = variable("AWS_CA_BUNDLE").filter(|_| endpoint.starts_with("https"));
         let ca_file = ca_file.or(bundle.as_deref().map(Path::new)).map(std::path::absolute).transpose();
-        Profile { endpoint, keys, ca_file: ca_file.map_err(|error| format!("invalid CA file: {error}"))? }.checked()
+        Profile { endpoint, keys, ca_file: ca_file.map_err(|error| anyhow!("invalid CA file: {error}"))? }.checked()
     }
 
-    fn checked(self) -> Result<Profile, String> {
+    fn checked(self) -> anyhow::Result<Profile> {
         if self.ca_file.is_some() && !self.endpoint.starts_with("https") {
-            return Err("a CA file needs an https:// endpoint".into());
+            bail!("a CA file needs an https:// endpoint");
         }
         if self.keys.access_key.is_empty() || !self.keys.access_key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err("the access key must consist of ASCII characters without spaces".into());
+            bail!("the access key must consist of ASCII characters without spaces");
         }
         Ok(self)
     }
@@ -51,7 +52,7 @@ pub fn variable(name: &str) -> Option<String> {
 }
 
 /// Returns the keys in isthmus's variables, or else in those of AWS. The two sets are never mixed.
-pub fn keys_of_environment() -> Result<Keys, String> {
+pub fn keys_of_environment() -> anyhow::Result<Keys> {
     for names in [
         ["ISTHMUS_ACCESS_KEY", "ISTHMUS_SECRET_KEY", "ISTHMUS_SESSION_TOKEN"],
         ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"],
@@ -61,30 +62,30 @@ pub fn keys_of_environment() -> Result<Keys, String> {
                 return Ok(Keys { access_key, secret_key, session_token });
             }
             [None, None, _] => {}
-            _ => return Err(format!("set both {} and {}", names[0], names[1])),
+            _ => bail!("set both {} and {}", names[0], names[1]),
         }
     }
-    Err("the endpoint needs keys: set ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY".into())
+    Err(anyhow!("the endpoint needs keys: set ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY"))
 }
 
 /// Checks the URL of an endpoint, and returns it in lower case without a trailing slash.
-pub fn parse_endpoint(typed: &str) -> Result<String, String> {
+pub fn parse_endpoint(typed: &str) -> anyhow::Result<String> {
     address::origin(typed)
-        .ok_or("invalid endpoint: use http://host:port or https://host:port, without keys or a path".into())
+        .ok_or_else(|| anyhow!("invalid endpoint: use http://host:port or https://host:port, without keys or a path"))
 }
 
-fn path() -> Result<PathBuf, String> {
+fn path() -> anyhow::Result<PathBuf> {
     let directory =
         variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(std::env::home_dir()?.join(".config")));
     let path =
         variable("ISTHMUS_PROFILES_FILE").map(PathBuf::from).or(directory.map(|it| it.join("isthmus/profiles.yaml")));
-    let path = path.ok_or("there is no home directory for the profiles; set ISTHMUS_PROFILES_FILE")?;
+    let path = path.ok_or_else(|| anyhow!("there is no home directory for the profiles; set ISTHMUS_PROFILES_FILE"))?;
     // A symbolic link must survive when the file is replaced.
-    path.canonicalize().or_else(|_| std::path::absolute(&path)).map_err(|error| format!("{}: {error}", path.display()))
+    path.canonicalize().or_else(|_| std::path::absolute(&path)).map_err(|error| anyhow!("{}: {error}", path.display()))
 }
 
 /// Reads all profiles. A missing file has none.
-pub fn load() -> Result<Profiles, String> {
+pub fn load() -> anyhow::Result<Profiles> {
     let path = path()?;
     match path.metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Profiles::new()),
@@ -93,8 +94,8 @@ pub fn load() -> Result<Profiles, String> {
         }
         _ => {}
     }
-    let at = |line: u64, why: &str| format!("{}:{line}: {why}", path.display());
-    let documents = document::parse(&document::file::read(&path)?);
+    let at = |line: u64, why: &str| anyhow!("{}:{line}: {why}", path.display());
+    let documents = document::parse(&document::file::read(&path).map_err(anyhow::Error::msg)?);
     let mut profiles = Profiles::new();
     for document in
         documents.map_err(|error| at(error.line, "invalid YAML; check the indentation, quotes and repeated names"))?
@@ -112,17 +113,17 @@ pub fn load() -> Result<Profiles, String> {
     Ok(profiles)
 }
 
-fn parse_profile(node: &Node, file: &Path) -> Result<Profile, String> {
+fn parse_profile(node: &Node, file: &Path) -> anyhow::Result<Profile> {
     let fields = node.to_json();
     if !fields.as_object().is_some_and(|fields| fields.keys().all(|name| FIELDS.contains(&name.as_str()))) {
-        return Err(format!("expected only the fields {}", FIELDS.join(", ")));
+        bail!("expected only the fields {}", FIELDS.join(", "));
     }
     let optional = |name: &str| match &fields[name] {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.clone()).filter(|text| !text.is_empty())),
-        _ => Err(format!("{name} must be text; put it in quotes")),
+        _ => Err(anyhow!("{name} must be text; put it in quotes")),
     };
-    let required = |name: &str| optional(name)?.ok_or_else(|| format!("{name} is missing"));
+    let required = |name: &str| optional(name)?.ok_or_else(|| anyhow!("{name} is missing"));
     let keys = Keys {
         access_key: required("access_key")?,
         secret_key: required("secret_key")?,
@@ -132,22 +133,44 @@ fn parse_profile(node: &Node, file: &Path) -> Result<Profile, String> {
     Profile { endpoint: parse_endpoint(&required("endpoint")?)?, keys, ca_file }.checked()
 }
 
+/// The default profile's name has a file of its own, because earlier releases refuse other keys among the profiles.
+fn default_path() -> anyhow::Result<PathBuf> {
+    Ok(path()?.with_added_extension("default"))
+}
+
+/// Returns the name of the default profile.
+pub fn default() -> Option<String> {
+    let text = std::fs::read_to_string(default_path().ok()?).ok()?;
+    Some(text.trim().to_owned()).filter(|name| !name.is_empty())
+}
+
+/// Sets or clears the default profile.
+pub fn set_default(name: Option<&str>) -> anyhow::Result<()> {
+    name.map(find).transpose()?;
+    if default().as_deref() == name {
+        return Ok(());
+    }
+    let path = default_path()?;
+    durable::write(&path, name.unwrap_or_default(), durable::SECRET)
+        .map_err(|error| anyhow!("cannot write {}: {error}", path.display()))
+}
+
 /// Reads one profile.
-pub fn find(name: &str) -> Result<Profile, String> {
+pub fn find(name: &str) -> anyhow::Result<Profile> {
     take(&mut load()?, name)
 }
 
 /// Removes a profile from the map, and returns it.
-pub fn take(profiles: &mut Profiles, name: &str) -> Result<Profile, String> {
-    profiles.remove(name).ok_or_else(|| format!("profile {name:?} not found; see `isthmus profile list`"))
+pub fn take(profiles: &mut Profiles, name: &str) -> anyhow::Result<Profile> {
+    profiles.remove(name).ok_or_else(|| anyhow!("profile {name:?} not found; see `isthmus profile list`"))
 }
 
 /// Replaces the file atomically with an edited one that only its owner can read. Returns its path.
-pub fn change(edit: impl FnOnce(&mut Profiles) -> Result<(), String>) -> Result<PathBuf, String> {
+pub fn change(edit: impl FnOnce(&mut Profiles) -> anyhow::Result<()>) -> anyhow::Result<PathBuf> {
     let path = path()?;
-    let failed = |error: io::Error| format!("cannot write {}: {error}", path.display());
+    let failed = |error: io::Error| anyhow!("cannot write {}: {error}", path.display());
     if path.exists() && !path.is_file() {
-        return Err(format!("{} is not a regular file", path.display()));
+        bail!("{} is not a regular file", path.display());
     }
     let directory = path.parent().unwrap_or(&path);
     durable::create_private_dir_all(directory).map_err(failed)?;

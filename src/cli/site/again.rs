@@ -4,6 +4,7 @@ use super::lines::{Typed, quoted};
 use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drives};
 use crate::config;
 use crate::rule::{SiteDoc, watch_directory};
+use anyhow::{anyhow, bail};
 use std::path::{Path, PathBuf};
 use storage_engine::config::Settings;
 
@@ -11,7 +12,7 @@ use storage_engine::config::Settings;
 ///
 /// # Errors
 /// Describes the conflict, where the setting is stored, and the command that starts the site unchanged.
-pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> Result<(), String> {
+pub fn check(args: &Args, dir: &Path, file: &Path, typed: &Typed) -> anyhow::Result<()> {
     let Ok(settings) = config::site(file) else { return Ok(()) };
     check_replicator(args, dir, &settings.replicator, typed)?;
     check_store(args, &settings.store, file, typed)
@@ -23,13 +24,11 @@ pub(super) fn check_replicator(
     dir: &Path,
     settings: &config::Replicator,
     typed: &Typed,
-) -> Result<Option<SiteDoc>, String> {
+) -> anyhow::Result<Option<SiteDoc>> {
     let socket = &settings.admin_socket;
     if std::os::unix::net::UnixStream::connect(socket).is_ok() {
         let (dir, socket) = (dir.display(), quoted(&socket.display().to_string()));
-        return Err(format!(
-            "site {dir} is already running in another process; check it with: isthmus status --socket {socket}"
-        ));
+        bail!("site {dir} is already running in another process; check it with: isthmus status --socket {socket}");
     }
 
     let documents = watch_directory::read(&settings.rules_dir, None);
@@ -39,7 +38,7 @@ pub(super) fn check_replicator(
     {
         let kept = &site.site_id;
         let (dir, line) = (dir.display(), go_on(typed, "--name"));
-        return Err(format!("{dir} contains site {kept}, and a site cannot be renamed. {line}"));
+        bail!("{dir} contains site {kept}, and a site cannot be renamed. {line}");
     }
     Ok(site.cloned())
 }
@@ -49,37 +48,35 @@ fn go_on(typed: &Typed, option: &str) -> String {
 }
 
 /// Compares the options with the `store` section of a site's or a node's configuration.
-pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Typed) -> Result<(), String> {
+pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Typed) -> anyhow::Result<()> {
     let at = file.display();
     let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
     let known: Vec<PathBuf> = store.drives.iter().map(absolute).collect();
     // The command that created the site must still start it after pool 1 has been removed.
     if !args.drives.is_empty() && !known.is_empty() && given_drives(args)? != known {
         let line = go_on(typed, "--drives");
-        return Err(format!(
+        bail!(
             "--drives differs from the {} drives in {at}, and the number of drives cannot be changed; `isthmus store pool add` \
              adds more. {line}",
             known.len()
-        ));
+        );
     }
     if let Some(listen) = &args.listen {
-        let asked = config::address::listen(listen, S3_PORT).map_err(|e| format!("--listen: {e}"))?;
+        let asked = config::address::listen(listen, S3_PORT).map_err(|e| anyhow!("--listen: {e}"))?;
         let known = store.s3_listen;
         if asked.ip() != known.ip() || ![0, known.port()].contains(&asked.port()) {
-            return Err(format!("{at} sets s3_listen: {known}; change it there. {}", go_on(typed, "--listen")));
+            bail!("{at} sets s3_listen: {known}; change it there. {}", go_on(typed, "--listen"));
         }
     }
     if args.encryption && store.encryption_keys_file.is_none() {
-        return Err(format!(
-            "the site was created without --encryption; set encryption_keys_file in {at}, or omit the option"
-        ));
+        bail!("the site was created without --encryption; set encryption_keys_file in {at}, or omit the option");
     }
     let is_known = |name: &&String| store.buckets.iter().any(|bucket| bucket.name == **name);
     if let Some(bucket) = args.bucket.iter().find(|name| !is_known(name)) {
         let line = go_on(typed, "--bucket");
-        return Err(format!(
+        bail!(
             "{at} does not list bucket {bucket}; add it there under `buckets`, or create it with an S3 client. {line}"
-        ));
+        );
     }
     for (variable, is_secret) in [(ACCESS_KEY_VARIABLE, false), (SECRET_KEY_VARIABLE, true)] {
         let Ok(value) = std::env::var(variable) else { continue };
@@ -89,9 +86,7 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
             true => std::fs::read_to_string(&key.secret_key_file).is_ok_and(|known| known.trim() == value.trim()),
         });
         if !is_known {
-            return Err(format!(
-                "{variable} does not match any user in {at}; change the user there, or unset {variable}"
-            ));
+            bail!("{variable} does not match any user in {at}; change the user there, or unset {variable}");
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ use crate::rule::check::{Source, Text, check};
 use crate::setup::external::{self, KEYS_DIR, NewExternalSite};
 use crate::setup::node::REPLICATOR;
 use crate::setup::{self, Found};
+use anyhow::{anyhow, bail};
 use serde_json::Value as Json;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -34,14 +35,14 @@ impl ExternalArgs {
 }
 
 /// Creates the site's directory, or checks the options against the existing one.
-pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> Result<Prepared, String> {
+pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<Prepared> {
     let for_bundled =
         [("--drives", !args.drives.is_empty()), ("--bucket", !args.bucket.is_empty()), ("--new-store", args.new_store)];
     if let Some((option, _)) = for_bundled.iter().find(|(_, is_set)| *is_set) {
-        return Err(format!("{option} does not apply to an external store; run: {}", typed.without(option)));
+        bail!("{option} does not apply to an external store; run: {}", typed.without(option));
     }
     if args.cluster.apply_to(dir) {
-        return Err("a site on an external store has no nodes; use a new directory, without the node options".into());
+        bail!("a site on an external store has no nodes; use a new directory, without the node options");
     }
     let mut reserved = Vec::new();
     if external::exists(dir) {
@@ -64,22 +65,22 @@ fn permanent_keys() -> Option<(String, String)> {
         .filter(|_| variable("AWS_SESSION_TOKEN").is_none())
 }
 
-fn listen_address(args: &Args) -> Result<Option<SocketAddr>, String> {
-    let parse = |text: &String| config::address::listen(text, PEER_PORT).map_err(|e| format!("--listen: {e}"));
+fn listen_address(args: &Args) -> anyhow::Result<Option<SocketAddr>> {
+    let parse = |text: &String| config::address::listen(text, PEER_PORT).map_err(|e| anyhow!("--listen: {e}"));
     args.listen.as_ref().map(parse).transpose()
 }
 
 /// Binds the first free port among `count` ports, starting at `port`.
-fn bind(ip: IpAddr, port: u16, count: u16) -> Result<(TcpListener, SocketAddr), String> {
+fn bind(ip: IpAddr, port: u16, count: u16) -> anyhow::Result<(TcpListener, SocketAddr)> {
     let addresses: Vec<_> = (0..count).map(|offset| SocketAddr::new(ip, port.saturating_add(offset))).collect();
     let bound = if port == 0 { setup::ports::bind(ip, 0) } else { TcpListener::bind(&addresses[..]) };
     let bound = bound.and_then(|listener| listener.local_addr().map(|at| (listener, at)));
-    bound.map_err(|e| format!("cannot listen on {ip}, port {port}: {e}; choose another address with --listen"))
+    bound.map_err(|e| anyhow!("cannot listen on {ip}, port {port}: {e}; choose another address with --listen"))
 }
 
-fn create(args: &Args, dir: &Path, typed: &Typed) -> Result<Vec<TcpListener>, String> {
-    if setup::look(dir).map_err(|e| format!("cannot read {}: {e}", dir.display()))? != Found::Nothing {
-        return Err(format!("{} is not empty; a site on an external store needs a new directory", dir.display()));
+fn create(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<Vec<TcpListener>> {
+    if setup::look(dir).map_err(|e| anyhow!("cannot read {}: {e}", dir.display()))? != Found::Nothing {
+        bail!("{} is not empty; a site on an external store needs a new directory", dir.display());
     }
     let ExternalArgs { store, ceph_events, sqs_queue } = &args.external;
     let listen = listen_address(args)?;
@@ -91,7 +92,7 @@ fn create(args: &Args, dir: &Path, typed: &Typed) -> Result<Vec<TcpListener>, St
     let admin_port = if listen.is_some_and(|address| address.port() == 0) { 0 } else { ADMIN_PORT };
     let (admin, admin_listen) = bind(admin_ip, admin_port, PORTS_TRIED)?;
     let endpoint = store.clone().unwrap_or_default();
-    let read_ca = |file: String| std::fs::read_to_string(&file).map_err(|e| format!("AWS_CA_BUNDLE: {file}: {e}"));
+    let read_ca = |file: String| std::fs::read_to_string(&file).map_err(|e| anyhow!("AWS_CA_BUNDLE: {file}: {e}"));
     let new = NewExternalSite {
         dir: dir.into(),
         name: name(args, &absolute_dir(dir)?, typed)?,
@@ -108,14 +109,14 @@ fn create(args: &Args, dir: &Path, typed: &Typed) -> Result<Vec<TcpListener>, St
     let checked = check(&[Text { file: "site.yaml".into(), text: new.site() }], &Source::Folder);
     if let Some(problem) = checked.problems.first() {
         let option = if problem.field.ends_with("queueURL") { "--sqs-queue" } else { "--store" };
-        return Err(format!("{option}: {}", problem.message));
+        bail!("{option}: {}", problem.message);
     }
-    new.write().map_err(|e| format!("{e:#}"))?;
+    new.write()?;
     Ok(vec![peers, admin])
 }
 
 /// Refuses options that differ from the existing site. An invalid configuration is reported later, at startup.
-fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> Result<(), String> {
+fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<()> {
     let Ok(settings) = config::replicator(Some(&dir.join(REPLICATOR)), None) else { return Ok(()) };
     let Some(store) = again::check_replicator(args, dir, &settings, typed)?.and_then(|site| site.external) else {
         return Ok(());
@@ -135,7 +136,7 @@ fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> Result<(), String> 
         ("AWS_SECRET_ACCESS_KEY", KEYS_DIR, url.is_some() && is_other_key),
     ];
     let Some((option, file, _)) = differences.iter().find(|(.., differs)| *differs) else { return Ok(()) };
-    Err(format!(
+    Err(anyhow!(
         "{option} differs from {}; change it there. To start the site unchanged, run: isthmus site {}",
         dir.join(file).display(),
         quoted(&dir.display().to_string())

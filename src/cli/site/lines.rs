@@ -16,7 +16,7 @@ impl Typed {
     pub fn now() -> Self {
         let hide =
             |word: String| word.split_once(token::PREFIX).map(|(before, _)| format!("{before}TOKEN")).unwrap_or(word);
-        Typed(std::env::args().skip(1).map(hide).collect())
+        Typed(std::iter::once("serve".into()).chain(std::env::args().skip(2).map(hide)).collect())
     }
 
     /// Returns the command without an option and its values.
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn a_refused_line_is_said_again_with_the_change() {
         let typed = |line: &str| Typed(line.split(' ').map(String::from).collect());
-        let line = typed("site a b --name Fra --drives x y --listen=:9000 --bucket photos");
+        let line = typed("serve a b --name Fra --drives x y --listen=:9000 --bucket photos");
         assert_eq!(line.without("--drives"), "isthmus site a b --name Fra --listen=:9000 --bucket photos");
         assert_eq!(
             line.with("--listen", ":9001"),

@@ -147,7 +147,7 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
     ] {
         ensure!(!differs, "{found}, and {option} differs from its {STORE}; omit {option} to start it unchanged");
     }
-    again::check_store(args, &settings.store, &dir.join(STORE), typed).map_err(Error::msg)?;
+    again::check_store(args, &settings.store, &dir.join(STORE), typed)?;
     if TcpListener::bind(cluster.listen).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
         bail!("{found}, which is already running, or another program uses {}", cluster.listen);
     }

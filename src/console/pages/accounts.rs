@@ -1,11 +1,12 @@
 //! The pages for users, groups, access keys and policies, and the access check.
 use super::{Reply, Visit};
+use crate::admin_api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
-use hyper::{Method, StatusCode};
-use serde_json::{Value as Json, json};
+use hyper::StatusCode;
+use serde_json::json;
 use storage_engine::access::{action, canned_policies, user_policy_warnings};
-use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
+use storage_engine::account::{AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
 use storage_engine::s3::admin::AccessQuestion;
 
 /// The admin API leaves out the lists that the user may not see, and a page must not show those as empty.
@@ -16,7 +17,7 @@ fn require(visit: &Visit<'_>, action: &str) -> Result<()> {
 
 pub async fn show(visit: &Visit<'_>, template: &'static str, action: &str) -> Result<Reply> {
     require(visit, action)?;
-    let accounts: AccountList = visit.client.get("/accounts", &[]).await?;
+    let accounts = visit.client.call(api::LIST_ACCOUNTS, &[]).await?;
     let name = visit.params.text("name");
     let user = accounts.users.iter().find(|user| user.name == name);
     if template == "user.html" && user.is_none() {
@@ -51,7 +52,7 @@ fn may_add_key(visit: &Visit<'_>, accounts: &AccountList, user: &ListedUser) -> 
 
 pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
     let (request, back) = request(visit)?;
-    let answer: AccountAnswer = visit.client.submit(Method::POST, "/accounts", request).await.map_err(|error| {
+    let answer = visit.client.submit(api::CHANGE_ACCOUNTS, &[], request).await.map_err(|error| {
         // The store's advice for a taken name refers to the CLI.
         match error.message.split_once("already exists;") {
             Some((name, _)) => Error { message: format!("The {name}already exists."), ..error },
@@ -102,7 +103,7 @@ fn request(visit: &Visit<'_>) -> Result<(AccountRequest, String)> {
 
 pub async fn access(visit: &Visit<'_>) -> Result<Reply> {
     require(visit, "admin:CheckAccess")?;
-    let accounts = visit.section("admin:ListUsers", "/accounts", &[]).await;
+    let accounts = visit.section("admin:ListUsers", api::LIST_ACCOUNTS, &[]).await;
     let values = json!({
         "accounts": accounts, "name": visit.params.text("name"), "s3_actions": action::named("*"), "admin_actions": action::ADMIN,
     });
@@ -121,7 +122,7 @@ pub async fn check_access(visit: &Visit<'_>) -> Result<Reply> {
         let (key, value) = line.split_once('=').ok_or_else(invalid)?;
         question.conditions.insert(key.trim().to_owned(), value.trim().to_owned());
     }
-    let route = url("/access-check", &[("user", params.text("name").trim())]);
-    let decision: Json = visit.client.submit(Method::POST, &route, question).await?;
+    let user = [("user", params.text("name").trim())];
+    let decision = visit.client.submit(api::CHECK_ACCESS.untyped(), &user, question).await?;
     Ok(Reply::result(json!({ "decision": decision })))
 }

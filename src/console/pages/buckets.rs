@@ -1,9 +1,10 @@
 //! Listing, creating and deleting buckets.
 use super::listing::millis;
 use super::{Reply, Visit, section, settings};
+use crate::admin_api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
-use crate::report::{LinkReport, SiteReport, StoreReport};
+use crate::report::LinkReport;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -35,8 +36,8 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let path = url("/", &[("max-buckets", PAGE_BUCKETS), ("continuation-token", visit.params.text("after"))]);
     let (page, store, status) = tokio::join!(
         visit.client.read::<Page>(&path),
-        visit.part::<StoreReport>("admin:ServerInfo", "/store", &[]),
-        visit.part::<SiteReport>("admin:ServerInfo", "/status", &[]),
+        visit.part("admin:ServerInfo", api::GET_STORE, &[]),
+        visit.part("admin:ServerInfo", api::GET_STATUS, &[]),
     );
     let (store, status) = (store.and_then(Result::ok), status.and_then(Result::ok));
     let usage: HashMap<_, _> = store.iter().flat_map(|store| &store.buckets).map(|it| (&it.bucket, it)).collect();

@@ -1,24 +1,23 @@
 //! The pages for failover drills. The console starts only canary drills, which affect no client.
 use super::{Reply, Visit};
+use crate::admin_api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use crate::drill::Load;
-use crate::drill::report::{Report, Verdict};
-use crate::report::SiteReport;
-use hyper::Method;
-use serde_json::{Value as Json, json};
+use crate::drill::report::Verdict;
+use serde_json::json;
 
 /// The time that a drill gets to recover after its fault, as with `isthmus drill run`.
 const RECOVERY_MILLIS: u64 = 120_000;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let (drills, report) =
-        tokio::try_join!(visit.client.get::<Json>("/drills", &[]), visit.client.get::<SiteReport>("/status", &[]))?;
+        tokio::try_join!(visit.client.call(api::LIST_DRILLS, &[]), visit.client.call(api::GET_STATUS, &[]))?;
     Ok(Reply::Page("drills.html", json!({ "drills": drills, "peers": report.peers })))
 }
 
 pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
-    let drill: Report = visit.client.get("/drill", &[("id", visit.params.required("id")?)]).await?;
+    let drill = visit.client.call(api::GET_DRILL, &[("id", visit.params.required("id")?)]).await?;
     Ok(Reply::Page("drill.html", json!({ "drill": drill, "trend": drill.trend_line(), "text": drill.text() })))
 }
 
@@ -35,7 +34,7 @@ pub async fn run(visit: &Visit<'_>) -> Result<Reply> {
         ("object_bytes", &load.object_bytes.to_string()),
         ("delete_percent", &load.delete_percent.to_string()),
     ];
-    let drill: Report = visit.client.command(Method::POST, "/drill", &query).await?;
+    let drill = visit.client.call(api::START_DRILL, &query).await?;
     if drill.verdict == Verdict::Refused {
         return Err(Error::invalid(format!("The drill was refused: {}", drill.reason.unwrap_or_default())));
     }
@@ -43,6 +42,6 @@ pub async fn run(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 pub async fn abort(visit: &Visit<'_>) -> Result<Reply> {
-    visit.client.command::<Json>(Method::POST, "/drill/abort", &[]).await?;
+    visit.client.call(api::ABORT_DRILL, &[]).await?;
     Ok(Reply::done("/drills", "The drill was asked to stop."))
 }

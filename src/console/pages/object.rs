@@ -2,6 +2,7 @@
 use super::listing::{self, folder_of};
 use super::tags::{self, Tagging};
 use super::{Reply, Visit, section, settings, transfer};
+use crate::admin_api::operations as api;
 use crate::console::browser::header;
 use crate::console::client::{self, element, object_path};
 use crate::console::error::{Error, Result};
@@ -19,7 +20,7 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
     let tagging = visit.object_path("?tagging")?;
     let query = [("bucket", bucket), ("key", key)];
     let (versions, places) =
-        tokio::join!(listing::versions(visit, key), visit.section("admin:InspectObjects", "/explain", &query));
+        tokio::join!(listing::versions(visit, key), visit.section("admin:InspectObjects", api::EXPLAIN_OBJECT, &query));
     let mut values = json!({
         "bucket": bucket, "key": key, "folder": folder_of(key), "version": visit.params.text("version"),
         "versions": section(versions), "places": places,

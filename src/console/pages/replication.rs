@@ -1,13 +1,16 @@
 //! The overview of replication, the list of what needs attention, and the commands for links.
 use super::pager::Pager;
 use super::{Reply, Visit, lag, refresh_seconds, section, storage};
+use crate::admin_api::operations as api;
 use crate::console::error::Result;
-use crate::report::answer::{ReleaseReport, RetryReport};
+use crate::report::LinkState;
 use crate::report::labels::OTHERS;
 use crate::report::resources::LagHistory;
-use crate::report::{LinkReport, SiteReport, summary, verdict};
-use crate::words::{count, some_of};
-use hyper::{Method, StatusCode};
+use crate::report::{LinkReport, summary, verdict};
+use crate::words::count;
+use crate::words::some_of;
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeSet, HashMap};
 
@@ -19,7 +22,7 @@ const ROWS_MAX: usize = 100;
 const NOTES_MAX: usize = 10;
 
 pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
-    let mut report = match visit.client.get::<SiteReport>("/status", &[("fresh", "true")]).await {
+    let mut report = match visit.client.call(api::GET_STATUS, &[("fresh", "true")]).await {
         // The cause is often a node or a drive, which the store can report by itself.
         Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
         answer => answer?,
@@ -70,13 +73,13 @@ pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
 async fn histories(visit: &Visit<'_>, links: &[&LinkReport]) -> Result<Vec<LagHistory>> {
     if links.len() <= LINKS_MAX {
         let rules = links.iter().fold(OTHERS.to_owned(), |rules, link| rules + "," + &link.rule);
-        match visit.client.get::<Vec<LagHistory>>("/lag-history", &[("rules", &rules)]).await {
+        match visit.client.call(api::GET_LAG_HISTORY, &[("rules", &rules)]).await {
             // A primary node of the previous release refuses the parameter.
             Err(error) if error.status() == StatusCode::BAD_REQUEST => {}
             answer => return answer,
         }
     }
-    visit.client.get("/lag-history", &[]).await
+    visit.client.call(api::GET_LAG_HISTORY, &[]).await
 }
 
 /// Describes the problems that these links share.
@@ -99,7 +102,7 @@ fn for_browser(message: &str) -> String {
 }
 
 pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
-    let (links, status_error) = match visit.part::<SiteReport>("admin:ServerInfo", "/status", &[]).await.transpose() {
+    let (links, status_error) = match visit.part("admin:ServerInfo", api::GET_STATUS, &[]).await.transpose() {
         Ok(report) => (report.map(|report| report.links).unwrap_or_default(), None),
         Err(error) => (Vec::new(), Some(error)),
     };
@@ -109,16 +112,19 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
         if is_many { 1 } else { ROWS_MAX }
     };
     let (failed, deletes, conflicts) = tokio::join!(
-        first_rows(visit, "/rows", limit(|link| link.retry_versions + link.parked_versions)),
-        first_rows(visit, "/deletes", limit(|link| link.braked_versions)),
-        first_rows(visit, "/conflicts", ROWS_MAX),
+        first_rows(visit, api::LIST_FAILED_VERSIONS, limit(|link| link.retry_versions + link.parked_versions)),
+        first_rows(visit, api::LIST_HELD_DELETES, limit(|link| link.braked_versions)),
+        first_rows(visit, api::LIST_CONFLICTS, ROWS_MAX),
     );
     let is_failing = |link: &&LinkReport| {
-        !link.conditions.is_empty() || matches!(link.state.as_str(), "blocked" | "stopped" | "peer_down")
+        !link.conditions.is_empty()
+            || matches!(link.state(), LinkState::Blocked | LinkState::Stopped | LinkState::PeerDown)
     };
     let mut failing: Vec<&LinkReport> = links.iter().filter(is_failing).collect();
     let causes = if failing.len() > NOTES_MAX { causes(failing.drain(..)) } else { Vec::new() };
-    let left_out = links.iter().filter(|link| matches!(link.state.as_str(), "standby" | "blocked" | "stopped" | ""));
+    let left_out = links.iter().filter(|link| {
+        matches!(link.state(), LinkState::Standby | LinkState::Blocked | LinkState::Stopped | LinkState::Starting)
+    });
     let left_out: BTreeSet<&String> = left_out.map(|link| &link.rule).collect();
     let braked: Vec<&LinkReport> = links.iter().filter(|link| link.braked_versions > 0).take(ROWS_MAX).collect();
     let values = json!({
@@ -129,33 +135,37 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::Page("attention.html", values))
 }
 
-async fn first_rows(visit: &Visit<'_>, route: &str, limit: usize) -> Result<Vec<Json>> {
-    let mut rows: Vec<Json> = visit.client.get(route, &[("limit", &limit.to_string())]).await?;
+async fn first_rows<T: DeserializeOwned>(
+    visit: &Visit<'_>,
+    list: api::Operation<Vec<T>>,
+    limit: usize,
+) -> Result<Vec<T>> {
+    let mut rows = visit.client.call(list, &[("limit", &limit.to_string())]).await?;
     rows.truncate(ROWS_MAX);
     Ok(rows)
 }
 
 pub async fn suspend(visit: &Visit<'_>) -> Result<Reply> {
     let rule = visit.params.required("rule")?;
-    visit.client.command::<Json>(Method::POST, "/suspend", &[("rule", rule)]).await?;
+    visit.client.call(api::SUSPEND_REPLICATION, &[("rule", rule)]).await?;
     Ok(Reply::done("/", format!("Rule {rule} is suspended. Its changes are queued.")))
 }
 
 pub async fn resume(visit: &Visit<'_>) -> Result<Reply> {
     let query = ["rule", "peer"].map(|name| (name, visit.params.text(name)));
-    visit.client.command::<Json>(Method::POST, "/resume", &query).await?;
+    visit.client.call(api::RESUME_REPLICATION, &query).await?;
     Ok(Reply::done("/", "The suspension was removed."))
 }
 
 pub async fn retry(visit: &Visit<'_>) -> Result<Reply> {
     let query = ["rule", "key", "version"].map(|name| (name, visit.params.text(name)));
-    let report: RetryReport = visit.client.command(Method::POST, "/retry", &query).await?;
+    let report = visit.client.call(api::RETRY_VERSIONS, &query).await?;
     Ok(Reply::done("/attention", format!("Retrying {}.", count(report.versions, "version"))))
 }
 
 pub async fn release(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("rule", visit.params.required("rule")?)];
-    let report: ReleaseReport = visit.client.command(Method::POST, "/release", &query).await?;
+    let report = visit.client.call(api::RELEASE_DELETES, &query).await?;
     Ok(Reply::done("/attention", format!("Released {}.", count(report.deletes, "delete"))))
 }
 

@@ -1,12 +1,12 @@
 //! The pages for replication rules and for connecting sites.
 use super::pager::Pager;
 use super::{Reply, Visit, refresh_seconds};
+use crate::admin_api::operations as api;
 use crate::console::error::Result;
-use crate::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
+use crate::report::resources::{ResourceReport, RuleRequest};
 use crate::report::transport::TransportReport;
 use crate::report::{LinkReport, SiteReport};
-use hyper::Method;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use std::collections::HashMap;
 
 /// The number of rules, and of incoming grants, on one page.
@@ -18,7 +18,7 @@ const CHOICES_MAX: usize = 500;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let (report, mut rules) = resources(visit, "ReplicationRule").await?;
-    let mut access: Vec<Json> = visit.client.get("/peer-access", &[]).await?;
+    let mut access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     let mut links: HashMap<&str, Vec<&LinkReport>> = HashMap::new();
     for link in &report.links {
         links.entry(&link.rule).or_default().push(link);
@@ -30,14 +30,12 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     })?;
     let mut grants = Vec::new();
     for (index, peer) in access.iter_mut().enumerate() {
-        peer["reads"].take();
-        if let Json::Array(writes) = peer["writes"].take() {
-            grants.extend(writes.into_iter().map(|grant| (index, grant)));
-        }
+        peer.reads.clear();
+        grants.extend(peer.writes.drain(..).map(|grant| (index, grant)));
     }
     let (grants, grant_pager) =
         Pager::select(&visit.params, ("/rules", "incoming"), PAGE_ROWS, grants, |(_, grant), text| {
-            grant["bucket"].as_str().unwrap_or_default().contains(text)
+            grant.bucket.contains(text)
         })?;
     let stores = report.store.iter().filter(|store| store.buckets.len() <= CHOICES_MAX);
     let values = json!({
@@ -61,7 +59,7 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
         "refresh_seconds": refresh_seconds(report.links.len()),
     });
     // An older replicator lacks the route.
-    let transports = visit.client.get::<Vec<TransportReport>>("/transport", &[]).await.unwrap_or_default();
+    let transports = visit.client.call(api::GET_TRANSPORT, &[]).await.unwrap_or_default();
     let facts =
         |it: &TransportReport| json!({ "peer": it.peer, "facts": ([it.network_facts(), it.backlog_facts()].concat()) });
     values["transports"] = transports.iter().map(facts).collect();
@@ -71,8 +69,8 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
 /// Reads the status, and the resources of one kind.
 async fn resources(visit: &Visit<'_>, kind: &str) -> Result<(SiteReport, Vec<ResourceReport>)> {
     let (report, mut resources) = tokio::try_join!(
-        visit.client.get::<SiteReport>("/status", &[("fresh", "true")]),
-        visit.client.get::<Vec<ResourceReport>>("/resources", &[])
+        visit.client.call(api::GET_STATUS, &[("fresh", "true")]),
+        visit.client.call(api::LIST_RESOURCES, &[])
     )?;
     resources.retain(|resource| resource.kind == kind);
     Ok((report, resources))
@@ -88,26 +86,26 @@ pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
         version_deletes: params.has("version_deletes"),
         dry_run: params.has("dry_run"),
     };
-    let outcome: RuleOutcome = visit.client.submit(Method::POST, "/rules", &request).await?;
+    let outcome = visit.client.submit(api::CREATE_RULE, &[], &request).await?;
     Ok(Reply::result(json!({ "rule": outcome, "request": request })))
 }
 
 pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {
     let name = visit.params.required("name")?;
-    visit.client.command::<Json>(Method::DELETE, "/rules", &[("name", name)]).await?;
+    visit.client.call(api::DELETE_RULE, &[("name", name)]).await?;
     Ok(Reply::done("/rules", format!("Rule {name} was deleted at this site. No objects were deleted.")))
 }
 
 pub async fn invite(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("site", visit.params.required("site")?), ("address", visit.params.text("address").trim())];
-    let invitation: Json = visit.client.command(Method::POST, "/invite", &query).await?;
+    let invitation = visit.client.call(api::INVITE_SITE, &query).await?;
     Ok(Reply::result(json!({ "invitation": invitation })))
 }
 
 pub async fn join(visit: &Visit<'_>) -> Result<Reply> {
     let token = json!({ "token": visit.params.required("token")? });
-    let joined: Json = visit.client.submit(Method::POST, "/join", token).await?;
-    let peer = joined["peer"].as_str().unwrap_or_default();
+    let joined = visit.client.submit(api::JOIN_SITE, &[], token).await?;
+    let peer = joined.peer;
     Ok(Reply::done(
         "/sites",
         format!("This site has joined {peer}. Next, create a rule at the site that has the bucket."),

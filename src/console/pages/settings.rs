@@ -1,10 +1,10 @@
 //! The settings of a bucket. Each is read and written separately, so that a user can have rights to only some.
 use super::tags::{self, Tagging};
 use super::{Reply, Visit, lifecycle, section};
+use crate::admin_api::operations as api;
 use crate::console::client::{element, parse_xml};
 use crate::console::error::{Error, Result};
 use crate::console::params::{Params, url};
-use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
@@ -17,7 +17,7 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         read::<Tagging>(visit, "?tagging"),
         text(visit, "?policy"),
         text(visit, "?lifecycle"),
-        visit.section("admin:GetBucketQuota", "/quota", &query),
+        visit.section("admin:GetBucketQuota", api::GET_QUOTA, &query),
     );
     if let Err(error @ Error { status: 400 | 404, .. }) = versioning {
         return Err(error);
@@ -88,7 +88,7 @@ async fn set_quota(visit: &Visit<'_>) -> Result<()> {
         .number("size")?
         .map(|size| size.checked_mul(unit).ok_or_else(|| Error::invalid("The size is too large.")));
     let quota = json!({ "bytes": bytes.transpose()?, "objects": params.number("objects")? });
-    visit.client.submit::<Json>(Method::PUT, &url("/quota", &[("bucket", visit.bucket())]), quota).await.map(drop)
+    visit.client.submit(api::SET_QUOTA, &[("bucket", visit.bucket())], quota).await.map(drop)
 }
 
 fn lock_document(params: &Params) -> Result<String> {

@@ -1,18 +1,19 @@
 //! The page for pools, nodes, drives, healing and capacity. It works without the replicator, except for the list of lost versions.
 use super::{Reply, Visit};
+use crate::admin_api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::report::health::node_reasons;
 use crate::report::{DriveReport, PoolReport, StoreReport, forecast, locations, pools};
 use serde_json::{Value as Json, json};
-use storage_engine::object::locations::Locations;
 use storage_engine::object::pools::PoolState;
 
 /// `replication_error` is set when this page takes the place of the overview.
 pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result<Reply> {
-    let store: StoreReport = visit.client.get("/store", &[]).await?;
-    let places: Locations = visit.client.get("/locations", &[]).await.unwrap_or_default();
+    let store = visit.client.call(api::GET_STORE, &[]).await?;
+    let places = visit.client.call(api::GET_LOCATIONS, &[]).await.unwrap_or_default();
     let has_lost = store.redundancy.as_ref().is_some_and(|redundancy| redundancy.lost_versions > 0);
-    let lost = if has_lost { visit.section("admin:InspectObjects", "/lost", &[]).await } else { Json::Null };
+    let lost =
+        if has_lost { visit.section("admin:InspectObjects", api::LIST_LOST_VERSIONS, &[]).await } else { Json::Null };
     let drive = |drive: &DriveReport| {
         let healing = store.healing_of(drive);
         let node =

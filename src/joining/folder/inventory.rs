@@ -49,6 +49,7 @@ fn is_generated(place: &Place, kind: &str, name: &str, spec: &serde_json::Value)
         "Site" => has("# where other sites reach this one"),
         "Peer" => has(&format!("# what {name} may write here")),
         "Migration" => is_named(&format!("migration-{name}")) && !has("#"),
+        RULE if place.is_patched() => true,
         RULE => {
             let [site, bucket, peer] = ["/siteRef/name", "/bucket", "/destinations/0/peer"].map(text);
             let rule = RuleChange { existing: None, site, bucket, peer, active_active: false, version_deletes: false };

@@ -1,17 +1,18 @@
 //! The admin socket route behind `isthmus store user`, `group`, `policy` and `key`. It passes a JSON request to the
 //! store and returns the response.
 use crate::admin_error::{AdminError, RouteGroup};
+use crate::admin_routes::{self as api, Serve};
 use crate::store::{AccountRequest, Administration};
 use axum::extract::{DefaultBodyLimit, State};
+use axum::handler::Handler as _;
 use axum::response::Response;
-use axum::routing::post;
 use axum::{Json, Router};
 use std::sync::Arc;
 use storage_engine::s3::admin::IMPORT_BYTES_MAX;
 
 /// The admin route for the user, group, policy and key commands.
 pub fn routes(store: Arc<dyn Administration>) -> Router {
-    Router::new().route("/accounts", post(change).layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX))).with_state(store)
+    Router::new().serve(api::CHANGE_ACCOUNTS, change.layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX))).with_state(store)
 }
 
 /// The route for a store that manages its own users, which refuses these commands.
@@ -20,7 +21,7 @@ pub(crate) fn unsupported() -> Router {
         let message = "this site's store manages its own users and policies; use the store's tools";
         RouteGroup::Store.respond(Err::<(), _>(AdminError::Invalid(message.into())))
     };
-    Router::new().route("/accounts", post(refuse))
+    Router::new().serve(api::CHANGE_ACCOUNTS, refuse)
 }
 
 async fn change(State(store): State<Arc<dyn Administration>>, Json(request): Json<AccountRequest>) -> Response {

@@ -151,7 +151,7 @@ impl Commands {
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
         let Ok(named) = self.named(None, None) else { return all };
-        let without_rows = self.links_where(|link| is_drained(link) || link.state == "standby");
+        let without_rows = self.links_where(|link| is_drained(link) || link.is_standby());
         for link in named {
             if without_rows.contains(&link.key()) {
                 continue;

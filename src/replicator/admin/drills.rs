@@ -2,13 +2,13 @@
 //! report, not an HTTP error.
 use super::requests::answer;
 use crate::admin_error::AdminError;
+use crate::admin_routes::{self as api, Serve};
 use crate::drill::report::Report;
 use crate::drill::{Direction, Load, Objectives, Plan, Type, confirmed};
 use crate::replicator::Replicator;
 use axum::Router;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use axum::routing::{get, post};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -39,7 +39,11 @@ struct ReportQuery {
 
 /// Returns the admin socket routes that start, show and abort drills.
 pub(super) fn routes() -> Router<Arc<Replicator>> {
-    Router::new().route("/drill", get(show).post(run)).route("/drills", get(list)).route("/drill/abort", post(abort))
+    Router::new()
+        .serve(api::GET_DRILL, show)
+        .serve(api::START_DRILL, run)
+        .serve(api::LIST_DRILLS, list)
+        .serve(api::ABORT_DRILL, abort)
 }
 
 async fn run(State(replicator): State<Arc<Replicator>>, Query(query): Query<DrillQuery>) -> Response {

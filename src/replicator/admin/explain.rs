@@ -13,10 +13,11 @@ use crate::replicator::run::question::LinkQuestion;
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::foreign::compare;
 use crate::report::LinkReport;
-use crate::report::answer::{Explained, Place, VersionPlaces};
+use crate::report::answer::{Explained, Place, VersionPlaces, VersionState};
 use crate::rule::plan::{self, LinkName, LinkView};
 use crate::rule::watch_directory::Snapshot;
 use crate::store::{Error, Store};
+use anyhow::{Context, anyhow, bail};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::version::{Version, VersionId, VersionKind};
@@ -86,7 +87,7 @@ impl Explainer {
         }
         let mut all = versions.iter().zip(places).map(|(version, places)| version_places(version, places));
         let mut versions: Vec<_> = all.by_ref().take(VERSIONS_MAX).collect();
-        let is_open = |place: &Place| !matches!(place.state.as_str(), "there" | "not_in_scope");
+        let is_open = |place: &Place| !matches!(place.state(), VersionState::Replicated | VersionState::NotInScope);
         versions.extend(all.filter(|version| version.places.iter().any(is_open)).take(VERSIONS_MAX));
         let problems = self.rules.borrow().problems.clone().into_iter();
         let of_rules = problems.filter(|p| p.document.starts_with("ReplicationRule/"));
@@ -102,29 +103,29 @@ impl Explainer {
         view: &LinkView,
         rule: &Projection,
         key: &str,
-    ) -> Result<PeerItems, String> {
-        let (far_end, reason) = self.links.destination(name).ok_or("no connection to the peer")?;
+    ) -> anyhow::Result<PeerItems> {
+        let (far_end, reason) = self.links.destination(name).context("no connection to the peer")?;
         let Some(far) = far_end else {
-            return Err(format!("the peer is unreachable: {}", reason.unwrap_or_else(|| "connecting".into())));
+            bail!("the peer is unreachable: {}", reason.unwrap_or_else(|| "connecting".into()));
         };
         let connection = match far {
             FarEnd::Site(connection) => connection,
-            FarEnd::Import(_) => return Err("the rule reads from this peer and sends nothing to it".into()),
+            FarEnd::Import(_) => bail!("the rule reads from this peer and sends nothing to it"),
             FarEnd::S3(end) => {
                 let items = timeout(PEER_TIMEOUT, compare::items(&end, key)).await;
-                let late = |_| format!("the S3 target did not respond within {}s", PEER_TIMEOUT.as_secs());
-                return Ok(items.map_err(late)??.into_values().collect());
+                let late = |_| anyhow!("the S3 target did not respond within {}s", PEER_TIMEOUT.as_secs());
+                return Ok(items.map_err(late)?.map_err(|e| anyhow!(e))?.into_values().collect());
             }
         };
         let prefix = if key.starts_with(&rule.prefix) { key } else { return Ok(PeerItems::new()) };
         let projection = Projection { prefix: prefix.into(), ..rule.clone() };
         let items = timeout(PEER_TIMEOUT, items_of(&connection, &view.destination.bucket, &projection, key)).await;
-        items.map_err(|_| format!("the peer did not respond within {}s", PEER_TIMEOUT.as_secs()))?
+        items.map_err(|_| anyhow!("the peer did not respond within {}s", PEER_TIMEOUT.as_secs()))?
     }
 }
 
 /// Requests the peer's items for one key, page by page.
-async fn items_of(peer: &Connection, bucket: &str, projection: &Projection, key: &str) -> Result<PeerItems, String> {
+async fn items_of(peer: &Connection, bucket: &str, projection: &Projection, key: &str) -> anyhow::Result<PeerItems> {
     let mut all = PeerItems::new();
     loop {
         // Only this key: it is the first one with itself as the prefix.
@@ -136,12 +137,12 @@ async fn items_of(peer: &Connection, bucket: &str, projection: &Projection, key:
             ask: RangeQuestion::Items { range, behind },
             unknown: Default::default(),
         };
-        let (items, is_last) = match peer.ask(question).await.map_err(|e| e.to_string())?.0 {
+        let (items, is_last) = match peer.ask(question).await.map_err(|e| anyhow!("{e}"))?.0 {
             Answer::Items { items, is_last } => (items, is_last),
             Answer::Refused(why) | Answer::Unavailable(why) => {
-                return Err(format!("the peer could not answer the request: {why}"));
+                bail!("the peer could not answer the request: {why}");
             }
-            _ => return Err("the peer sent an unexpected response".into()),
+            _ => bail!("the peer sent an unexpected response"),
         };
         all.extend(items.into_iter().filter(|item| item.key == key));
         if is_last {
@@ -156,12 +157,12 @@ fn state(
     rule: &Projection,
     version: &Version,
     standing: Option<&VersionStatus>,
-    at_peer: &Result<PeerItems, String>,
+    at_peer: &anyhow::Result<PeerItems>,
     report: Option<&LinkReport>,
-) -> (&'static str, String) {
+) -> (VersionState, String) {
     // The current rule decides, because the link may run in another process or still have the previous rule.
     if let Some(why) = why_not(&view.settings(), version) {
-        return ("not_in_scope", why.into());
+        return (VersionState::NotInScope, why.into());
     }
     let is_compared = |item: &Item| item.hash.is_some();
     let is_sent = rule.item(version).as_ref().is_some_and(is_compared);
@@ -177,12 +178,12 @@ fn state(
             if ours.as_ref().is_some_and(|ours| ours.is_deleted_in(items))
                 && !planted::has(Planted::DeletedAtPeerIsThere)
             {
-                let state = if is_sent { "deleted_at_peer" } else { "not_in_scope" };
+                let state = if is_sent { VersionState::DeletedAtPeer } else { VersionState::NotInScope };
                 return (state, "the version was permanently deleted at the peer, and is not sent again".into());
             }
             if let Some(id) = ours.as_ref().and_then(|ours| ours.twin_in(items)) {
                 return (
-                    "there",
+                    VersionState::Replicated,
                     format!("stored as version {id}, because both sites wrote the key before versioning was enabled"),
                 );
             }
@@ -191,11 +192,11 @@ fn state(
         Err(_) => None,
     };
     match peer_item {
-        Some(theirs) if is_there(theirs) => return ("there", String::new()),
+        Some(theirs) if is_there(theirs) => return (VersionState::Replicated, String::new()),
         _ if is_too_old && report.is_some_and(LinkReport::is_of_remade_bucket) => {
             let verb = format!("isthmus verify {} --repair --existing", view.rule.name);
             return (
-                "suspended",
+                VersionState::Suspended,
                 format!(
                     "the bucket was recreated, and this version was written before that was detected; to replicate \
                      it, run {verb}"
@@ -204,23 +205,23 @@ fn state(
         }
         _ if is_too_old => {
             return (
-                "not_in_scope",
+                VersionState::NotInScope,
                 "the version is older than the rule, and the rule does not replicate existing objects".into(),
             );
         }
         _ if !is_sent => {
-            return ("not_in_scope", "the rule does not replicate the version in its current state".into());
+            return (VersionState::NotInScope, "the rule does not replicate the version in its current state".into());
         }
         _ => {}
     }
     if let Some(c) = report.and_then(|l| l.conditions.iter().find(|c| c.holds)) {
-        return ("blocked", format!("{}: {}", c.reason, c.message));
+        return (VersionState::Blocked, format!("{}: {}", c.reason, c.message));
     }
     let older = if peer_item.is_some() { "the peer has an older state of this version; " } else { "" };
     let (state, why) = state_on_link(view, version, standing, at_peer.is_ok(), report);
     match at_peer {
         Ok(_) => (state, format!("{older}{why}")),
-        Err(reason) if why.is_empty() => (state, reason.clone()),
+        Err(reason) if why.is_empty() => (state, reason.to_string()),
         Err(reason) => (state, format!("{why}; {reason}")),
     }
 }
@@ -232,32 +233,33 @@ fn state_on_link(
     standing: Option<&VersionStatus>,
     is_peer_known: bool,
     report: Option<&LinkReport>,
-) -> (&'static str, String) {
+) -> (VersionState, String) {
     match (standing, report.and_then(|l| l.suspended.as_ref())) {
         (Some(VersionStatus::Row(row)), _) if row.state == RowState::Parked => (
-            "parked",
+            VersionState::Parked,
             format!(
                 "rejected {} times: {}; fix the cause and run isthmus retry {}",
                 row.attempts, row.last_error, view.rule.name
             ),
         ),
-        (_, Some(suspended)) => ("suspended", suspended.by.clone()),
+        (_, Some(suspended)) => (VersionState::Suspended, suspended.by.clone()),
         (Some(VersionStatus::Row(row)), _) if row.reason == Reason::ClockAhead => (
-            "clock_ahead",
+            VersionState::ClockAhead,
             "the version's timestamp is ahead of the peer's clock; it is retried when that clock catches up".into(),
         ),
-        (Some(VersionStatus::Row(row)), _) => {
-            ("failed", format!("failed {} times and will be retried automatically: {}", row.attempts, row.last_error))
-        }
-        (Some(VersionStatus::Flying), _) => ("flying", "transfer in progress".into()),
-        (Some(VersionStatus::Queued { .. }), _) => ("pending", "queued for transfer".into()),
-        (None, _) => ("unknown", "this process does not own the link; ask the replicator that does".into()),
+        (Some(VersionStatus::Row(row)), _) => (
+            VersionState::Failed,
+            format!("failed {} times and will be retried automatically: {}", row.attempts, row.last_error),
+        ),
+        (Some(VersionStatus::Flying), _) => (VersionState::InFlight, "transfer in progress".into()),
+        (Some(VersionStatus::Queued { .. }), _) => (VersionState::Pending, "queued for transfer".into()),
+        (None, _) => (VersionState::Unknown, "this process does not own the link; ask the replicator that does".into()),
         (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => (
-            "braked",
+            VersionState::Braked,
             format!("held by the mass-delete brake; to replicate it, run isthmus release-deletes {}", view.rule.name),
         ),
-        (_, _) if is_peer_known => ("pending", "not yet read from the change feed".into()),
-        (_, _) => ("unknown", String::new()),
+        (_, _) if is_peer_known => (VersionState::Pending, "not yet read from the change feed".into()),
+        (_, _) => (VersionState::Unknown, String::new()),
     }
 }
 

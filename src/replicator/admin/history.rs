@@ -1,12 +1,12 @@
 //! Keeps the last hour of each link's lag and the rate at which its backlog shrinks, for the status page and
 //! `/lag-history`. The history is in memory and starts empty after a restart.
+use crate::admin_routes::{self as api, Serve};
 use crate::replicator::Replicator;
 use crate::report::LinkReport;
 use crate::report::labels::{LinkLabels, OTHERS};
 use crate::report::resources::LagHistory;
 use crate::telemetry::link_records::LagSample;
 use axum::extract::Query;
-use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -105,7 +105,7 @@ impl History {
             return;
         }
         let mut links = replicator.status.reports();
-        let standby: Vec<&LinkReport> = links.iter().filter(|link| link.state == "standby").collect();
+        let standby: Vec<&LinkReport> = links.iter().filter(|link| link.is_standby()).collect();
         let is_due = standby.iter().any(|link| is_point_due || self.is_new(link));
         if is_due && standby.len() <= OTHERS_MAX {
             let others = tokio::time::timeout(OTHERS_TIMEOUT, replicator.others()).await.unwrap_or_default();
@@ -212,7 +212,7 @@ pub(super) fn routes(replicator: Arc<Replicator>, history: Arc<History>) -> Rout
             None => links.into_iter().map(|link| history.report(link)).collect(),
         })
     };
-    Router::new().route("/lag-history", get(answer))
+    Router::new().serve(api::GET_LAG_HISTORY, answer)
 }
 
 fn samples(links: &[LinkReport]) -> Vec<(Arc<LinkLabels>, LagSample)> {

@@ -1,10 +1,10 @@
 //! The admin socket routes behind `isthmus store pool`. They pass each request to the store.
 use crate::admin_error::RouteGroup;
+use crate::admin_routes::{self as api, Serve};
 use crate::replicator::Replicator;
 use axum::Router;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
 use serde::Deserialize;
 use std::sync::Arc;
 use storage_engine::api::PoolRequest;
@@ -16,15 +16,14 @@ struct PoolQuery {
 }
 
 pub(super) fn routes() -> Router<Arc<Replicator>> {
+    let change = |request: fn(PoolId) -> PoolRequest| {
+        move |State(replicator), Query(query): Query<PoolQuery>| answer(replicator, request(query.id))
+    };
     Router::new()
-        .route("/pools", get(|State(replicator)| answer(replicator, PoolRequest::List)))
-        .route("/pools/drain", change(PoolRequest::Drain))
-        .route("/pools/cancel", change(PoolRequest::Cancel))
-        .route("/pools/remove", change(PoolRequest::Remove))
-}
-
-fn change(request: fn(PoolId) -> PoolRequest) -> MethodRouter<Arc<Replicator>> {
-    post(move |State(replicator), Query(query): Query<PoolQuery>| answer(replicator, request(query.id)))
+        .serve(api::LIST_POOLS, |State(replicator)| answer(replicator, PoolRequest::List))
+        .serve(api::DRAIN_POOL, change(PoolRequest::Drain))
+        .serve(api::CANCEL_DRAIN, change(PoolRequest::Cancel))
+        .serve(api::REMOVE_POOL, change(PoolRequest::Remove))
 }
 
 async fn answer(replicator: Arc<Replicator>, request: PoolRequest) -> Response {

@@ -2,6 +2,7 @@
 //! gets a human-readable message, with status 404 for an unknown name or 503 for a temporary failure.
 use super::PAGE;
 use crate::admin_error::{AdminError, RouteGroup};
+use crate::admin_routes::{self as api, Serve};
 use crate::link::{ROWS_MAX, RetryRequest};
 use crate::replicator::Replicator;
 use crate::report::DroppedConsumer;
@@ -10,7 +11,6 @@ use crate::report::guarantee::RoleMove;
 use crate::store::LifecycleQuestion;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -34,19 +34,19 @@ struct CommandQuery {
 /// Returns the admin socket routes for the CLI commands that control or inspect links.
 pub(crate) fn routes() -> Router<Arc<Replicator>> {
     Router::new()
-        .route("/suspend", post(suspend))
-        .route("/resume", post(resume))
-        .route("/retry", post(retry))
-        .route("/release", post(release))
-        .route("/deciding-site", post(move_roles))
-        .route("/explain", get(explain))
-        .route("/rows", get(rows))
-        .route("/deletes", get(deletes))
-        .route("/conflicts", get(conflicts))
-        .route("/consumers", get(consumers))
-        .route("/consumers/drop", post(drop_consumer))
-        .route("/lifecycle", post(lifecycle))
-        .route("/locks", get(super::locks::page))
+        .serve(api::SUSPEND_REPLICATION, suspend)
+        .serve(api::RESUME_REPLICATION, resume)
+        .serve(api::RETRY_VERSIONS, retry)
+        .serve(api::RELEASE_DELETES, release)
+        .serve(api::MOVE_DECIDING_SITE, move_roles)
+        .serve(api::EXPLAIN_OBJECT, explain)
+        .serve(api::LIST_FAILED_VERSIONS, rows)
+        .serve(api::LIST_HELD_DELETES, deletes)
+        .serve(api::LIST_CONFLICTS, conflicts)
+        .serve(api::LIST_CONSUMERS, consumers)
+        .serve(api::DROP_CONSUMER, drop_consumer)
+        .serve(api::PREVIEW_LIFECYCLE, lifecycle)
+        .serve(api::LIST_LOCKS, super::locks::page)
 }
 
 /// Returns the result of a command as JSON, or its error as text.

@@ -1,15 +1,15 @@
 //! The admin socket route behind `isthmus workers`. Errors may contain object keys, so the network port does not serve it.
+use crate::admin_routes::{self as api, Serve};
 use crate::report::WorkersReport;
 use crate::store::Store;
 use axum::extract::State;
-use axum::routing::get;
 use axum::{Json, Router};
 use std::sync::Arc;
 use storage_engine::worker::Workers;
 
 /// The route that lists the replicator's `workers` and those of its `store`.
 pub(crate) fn routes(workers: Workers, store: Arc<dyn Store>) -> Router {
-    Router::new().route("/workers", get(list)).with_state((workers, store))
+    Router::new().serve(api::LIST_WORKERS, list).with_state((workers, store))
 }
 
 async fn list(State((workers, store)): State<(Workers, Arc<dyn Store>)>) -> Json<WorkersReport> {

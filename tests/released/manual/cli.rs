@@ -1,13 +1,18 @@
 //! Generates the CLI reference from clap's description of the commands. Hidden commands and options are omitted.
 use super::{anchor, code_list, escape, table};
-use clap::{Arg, ArgAction, Command, CommandFactory};
-use isthmus::cli::Cli;
+use clap::{Arg, ArgAction, Command};
+
+/// The IDs of the options that are described only once for all commands that address a site.
+const GLOBAL: [&str; 3] = ["selected", "endpoint_ca", "output"];
 
 /// One section for each command.
 pub fn commands() -> String {
-    let mut root = Cli::command();
+    let mut root = isthmus::cli::command();
     root.build();
     let mut page = subcommand_table(&root, "isthmus");
+    page += "\nThe commands that address a running site take these options, before or after the command.\n";
+    let global = root.get_arguments().filter(|argument| GLOBAL.contains(&argument.get_id().as_str()));
+    page += &table(["Option", "Description"], &Vec::from_iter(global.map(argument_row)));
     for command in subcommands(&root) {
         add_command(command, "isthmus", &mut page);
     }
@@ -40,7 +45,9 @@ fn add_command(command: &Command, parent: &str, page: &mut String) {
         usage += &format!("\n\n{more}");
     }
     *page += &format!("\n```text\n{}\n```\n", usage.trim_end());
-    let is_listed = |argument: &&Arg| !argument.is_hide_set() && argument.get_id() != "help";
+    let takes_site = command.get_arguments().any(|argument| argument.get_id() == GLOBAL[0]);
+    let is_global = |argument: &Arg| takes_site && GLOBAL.contains(&argument.get_id().as_str());
+    let is_listed = |argument: &&Arg| !argument.is_hide_set() && !is_global(argument) && argument.get_id() != "help";
     let rows: Vec<_> = command.get_arguments().filter(is_listed).map(argument_row).collect();
     *page += &table(["Argument", "Description"], &rows);
     *page += &subcommand_table(command, &name);

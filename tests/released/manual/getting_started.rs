@@ -7,8 +7,6 @@ use super::{read, root, split};
 use crate::manifests::tool;
 use crate::process::{self, Process};
 use anyhow::Context;
-use clap::CommandFactory;
-use isthmus::cli::Cli;
 use isthmus::joining::token::Token;
 use isthmus::rule::resource::crd;
 use regex::Regex;
@@ -77,7 +75,7 @@ impl Reader {
                 let earlier = self.chart_values.join(",");
                 self.render_chart(&[args, &["--set", &earlier, "--set", value]].concat());
             }
-            ["isthmus", "site", ..] => self.start_site(&words[1..]).await,
+            ["isthmus", "serve", ..] => self.start_site(&words[1..]).await,
             ["isthmus", "install", ..] => {
                 let install = command.strip_suffix(APPLY).expect("the output is applied");
                 let manifests = self.shell(install, 0).await;
@@ -155,10 +153,10 @@ impl Reader {
             ["isthmus", command, ref rest @ ..] => {
                 let socket = self.directory.path().join("admin.sock");
                 let line = [args, &["--socket", socket.to_str().expect("UTF-8")]].concat();
-                if let Err(error) = Cli::command().try_get_matches_from(line) {
+                if let Err(error) = isthmus::cli::command().try_get_matches_from(line) {
                     panic!("kubectl {args:?}: {error}");
                 }
-                if let ("invite", [site, ..]) = (command, rest) {
+                if let ("peer", ["invite", site, ..]) = (command, rest) {
                     let (from, to, endpoint) = ("fra".into(), (*site).into(), "127.0.0.1:8443".into());
                     self.token = Token { from, to, endpoint, until_millis: u64::MAX, secret: [0; 16] }.text();
                 }

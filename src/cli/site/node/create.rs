@@ -7,7 +7,7 @@ use crate::setup::node::token::NodeToken;
 use crate::setup::node::{NewNode, NewReplicator, NodeOptions, STORE, members};
 use crate::setup::{self, CONFIGURATION, KEYS_FILE};
 use crate::{certificate, config};
-use anyhow::{Context, Error, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::json;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -20,15 +20,15 @@ const PROBES_PORT: u16 = 9091;
 /// Creates the first node of a new site. Returns its bound listeners, and the instructions for the other nodes.
 pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(Vec<TcpListener>, Vec<String>)> {
     let members = members_from_here(args)?;
-    let drives_per_node = site::given_drives(args).map_err(Error::msg)?.len().max(1);
+    let drives_per_node = site::given_drives(args)?.len().max(1);
     members::check(&members, drives_per_node, None).context("--drives")?;
     members::check(&members, drives_per_node, args.cluster.parity).context("--parity")?;
-    let (access_key, secret_key) = site::credentials().map_err(Error::msg)?;
+    let (access_key, secret_key) = site::credentials()?;
     let users = json!([{ "access_key": access_key, "secret_key_file": "secret-key" }]);
     let buckets = args.bucket.iter().map(|name| json!({ "name": name, "versioning": true })).collect();
     let token = NodeToken {
         ca_key: certificate::new_key()?.serialize_der(),
-        site: site::name(args, &std::path::absolute(dir)?, typed).map_err(Error::msg)?,
+        site: site::name(args, &std::path::absolute(dir)?, typed)?,
         members,
         drives_per_node,
         settings: [("users".to_owned(), users), ("buckets".to_owned(), buckets), ("console".to_owned(), json!({}))]
@@ -73,7 +73,7 @@ pub(super) fn join(args: &Args, dir: &Path, token: &NodeToken, typed: &Typed) ->
 pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(Vec<TcpListener>, Vec<String>)> {
     let file = dir.join(CONFIGURATION);
     let settings = config::site(&file).map_err(invalid)?;
-    again::check(args, dir, &file, typed).map_err(Error::msg)?;
+    again::check(args, dir, &file, typed)?;
     let members = members_from_here(args)?;
     let all = &settings.store.drives;
     let is_one_set = settings.store.pools.is_empty() && all.len() <= storage_engine::drive::open::DRIVES_MAX;
@@ -143,16 +143,16 @@ fn create<'a>(
     position: usize,
     typed: &Typed,
 ) -> anyhow::Result<(NewNode<'a>, Vec<TcpListener>)> {
-    let full = site::absolute_dir(dir).map_err(Error::msg)?;
+    let full = site::absolute_dir(dir)?;
     let drives = drives(args, &full, token, position)?;
     let all = token.all_members();
     let member = &all[position];
     let host = match &args.address {
-        Some(host) => site::checked_host(host, typed).map_err(Error::msg)?,
+        Some(host) => site::checked_host(host, typed)?,
         None => members::host(member).into(),
     };
     let _node_port = bind_node_port(member)?;
-    let [s3, peer, admin, console] = site::ports(args, typed).map_err(Error::msg)?;
+    let [s3, peer, admin, console] = site::ports(args, typed)?;
     let replicator = NewReplicator { peer_listen: peer.local_addr()?, admin_listen: admin.local_addr()? };
     let probes = bind_probes(args, replicator.admin_listen, &all)?;
     let (s3_listen, admin_listen) = (s3.local_addr()?, probes.local_addr()?);
@@ -179,7 +179,7 @@ fn validate(node: &NewNode<'_>, zone: Option<&str>) -> anyhow::Result<()> {
 /// Returns the drives of a new node. Each must be empty, or be the store's drive for that slot.
 fn drives(args: &Args, dir: &Path, token: &NodeToken, position: usize) -> anyhow::Result<Vec<String>> {
     const REMEDY: &str = "use the token that `isthmus site DIR --print-token` prints on a running node";
-    let mut paths = site::given_drives(args).map_err(Error::msg)?;
+    let mut paths = site::given_drives(args)?;
     if paths.is_empty() {
         paths.push(dir.join(format!("drives/{position}")));
     }
@@ -211,7 +211,7 @@ fn drives(args: &Args, dir: &Path, token: &NodeToken, position: usize) -> anyhow
                 error.reason()
             ),
             _ => {
-                site::check_empty_drive(path, dir).map_err(Error::msg)?;
+                site::check_empty_drive(path, dir)?;
                 mounts::check(path).context("--drives")?;
             }
         }

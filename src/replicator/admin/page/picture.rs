@@ -37,7 +37,7 @@ pub(super) fn mesh(report: &SiteReport) -> String {
     for (number, peer) in peers.iter().enumerate() {
         let angle = TAU * number as f64 / peers.len() as f64;
         let at = (middle.0 + 160.0 * angle.cos(), middle.1 + 70.0 * angle.sin());
-        let links = || report.links.iter().filter(|l| l.peer == peer.peer && l.state != "standby");
+        let links = || report.links.iter().filter(|l| l.peer == peer.peer && !l.is_standby());
         let worst = links().max_by(|a, b| a.by_lag(b));
         let (class, lag) = match (peer.is_up, worst) {
             (false, _) => ("bad", format!("down, {}", worst.map_or("no link".into(), verdict::lag))),

@@ -158,7 +158,7 @@ fn quoted(word: &str) -> String {
 
 /// Names the links whose parked versions only another process knows.
 fn elsewhere(report: &SiteReport) -> String {
-    let standby = || report.links.iter().filter(|l| l.state == "standby");
+    let standby = || report.links.iter().filter(|l| l.is_standby());
     let owners: BTreeSet<&str> = standby().filter_map(|l| l.owner.as_deref()).collect();
     let owners: Vec<_> = owners.into_iter().take(ROWS_MAX / 10).map(|owner| cut(owner, CHARS_MAX)).collect();
     let who = if owners.is_empty() { String::new() } else { format!(" ({})", owners.join(", ")) };

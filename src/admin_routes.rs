@@ -1,0 +1,133 @@
+//! The route table of the admin socket and the admin API: the method, path and response type of each operation.
+//!
+//! The servers and their clients name these constants instead of paths. `joining/requests.rs` declares the operations that
+//! answer with its own types, and `admin_api/routes.rs` says who may call each one over the network.
+use crate::drill::report::Report;
+use crate::report::answer::{
+    ConflictReport, DeleteReport, Explained, ReleaseReport, RetryReport, RowReport, VersionRow,
+};
+use crate::report::coverage::Coverage;
+use crate::report::guarantee::MovedRole;
+use crate::report::lock::LockPage;
+use crate::report::lost::LostReport;
+use crate::report::migration::MigrationReport;
+use crate::report::requests::RequestRate;
+use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome};
+use crate::report::software::SoftwareReport;
+use crate::report::transport::TransportReport;
+use crate::report::{
+    ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
+};
+use axum::Router;
+use axum::handler::Handler;
+use hyper::Method;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::marker::PhantomData;
+use storage_engine::account::{AccountAnswer, AccountList};
+use storage_engine::api::PoolList;
+use storage_engine::object::LifecycleAnswer;
+use storage_engine::object::locations::Locations;
+use storage_engine::s3::admin::Decision;
+
+/// One method of one path, which answers with a `T` as JSON.
+#[derive(Clone)]
+pub(crate) struct Operation<T> {
+    pub method: Method,
+    pub path: &'static str,
+    response: PhantomData<fn() -> T>,
+}
+
+impl<T> Operation<T> {
+    pub const fn new(method: Method, path: &'static str) -> Self {
+        Operation { method, path, response: PhantomData }
+    }
+
+    /// Returns the operation with a response of plain JSON, for a caller that only passes it on.
+    pub fn untyped(self) -> Operation<Value> {
+        Operation::new(self.method, self.path)
+    }
+}
+
+/// Adds operations to the router of the admin socket.
+pub(crate) trait Serve<S> {
+    fn serve<T, Extractors: 'static>(self, operation: Operation<T>, handler: impl Handler<Extractors, S>) -> Self;
+}
+
+impl<S: Clone + Send + Sync + 'static> Serve<S> for Router<S> {
+    fn serve<T, Extractors: 'static>(self, operation: Operation<T>, handler: impl Handler<Extractors, S>) -> Self {
+        let method = operation.method.try_into().expect("the table has only standard methods");
+        self.route(operation.path, axum::routing::on(method, handler))
+    }
+}
+
+/// Declares an [`Operation`] for each row.
+macro_rules! operations {
+    ($($name:ident: $method:ident $path:literal => $response:ty;)+) => {
+        $(pub(crate) const $name: Operation<$response> = Operation::new(hyper::Method::$method, $path);)+
+    };
+}
+pub(crate) use operations;
+
+operations! {
+    GET_OPEN_API: GET "/openapi.json" => Value;
+    GET_STORE: GET "/store" => StoreReport;
+    GET_LOCATIONS: GET "/locations" => Locations;
+    LIST_ACCOUNTS: GET "/accounts" => AccountList;
+    CHANGE_ACCOUNTS: POST "/accounts" => AccountAnswer;
+    CHECK_ACCESS: POST "/access-check" => Decision;
+    GET_QUOTA: GET "/quota" => BucketQuota;
+    SET_QUOTA: PUT "/quota" => BucketQuota;
+    LIST_POOLS: GET "/pools" => PoolList;
+    DRAIN_POOL: POST "/pools/drain" => PoolList;
+    CANCEL_DRAIN: POST "/pools/cancel" => PoolList;
+    REMOVE_POOL: POST "/pools/remove" => PoolList;
+    GET_STATUS: GET "/status" => SiteReport;
+    GET_SOFTWARE: GET "/software" => SoftwareReport;
+    GET_TRANSPORT: GET "/transport" => Vec<TransportReport>;
+    GET_LAG_HISTORY: GET "/lag-history" => Vec<LagHistory>;
+    LIST_RESOURCES: GET "/resources" => Vec<ResourceReport>;
+    LIST_MIGRATIONS: GET "/migrations" => Vec<MigrationReport>;
+    GET_MIGRATION_COVERAGE: GET "/migrations/coverage" => Vec<Coverage>;
+    LIST_EXTERNAL_REQUESTS: GET "/external-requests" => Vec<RequestRate>;
+    LIST_CONSUMERS: GET "/consumers" => Vec<ConsumerReport>;
+    EXPLAIN_OBJECT: GET "/explain" => Explained;
+    LIST_FAILED_VERSIONS: GET "/rows" => Vec<RowReport>;
+    LIST_HELD_DELETES: GET "/deletes" => Vec<DeleteReport>;
+    LIST_CONFLICTS: GET "/conflicts" => Vec<ConflictReport>;
+    LIST_VERSION_STATES: GET "/versions" => Vec<VersionRow>;
+    LIST_LOST_VERSIONS: GET "/lost" => LostReport;
+    LIST_LOCKS: GET "/locks" => LockPage;
+    PREVIEW_LIFECYCLE: POST "/lifecycle" => LifecycleAnswer;
+    GET_VERIFICATION: GET "/verify" => VerifyReport;
+    LIST_WORKERS: GET "/workers" => WorkersReport;
+    SUSPEND_REPLICATION: POST "/suspend" => Vec<LinkReport>;
+    RESUME_REPLICATION: POST "/resume" => Vec<LinkReport>;
+    RETRY_VERSIONS: POST "/retry" => RetryReport;
+    MEASURE_TRANSPORT: POST "/transport" => TransportReport;
+    START_VERIFICATION: POST "/verify" => VerifyReport;
+    RELEASE_DELETES: POST "/release" => ReleaseReport;
+    DROP_CONSUMER: POST "/consumers/drop" => DroppedConsumer;
+    CREATE_RULE: POST "/rules" => RuleOutcome;
+    DELETE_RULE: DELETE "/rules" => Vec<String>;
+    CHANGE_RULE: POST "/rules/settings" => String;
+    CHANGE_PEER: POST "/peers/settings" => String;
+    MOVE_DECIDING_SITE: POST "/deciding-site" => Vec<MovedRole>;
+    LIST_DRILLS: GET "/drills" => Vec<Report>;
+    GET_DRILL: GET "/drill" => Report;
+    START_DRILL: POST "/drill" => Report;
+    ABORT_DRILL: POST "/drill/abort" => String;
+}
+
+/// The quota of a bucket. An absent limit means no limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BucketQuota {
+    /// The maximum total size of all versions and open uploads.
+    pub bytes: Option<u64>,
+    /// The maximum number of versions, not counting delete markers.
+    pub objects: Option<u64>,
+    /// Where the quota is declared, if it can only be changed there. It is ignored in requests.
+    pub declared_in: Option<String>,
+}

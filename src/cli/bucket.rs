@@ -1,0 +1,231 @@
+//! `isthmus bucket`: creates, lists, configures and inspects buckets. S3 clients read and write their objects.
+mod settings;
+
+use super::client::{TIMEOUT, api, call};
+use super::output::{self, Format};
+use super::remote::Remote;
+use super::resource::Switch;
+use super::socket::{Error, Method};
+use super::{RequestArgs, consumers, diff, explain, heal, lifecycle, locks, plan, target, usage};
+use crate::exit;
+use anyhow::{Context, anyhow};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hyper::StatusCode;
+use serde::Deserialize;
+
+/// The value of an option that removes a setting.
+const NONE: &str = "none";
+
+#[derive(clap::Subcommand, Debug)]
+pub(super) enum BucketCommand {
+    /// List the buckets, with their size, object count and quota usage.
+    List(heal::Args),
+    /// Create a bucket, with versioning enabled.
+    Add {
+        #[command(flatten)]
+        bucket: OneBucket,
+        /// Enable Object Lock, which cannot be disabled again.
+        #[arg(long)]
+        object_lock: bool,
+        /// Leave versioning off. Replication turns it on.
+        #[arg(long, conflicts_with = "object_lock")]
+        no_versioning: bool,
+    },
+    /// Show a bucket's versioning, policy, encryption, retention, tags and lifecycle rules.
+    Show(OneBucket),
+    /// Change a bucket's versioning, policy, encryption, retention or tags.
+    Set {
+        #[command(flatten)]
+        bucket: OneBucket,
+        #[command(flatten)]
+        settings: settings::Settings,
+    },
+    /// Remove an empty bucket at this site.
+    Remove(OneBucket),
+    /// Show or change a bucket's quota.
+    Quota {
+        #[command(flatten)]
+        bucket: OneBucket,
+        /// Limit the total size of all versions, for example to 10GiB.
+        #[arg(long, value_name = "SIZE|none", value_parser = size_limit)]
+        size: Option<Limit>,
+        /// Limit the number of versions.
+        #[arg(long, value_name = "COUNT|none", value_parser = count_limit)]
+        objects: Option<Limit>,
+    },
+    /// Preview a bucket's lifecycle rules and show their progress, or apply new rules.
+    Lifecycle(lifecycle::Args),
+    /// List the Object Lock retention and legal hold of each version in a bucket.
+    Locks(locks::Args),
+    /// Show which sites have an object, and why the others do not.
+    Explain {
+        /// Object to explain. Append `?versionId=ID` to select one version, even a permanently deleted one.
+        #[arg(value_name = "BUCKET/KEY")]
+        object: String,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// Compare a bucket's versions at two sites.
+    Diff {
+        /// Name of the bucket.
+        bucket: String,
+        /// Profile, directory or URL of the first site.
+        a: String,
+        /// Profile, directory or URL of the second site.
+        b: String,
+        /// Choose the output format.
+        #[arg(short, long, value_enum, default_value_t = Format::Table)]
+        output: Format,
+    },
+    /// List the consumers of the change feeds and their backlog.
+    Consumers(heal::Args),
+    /// Remove an unused change feed consumer, so that the store stops retaining changes for it.
+    DropConsumer(consumers::DropArgs),
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct OneBucket {
+    /// Name of the bucket.
+    #[arg(value_name = "BUCKET", value_parser = bucket_name)]
+    name: String,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Refuses a name that would be the S3 path of something else, such as an object.
+fn bucket_name(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-".contains(&byte);
+    let is_valid = (3..=63).contains(&text.len()) && text.bytes().all(is_allowed);
+    is_valid.then(|| text.into()).ok_or("use 3 to 63 lower-case letters, digits, dots and hyphens")
+}
+
+/// A limit of a quota, or its absence.
+type Limit = Option<u64>;
+
+fn size_limit(text: &str) -> anyhow::Result<Limit> {
+    let bytes = plan::parse_size(text).filter(|bytes| (0.0..u64::MAX as f64).contains(bytes)).map(|bytes| bytes as u64);
+    (text != NONE).then(|| bytes.context("expected a size such as 10GiB, or none")).transpose()
+}
+
+fn count_limit(text: &str) -> anyhow::Result<Limit> {
+    (text != NONE).then(|| text.parse().context("expected a whole number, or none")).transpose()
+}
+
+impl BucketCommand {
+    pub async fn run(self) -> Result<u8, Error> {
+        Ok(match self {
+            Self::List(args) => args.watch.run(async || usage::run(&args.request).await).await,
+            Self::Add { bucket, object_lock, no_versioning } => {
+                Bucket::at(bucket)?.create(object_lock, !no_versioning).await?
+            }
+            Self::Show(bucket) => settings::show(&Bucket::at(bucket)?).await?,
+            Self::Set { bucket, settings } => settings.apply(&Bucket::at(bucket)?).await?,
+            Self::Remove(bucket) => {
+                let bucket = Bucket::at(bucket)?;
+                bucket.write("", None).await?;
+                bucket.done("removed")
+            }
+            Self::Quota { bucket, size, objects } => Bucket::at(bucket)?.quota(size, objects).await?,
+            Self::Lifecycle(args) => lifecycle::run(&args).await,
+            Self::Locks(args) => locks::run(&args).await,
+            Self::Explain { object, request } => explain::object(&request, &object).await,
+            Self::Diff { bucket, a, b, output } => {
+                let [a, b] = [a, b].map(|site| target::find(&site).map_err(Error::refused));
+                diff::run(&a?, &b?, &bucket, output).await
+            }
+            Self::Consumers(args) => args.watch.run(async || consumers::run(&args).await).await,
+            Self::DropConsumer(args) => consumers::drop_one(&args).await,
+        })
+    }
+}
+
+/// A bucket at a site's S3 endpoint.
+struct Bucket {
+    name: String,
+    request: RequestArgs,
+    remote: Remote,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct S3Error {
+    code: String,
+    message: String,
+}
+
+impl Bucket {
+    fn at(OneBucket { name, request }: OneBucket) -> Result<Bucket, Error> {
+        Ok(Bucket { remote: Remote::of_site(&request.socket)?, name, request })
+    }
+
+    /// Sends an S3 request. `query` is empty, or names a setting, as `?tagging` does. Returns `None` if that is not set.
+    async fn send(
+        &self,
+        method: Method,
+        query: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Result<Option<String>, Error> {
+        let name = &self.name;
+        let path = format!("/{name}{query}");
+        let is_read = method.is_safe();
+        let answer =
+            tokio::time::timeout(TIMEOUT, self.remote.send(method, &path, headers, body.to_owned().into())).await;
+        let (status, body) = answer.context("the site did not answer").flatten().map_err(Error::Unknown)?;
+        let body = String::from_utf8_lossy(&body);
+        if status.is_success() {
+            return Ok(Some(body.into()));
+        }
+        let S3Error { code, message } = quick_xml::de::from_str(&body).unwrap_or_default();
+        if is_read && status == StatusCode::NOT_FOUND && code != "NoSuchBucket" {
+            return Ok(None);
+        }
+        let error = anyhow!("bucket {name}: {} ({status})", if message.is_empty() { code } else { message });
+        Err(if status.is_client_error() { Error::refused(error) } else { Error::Unknown(error) })
+    }
+
+    /// Writes a setting, or removes it if there is no document.
+    async fn write(&self, query: &str, document: Option<&str>) -> Result<(), Error> {
+        let Some(document) = document else { return self.send(Method::DELETE, query, &[], "").await.map(drop) };
+        let md5 = BASE64_STANDARD.encode(fast_md5::digest(document.as_bytes()));
+        self.send(Method::PUT, query, &[("content-md5", &md5)], document).await.map(drop)
+    }
+
+    fn done(&self, what: &str) -> u8 {
+        output::done(self.request.output, &format!("bucket {} {what}", self.name))
+    }
+
+    async fn create(&self, object_lock: bool, is_versioned: bool) -> Result<u8, Error> {
+        // Creating one's own bucket again can succeed, and would then change its versioning.
+        if let Ok(Some(_)) = self.send(Method::HEAD, "", &[], "").await {
+            return Err(Error::Refused(format!("bucket {} already exists", self.name)));
+        }
+        let lock = object_lock.then_some(("x-amz-bucket-object-lock-enabled", "true"));
+        self.send(Method::PUT, "", lock.as_slice(), "").await?;
+        if is_versioned && !object_lock {
+            let enabled = self.write("?versioning", Some(&settings::versioning(Switch::On))).await;
+            enabled.inspect_err(|_| eprintln!("WARNING  the bucket was created, but without versioning"))?;
+        }
+        Ok(self.done("created"))
+    }
+
+    async fn quota(&self, bytes: Option<Limit>, objects: Option<Limit>) -> Result<u8, Error> {
+        let request =
+            |operation| call(&self.request.socket, operation).through(&self.remote).query(&[("bucket", &self.name)]);
+        let mut quota = request(api::GET_QUOTA).send().await?;
+        if bytes.is_some() || objects.is_some() {
+            quota.bytes = bytes.unwrap_or(quota.bytes);
+            quota.objects = objects.unwrap_or(quota.objects);
+            quota = request(api::SET_QUOTA).json(&quota).send().await?;
+        }
+        if self.request.output.is_data() {
+            output::data(self.request.output, &quota);
+        } else {
+            let size = quota.bytes.map_or("unlimited".into(), output::bytes);
+            let objects = quota.objects.map_or("unlimited".into(), |count| count.to_string());
+            let place = quota.declared_in.map(|place| format!("; declared in {place}")).unwrap_or_default();
+            say!("QUOTA  bucket {}: size {size}, objects {objects}{place}", self.name);
+        }
+        Ok(exit::OK)
+    }
+}

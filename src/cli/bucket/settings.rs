@@ -1,0 +1,171 @@
+//! `isthmus bucket show` and `set`: read and write a bucket's S3 configuration.
+use super::{Bucket, NONE};
+use crate::cli::resource::Switch;
+use crate::cli::socket::{Error, Method};
+use crate::cli::{accounts, output};
+use crate::exit;
+use anyhow::{Context, bail};
+use quick_xml::escape::escape;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::path::Path;
+
+/// The body of the S3 request that writes a setting, or `None` to remove the setting.
+type Document = Option<String>;
+
+#[derive(clap::Args, Debug)]
+#[group(required = true)]
+pub(in crate::cli) struct Settings {
+    /// Enable or suspend versioning.
+    #[arg(long, value_enum, value_name = "STATE")]
+    versioning: Option<Switch>,
+    /// Use the bucket policy in this JSON file, or `-` for standard input.
+    #[arg(long, value_name = "FILE|none")]
+    policy: Option<String>,
+    /// Encrypt new objects by default: sse-s3, sse-kms, or sse-kms:KEY with the name of a master key.
+    #[arg(long, value_name = "KIND|none", value_parser = encryption)]
+    encryption: Option<Document>,
+    /// Lock new versions by default, such as governance:30d or compliance:1y. This enables Object Lock permanently.
+    #[arg(long, value_name = "MODE:PERIOD|none", value_parser = retention)]
+    retention: Option<Document>,
+    /// Replace the bucket's tags.
+    #[arg(long, value_name = "KEY=VALUE,...|none", value_parser = tags)]
+    tags: Option<Document>,
+    /// Remove the lifecycle rules. `isthmus bucket lifecycle` previews and applies new ones.
+    #[arg(long, value_name = NONE, value_parser = [NONE])]
+    lifecycle: Option<String>,
+}
+
+/// Wraps XML in nested elements, whose names are separated by slashes.
+fn wrap(path: &str, xml: &str) -> String {
+    path.rsplit('/').fold(xml.into(), |inner, name| format!("<{name}>{inner}</{name}>"))
+}
+
+pub(super) fn versioning(switch: Switch) -> String {
+    wrap("VersioningConfiguration/Status", if switch == Switch::On { "Enabled" } else { "Suspended" })
+}
+
+fn encryption(text: &str) -> anyhow::Result<Document> {
+    let default = match text.split_once(':').unwrap_or((text, "")) {
+        (NONE, "") => return Ok(None),
+        ("sse-s3", "") => wrap("SSEAlgorithm", "AES256"),
+        ("sse-kms", "") => wrap("SSEAlgorithm", "aws:kms"),
+        ("sse-kms", key) => wrap("SSEAlgorithm", "aws:kms") + &wrap("KMSMasterKeyID", &escape(key)),
+        _ => bail!("expected sse-s3, sse-kms, sse-kms:KEY or none"),
+    };
+    Ok(Some(wrap("ServerSideEncryptionConfiguration/Rule/ApplyServerSideEncryptionByDefault", &default)))
+}
+
+/// Returns the rule of an Object Lock configuration.
+fn retention(text: &str) -> anyhow::Result<Document> {
+    let rule = || {
+        let (mode @ ("governance" | "compliance"), period) = text.split_once(':')? else { return None };
+        let (count, unit) =
+            period.strip_suffix('d').zip(Some("Days")).or(period.strip_suffix('y').zip(Some("Years")))?;
+        let period = wrap(unit, &count.parse::<u16>().ok()?.to_string());
+        Some(wrap("Rule/DefaultRetention", &(wrap("Mode", &mode.to_uppercase()) + &period)))
+    };
+    (text != NONE)
+        .then(|| rule().context("expected a form such as governance:30d or compliance:1y, or none"))
+        .transpose()
+}
+
+fn tags(text: &str) -> anyhow::Result<Document> {
+    let tag = |(key, value): (&str, &str)| wrap("Tag", &(wrap("Key", &escape(key)) + &wrap("Value", &escape(value))));
+    let set: Option<String> = text.split(',').map(|pair| pair.split_once('=').map(tag)).collect();
+    let document = set.map(|set| wrap("Tagging/TagSet", &set));
+    (text != NONE).then(|| document.context("expected a form such as team=web,tier=gold, or none")).transpose()
+}
+
+impl Settings {
+    /// Writes the settings one after the other, and stops at the first that fails.
+    pub(super) async fn apply(self, bucket: &Bucket) -> Result<u8, Error> {
+        let policy = self.policy.map(|file| (file != NONE).then(|| accounts::read(Path::new(&file))).transpose());
+        let lock = |rule: Document| {
+            Some(wrap("ObjectLockConfiguration", &(wrap("ObjectLockEnabled", "Enabled") + &rule.unwrap_or_default())))
+        };
+        // Removing the default retention must not enable Object Lock.
+        let stays_unlocked = self.retention == Some(None) && read(bucket, "?object-lock").await?.is_none();
+        let changes = [
+            ("?versioning", self.versioning.map(|switch| Some(versioning(switch)))),
+            ("?encryption", self.encryption),
+            ("?tagging", self.tags),
+            ("?lifecycle", self.lifecycle.map(|_| None)),
+            ("?policy", policy.transpose().map_err(Error::refused)?),
+            ("?object-lock", self.retention.filter(|_| !stays_unlocked).map(lock)),
+        ];
+        let mut saved: Vec<&str> = Vec::new();
+        for (query, document) in changes {
+            let Some(document) = document else { continue };
+            let written = bucket.write(query, document.as_deref()).await;
+            if written.is_err() && !saved.is_empty() {
+                eprintln!("WARNING  only these settings were changed: {}", saved.join(", "));
+            }
+            written?;
+            saved.push(&query[1..]);
+        }
+        Ok(bucket.done("changed"))
+    }
+}
+
+async fn read(bucket: &Bucket, query: &str) -> Result<Document, Error> {
+    bucket.send(Method::GET, query, &[], "").await
+}
+
+/// The elements of the configuration documents that `show` prints.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Configuration {
+    status: Option<String>,
+    object_lock_enabled: Option<String>,
+    rule: Vec<Json>,
+    tag_set: TagSet,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TagSet {
+    tag: Vec<Json>,
+}
+
+fn text<'a>(element: &'a Json, name: &str) -> Option<&'a str> {
+    element[name]["$text"].as_str()
+}
+
+pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
+    let parsed = async |query| match read(bucket, query).await? {
+        Some(xml) => quick_xml::de::from_str(&xml).context("cannot parse the response").map_err(Error::Unknown),
+        None => Ok(Configuration::default()),
+    };
+    let lock = parsed("?object-lock").await?;
+    let retention = lock.rule.first().map(|rule| &rule["DefaultRetention"]).and_then(|rule| {
+        let (count, unit) = text(rule, "Days").zip(Some('d')).or(text(rule, "Years").zip(Some('y')))?;
+        Some(format!("{}:{count}{unit}", text(rule, "Mode")?.to_lowercase()))
+    });
+    let encryption = parsed("?encryption").await?.rule.first().map(|rule| {
+        let rule = &rule["ApplyServerSideEncryptionByDefault"];
+        let kind = if text(rule, "SSEAlgorithm") == Some("AES256") { "sse-s3" } else { "sse-kms" };
+        text(rule, "KMSMasterKeyID").map_or(kind.into(), |key| format!("{kind}:{key}"))
+    });
+    let tags = parsed("?tagging").await?.tag_set.tag;
+    let tags = tags.iter().filter_map(|tag| Some((text(tag, "Key")?, text(tag, "Value").unwrap_or_default())));
+    let policy = read(bucket, "?policy").await?.map(|text| serde_json::from_str(&text).unwrap_or(Json::String(text)));
+    let settings = [
+        ("versioning", json!(parsed("?versioning").await?.status)),
+        ("object_lock", json!(lock.object_lock_enabled)),
+        ("retention", json!(retention)),
+        ("encryption", json!(encryption)),
+        ("tags", tags.collect()),
+        ("lifecycle_rules", json!(parsed("?lifecycle").await?.rule.len())),
+        ("policy", json!(policy)),
+    ];
+    if bucket.request.output.is_data() {
+        output::data(bucket.request.output, &Json::from_iter(settings));
+    } else {
+        for (name, value) in settings {
+            let plain = value.as_str().or(value.is_null().then_some(NONE));
+            say!("{:16} {}", name.replace('_', " "), plain.map_or_else(|| value.to_string(), String::from));
+        }
+    }
+    Ok(exit::OK)
+}

@@ -1,0 +1,139 @@
+//! `isthmus peer`: connects other sites, and manages what they may do at this one.
+use super::client::{api, call};
+use super::resource::{self, Listed, OnePeer};
+use super::socket::Error;
+use super::{RequestArgs, explain, invite, output, status, suspend};
+use crate::exit;
+use crate::report::{Kind, PeerReport};
+
+#[derive(clap::Subcommand, Debug)]
+pub(super) enum PeerCommand {
+    /// List the peers, with their connections and permissions.
+    List(RequestArgs),
+    /// Print a Peer resource, and who manages it.
+    Show(OnePeer),
+    /// Create a join token for another site, valid once for an hour.
+    #[command(alias = "add")]
+    Invite(invite::InviteArgs),
+    /// Connect to another site as a peer, using its join token.
+    Join(invite::JoinArgs),
+    /// Remove a peer and its rules at both sites; objects are kept.
+    Remove(invite::LeaveArgs),
+    /// Let a peer run drills, create buckets or share users.
+    Allow(Permissions),
+    /// Take permissions away from a peer.
+    Deny(Permissions),
+    /// Change the address at which this site reaches a peer.
+    Set {
+        #[command(flatten)]
+        peer: OnePeer,
+        /// Connect to the peer at this address.
+        #[arg(long, value_name = "HOST:PORT")]
+        address: String,
+    },
+    /// Pause all replication to a peer; changes are queued.
+    #[command(alias = "pause")]
+    Suspend(OnePeer),
+    /// Resume replication to a peer.
+    Resume(OnePeer),
+    /// Show why a peer is behind, or measure the link to it.
+    Explain {
+        #[command(flatten)]
+        peer: OnePeer,
+        /// Measure the link by filling it with test data, for 20 seconds unless a number is given.
+        #[arg(long, value_name = "SECONDS", num_args = 0..=1)]
+        #[arg(default_missing_value = "20", value_parser = explain::parse_seconds)]
+        measure: Option<u64>,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Permissions {
+    /// Name of the peer.
+    peer: String,
+    /// Permissions to change at this site.
+    #[arg(value_enum, value_name = "PERMISSION", required = true, value_delimiter = ',')]
+    permissions: Vec<Permission>,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum Permission {
+    /// The peer may run failover drills that involve this site.
+    Drills,
+    /// The peer may create buckets here, and replicate to them.
+    NewBuckets,
+    /// The peer may fetch this site's users, with their secret keys.
+    GiveUsers,
+    /// The peer's users are valid here, which gives its administrators full access.
+    TakeUsers,
+}
+
+impl Permissions {
+    async fn set(&self, is_allowed: bool) -> Result<u8, Error> {
+        let value = is_allowed.to_string();
+        let parameters = [
+            (Permission::Drills, "drills"),
+            (Permission::NewBuckets, "offers"),
+            (Permission::GiveUsers, "give_users"),
+            (Permission::TakeUsers, "take_users"),
+        ];
+        let named = parameters.into_iter().filter(|(permission, _)| self.permissions.contains(permission));
+        change(&self.request, &self.peer, named.map(|(_, parameter)| (parameter, &*value)).collect()).await
+    }
+}
+
+impl PeerCommand {
+    pub async fn run(self) -> Result<u8, Error> {
+        match self {
+            Self::List(request) => list(&request).await,
+            Self::Show(peer) => resource::show(&peer.request, Kind::Peer, peer.name()).await,
+            Self::Invite(args) => Ok(invite::invite(&args).await),
+            Self::Join(args) => Ok(invite::join(&args).await),
+            Self::Remove(args) => Ok(invite::leave(&args).await),
+            Self::Allow(permissions) => permissions.set(true).await,
+            Self::Deny(permissions) => permissions.set(false).await,
+            Self::Set { peer, address } => change(&peer.request, peer.name(), vec![("address", &address)]).await,
+            Self::Suspend(peer) => Ok(suspend::suspend(&links(peer)).await),
+            Self::Resume(peer) => Ok(suspend::resume(&links(peer)).await),
+            Self::Explain { peer, measure } => explain::peer(&peer.request, peer.name(), measure).await,
+        }
+    }
+}
+
+fn links(peer: OnePeer) -> suspend::Args {
+    suspend::Args::new(None, Some(peer.name().into()), peer.request)
+}
+
+async fn change<'a>(request: &RequestArgs, peer: &'a str, mut query: Vec<(&str, &'a str)>) -> Result<u8, Error> {
+    query.push(("name", peer));
+    let place = call(&request.socket, api::CHANGE_PEER).query(&query).within(invite::TIMEOUT).send().await?;
+    Ok(output::done(request.output, &format!("peer {peer} changed in {place}")))
+}
+
+async fn list(RequestArgs { socket, output: format }: &RequestArgs) -> Result<u8, Error> {
+    let resources = resource::list(socket, Kind::Peer).await?;
+    let report = call(socket, api::GET_STATUS).send().await?;
+    let find = |name: &str| report.peers.iter().find(|peer| peer.peer == name);
+    let peers = Vec::from_iter(resources.iter().map(|resource| Listed { resource, status: find(&resource.name) }));
+    let row = |Listed { resource, status }: &Listed<Option<&PeerReport>>| {
+        let state = status.map_or("inactive", |peer| if peer.is_up { "up" } else { "down" });
+        let endpoint = status.map_or("-", |peer| &peer.endpoint);
+        let error = status.filter(|peer| !peer.is_up).and_then(|peer| peer.last_error.as_deref()).unwrap_or("-");
+        [&resource.name, endpoint, state, resource::manager(resource), error].map(String::from).to_vec()
+    };
+    if format.is_data() {
+        output::data(*format, &peers);
+    } else if peers.is_empty() {
+        say!("NONE  this site has no peers. Next: isthmus peer invite SITE");
+    } else {
+        let access = call(socket, api::GET_PEER_ACCESS).send().await?;
+        say!(
+            "{}",
+            output::table(&["PEER", "ENDPOINT", "STATE", "MANAGED BY", "ERROR"], peers.iter().map(row).collect())
+        );
+        say_all!(status::access::text(&output::escaped(&access), *format));
+    }
+    Ok(exit::OK)
+}

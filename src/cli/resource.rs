@@ -1,0 +1,99 @@
+//! What the commands for peers and rules share: their subject, and the resources behind them.
+use super::client::{api, call};
+use super::socket::Error;
+use super::{RequestArgs, output};
+use crate::exit;
+use crate::report::Kind;
+use crate::report::resources::ResourceReport;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Defines the arguments of a command for one resource. The name is positional, but an option for it is accepted too.
+macro_rules! subject {
+    ($name:ident, $option:literal, $value:literal, $help:literal) => {
+        #[derive(clap::Args, Debug)]
+        pub(super) struct $name {
+            #[arg(value_name = $value, help = $help, required_unless_present = "by_option")]
+            name: Option<String>,
+            #[arg(long = $option, value_name = $value, hide = true, conflicts_with = "name")]
+            by_option: Option<String>,
+            #[command(flatten)]
+            pub request: RequestArgs,
+        }
+
+        impl $name {
+            pub fn name(&self) -> &str {
+                self.name.as_ref().or(self.by_option.as_ref()).expect("clap asks for one of them")
+            }
+        }
+    };
+}
+
+subject!(OnePeer, "peer", "PEER", "Name of the peer");
+subject!(OneRule, "rule", "RULE", "Name of the rule, or of a bucket that has only one");
+
+/// The value of an option that turns a setting on or off.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Switch {
+    On,
+    Off,
+}
+
+/// Sends a request for the rule `name`. If there is no such rule, a bucket of that name stands for its only rule.
+pub(super) async fn for_rule<T>(
+    site: &Path,
+    name: &str,
+    request: impl AsyncFn(&str) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let refusal = match request(name).await {
+        Err(refusal @ Error::Refused(_)) => refusal,
+        other => return other,
+    };
+    let Ok(report) = call(site, api::GET_STATUS).send().await else { return Err(refusal) };
+    // A rejected rule has no link, and an imported bucket's rule has no resource.
+    let is_stored = list(site, Kind::Rule).await.is_ok_and(|rules| rules.iter().any(|rule| rule.name == name));
+    if is_stored || report.links.iter().any(|link| link.rule == name) {
+        return Err(refusal);
+    }
+    let rules: BTreeSet<&str> =
+        report.links.iter().filter(|link| link.bucket == name).map(|link| &*link.rule).collect();
+    match &Vec::from_iter(rules)[..] {
+        [] => Err(refusal),
+        [rule] => request(rule).await,
+        rules => Err(Error::Refused(format!("bucket {name} has several rules; name one of {}", rules.join(", ")))),
+    }
+}
+
+/// Lists the resources of one kind, including rejected ones.
+pub(super) async fn list(site: &Path, kind: Kind) -> Result<Vec<ResourceReport>, Error> {
+    let mut resources = call(site, api::LIST_RESOURCES).send().await?;
+    resources.retain(|resource| resource.kind == kind.word());
+    Ok(resources)
+}
+
+/// A resource and its state, as a list prints them for programs.
+#[derive(Serialize)]
+pub(super) struct Listed<'a, T> {
+    #[serde(flatten)]
+    pub resource: &'a ResourceReport,
+    pub status: T,
+}
+
+pub(super) fn manager(resource: &ResourceReport) -> &str {
+    resource.managed_by.as_deref().unwrap_or("isthmus")
+}
+
+/// Prints a resource's manifest.
+pub(super) async fn show(request: &RequestArgs, kind: Kind, name: &str) -> Result<u8, Error> {
+    let resource = list(&request.socket, kind).await?.into_iter().find(|resource| resource.name == name);
+    let resource = resource
+        .ok_or_else(|| Error::Refused(format!("{} {name:?} not found; run `list` to see what exists", kind.word())))?;
+    if request.output.is_data() {
+        output::data(request.output, &resource);
+    } else {
+        say!("# {}, managed by {}", resource.place, manager(&resource));
+        say_all!(resource.yaml);
+    }
+    Ok(exit::OK)
+}

@@ -1,0 +1,142 @@
+//! `isthmus rule`: lists, changes, watches and controls replication rules.
+use super::client::{api, call, fresh_status};
+use super::invite::TIMEOUT;
+use super::resource::{self, Listed, OneRule, Switch, for_rule};
+use super::socket::Error;
+use super::{RequestArgs, backlog, conflicts, lag, output, release, replicate, retry, suspend, verify};
+use crate::exit;
+use crate::report::{Kind, LinkReport};
+use std::collections::HashMap;
+
+#[derive(clap::Subcommand, Debug)]
+pub(super) enum RuleCommand {
+    /// List the rules, with their buckets, peers and states.
+    List(RequestArgs),
+    /// Print a rule, and who manages it.
+    Show(OneRule),
+    /// Replicate a bucket, as `isthmus replicate` does.
+    Add(replicate::Args),
+    /// Change a rule's lag objective, bandwidth limit or scope at this site.
+    Set {
+        #[command(flatten)]
+        rule: OneRule,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Remove a rule at this site. Objects and the peer's own rule are kept.
+    Remove(OneRule),
+    /// Pause a rule; changes are queued.
+    #[command(alias = "pause")]
+    Suspend(Links),
+    /// Resume a suspended rule.
+    Resume(Links),
+    /// Show the replication lag of each link, worst first.
+    Lag(lag::Args),
+    /// Show what is waiting to replicate, including failed versions and held deletes.
+    Backlog(backlog::Args),
+    /// List concurrent writes to the same key at different sites.
+    Conflicts(conflicts::Args),
+    /// Retry failed and parked versions now.
+    Retry(retry::Args),
+    /// Replicate the deletes held by a rule's mass-delete brake.
+    Release(release::Args),
+    /// Compare a rule's bucket with its peers, and list or repair the differences.
+    Verify(verify::Args),
+}
+
+#[derive(clap::Args, Debug)]
+#[group(required = true)]
+pub(super) struct Settings {
+    /// Set the highest acceptable lag, such as 5m. An empty value removes it.
+    #[arg(long, value_name = "DURATION")]
+    rpo: Option<String>,
+    /// Send at most this many bytes per second, such as 10Mi. An empty value removes the limit.
+    #[arg(long, value_name = "BYTES")]
+    bandwidth_limit: Option<String>,
+    /// Replicate only the keys with this prefix. An empty value selects all keys.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Choose whether delete markers are replicated.
+    #[arg(long, value_enum, value_name = "STATE")]
+    delete_markers: Option<Switch>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Links {
+    #[command(flatten)]
+    rule: OneRule,
+    /// Select only the link to this peer.
+    #[arg(long)]
+    peer: Option<String>,
+}
+
+impl RuleCommand {
+    pub async fn run(self) -> Result<u8, Error> {
+        let select = |Links { rule, peer }| suspend::Args::new(Some(rule.name().into()), peer, rule.request);
+        Ok(match self {
+            Self::List(request) => list(&request).await?,
+            Self::Show(rule) => {
+                with(&rule, async |request, name| resource::show(request, Kind::Rule, name).await).await?
+            }
+            Self::Add(args) => replicate::run(&args).await,
+            Self::Set { rule, settings } => {
+                with(&rule, async |request, name| set(request, name, &settings).await).await?
+            }
+            Self::Remove(rule) => with(&rule, remove).await?,
+            Self::Suspend(links) => suspend::suspend(&select(links)).await,
+            Self::Resume(links) => suspend::resume(&select(links)).await,
+            Self::Lag(args) => args.watch.run(async || lag::run(&args.request).await).await,
+            Self::Backlog(args) => args.watch.run(async || backlog::run(&args).await).await,
+            Self::Conflicts(args) => conflicts::run(&args).await,
+            Self::Retry(args) => retry::run(&args).await,
+            Self::Release(args) => release::run(&args).await,
+            Self::Verify(args) => verify::run(&args).await,
+        })
+    }
+}
+
+async fn with(rule: &OneRule, command: impl AsyncFn(&RequestArgs, &str) -> Result<u8, Error>) -> Result<u8, Error> {
+    for_rule(&rule.request.socket, rule.name(), async |name| command(&rule.request, name).await).await
+}
+
+async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u8, Error> {
+    let Settings { rpo, bandwidth_limit, prefix, delete_markers } = settings;
+    let markers = &delete_markers.map(|switch| (switch == Switch::On).to_string());
+    let given = [("rpo", rpo), ("bandwidth_limit", bandwidth_limit), ("prefix", prefix), ("delete_markers", markers)];
+    let mut query = vec![("name", name)];
+    query.extend(given.into_iter().filter_map(|(setting, value)| Some((setting, value.as_deref()?))));
+    let place = call(&request.socket, api::CHANGE_RULE).query(&query).within(TIMEOUT).send().await?;
+    Ok(output::done(request.output, &format!("rule {name} changed in {place}")))
+}
+
+async fn remove(request: &RequestArgs, name: &str) -> Result<u8, Error> {
+    call(&request.socket, api::DELETE_RULE).query(&[("name", name)]).within(TIMEOUT).send().await?;
+    Ok(output::done(request.output, &format!("rule {name} removed at this site; no objects were deleted")))
+}
+
+async fn list(request: &RequestArgs) -> Result<u8, Error> {
+    let resources = resource::list(&request.socket, Kind::Rule).await?;
+    let mut links: HashMap<String, Vec<LinkReport>> = HashMap::new();
+    for link in fresh_status(&request.socket).send().await?.links {
+        links.entry(link.rule.clone()).or_default().push(link);
+    }
+    let rules =
+        resources.iter().map(|resource| Listed { resource, status: links.remove(&resource.name).unwrap_or_default() });
+    let row = |Listed { resource, status: links }: Listed<Vec<LinkReport>>| {
+        let link = |link: &LinkReport| {
+            format!("{} {} ({})", if link.is_import { "from" } else { "to" }, link.peer, link.state)
+        };
+        let peers = Vec::from_iter(links.iter().map(link)).join(", ");
+        let (bucket, peers) =
+            links.first().map_or(("-", "inactive; see isthmus status"), |link| (&link.bucket, &peers));
+        [&resource.name, bucket, peers, resource::manager(resource)].map(String::from).to_vec()
+    };
+    if request.output.is_data() {
+        output::data(request.output, &Vec::from_iter(rules));
+    } else if resources.is_empty() {
+        say!("NONE  this site has no rules. Next: isthmus replicate BUCKET --with PEER");
+    } else {
+        say!("{}", output::table(&["RULE", "BUCKET", "LINKS", "MANAGED BY"], rules.map(row).collect()));
+    }
+    Ok(exit::OK)
+}

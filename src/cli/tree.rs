@@ -1,0 +1,170 @@
+//! The tree of commands, and its dispatch. A command is a noun and a verb, and its subject is positional.
+use super::socket::Error;
+use super::*;
+use crate::exit;
+use clap::{Parser, Subcommand};
+
+/// S3-compatible object store with active-active bucket replication.
+#[derive(Parser, Debug)]
+#[command(name = "isthmus", version = storage_engine::release::name(), after_help = exit::help())]
+pub(super) enum Command {
+    /// Start a site, creating it if needed.
+    #[command(alias = "server")]
+    Serve(serve::ServeArgs),
+    /// Show the health of a running site, with its peers, links and drives.
+    Status(status::StatusArgs),
+    /// Create, list and configure buckets, and set their quotas and lifecycle rules.
+    #[command(subcommand)]
+    Bucket(bucket::BucketCommand),
+    /// Check drives and nodes, and plan, add or remove capacity.
+    #[command(subcommand)]
+    Storage(StorageCommand),
+    /// Connect other sites, and manage what they may do here.
+    #[command(subcommand)]
+    Peer(peer::PeerCommand),
+    /// Set up replication of a bucket to, from or with a peer.
+    Replicate(replicate::Args),
+    /// List, change, pause and verify replication rules, and show their lag and failures.
+    #[command(subcommand)]
+    Rule(rule::RuleCommand),
+    /// Plan and rehearse a failover, or move the site that decides conditional writes.
+    #[command(subcommand)]
+    Failover(failover::FailoverCommand),
+    /// Move buckets and users from MinIO or another S3 store without downtime.
+    #[command(subcommand)]
+    Migrate(migrate::MigrateVerb),
+    /// Manage users.
+    #[command(subcommand)]
+    User(accounts::UserVerb),
+    /// Manage groups of users.
+    #[command(subcommand)]
+    Group(accounts::GroupVerb),
+    /// Manage policies for users and groups, and check what they allow.
+    #[command(subcommand)]
+    Policy(PolicyCommand),
+    /// Create, rotate and remove access keys.
+    #[command(subcommand)]
+    Key(accounts::KeyVerb),
+    /// Save the endpoints and keys of sites, and choose the default site.
+    #[command(subcommand)]
+    Profile(ProfileCommand),
+    /// Print the Kubernetes manifests for a site.
+    Install(install::Args),
+    /// Validate configuration and resources offline.
+    Check(check::Args),
+    /// Start three local sites, kill one under load, and verify that they converge.
+    Demo(demo::Args),
+    /// Generate shell completions, man pages, test certificates, CRDs and dashboards.
+    #[command(subcommand)]
+    Tools(ToolsCommand),
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum StorageCommand {
+    /// Show drive health, free space and rebuild progress.
+    Status(heal::Args),
+    /// List the versions whose data is lost, and why they have not been restored from a peer.
+    Lost(heal::Args),
+    /// Show the usable space and fault tolerance of a layout, offline.
+    Plan(plan::Args),
+    /// Add, list, drain and remove pools of drives.
+    #[command(subcommand)]
+    Pool(pool::PoolVerb),
+    /// Show the role and problems of each node of a store that spans several.
+    Nodes(nodes::StatusArgs),
+    /// Make another node the primary, and wait until it has taken over.
+    MovePrimary(nodes::MoveArgs),
+    /// Elect a primary again after too many nodes have permanently lost their drives.
+    Recover(nodes::Args),
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum PolicyCommand {
+    #[command(flatten)]
+    Manage(accounts::PolicyVerb),
+    /// Check whether a user may perform an action, and show the deciding policy statement.
+    #[command(mut_arg("facts", |facts| facts.long("condition").alias("with")))]
+    Check(Box<explain_access::Args>),
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum ProfileCommand {
+    #[command(flatten)]
+    Manage(profile::ProfileVerb),
+    /// Make a profile the default for --site.
+    Use {
+        /// Name of the profile.
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Clear the default, so that commands look for a site in the current directory.
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum ToolsCommand {
+    /// Print a shell completion script.
+    Completions(completions::Args),
+    /// Generate man pages.
+    Man(man::Args),
+    /// Generate a CA and site certificates for testing.
+    Certs(certs::Args),
+    /// Generate the CRD files, or check that they are up to date.
+    Crds(crds::Args),
+    /// Generate the Grafana dashboards, or check that they are up to date.
+    Dashboards(dashboards::Args),
+    /// Generate the metrics reference page, or check that it is up to date.
+    MetricsReference(metrics::Args),
+}
+
+impl Command {
+    /// Runs the command and returns its exit code.
+    pub async fn run(self) -> u8 {
+        // The other commands write files for other programs, and give each secret its own mode.
+        if matches!(self, Self::Serve(_) | Self::Storage(_) | Self::Demo(_)) {
+            storage_engine::drive::permissions::create_private_files();
+        }
+        let code = |result: Result<u8, Error>| result.unwrap_or_else(|error| error.report());
+        match self {
+            Self::Serve(args) => serve::run(args).await,
+            Self::Status(args) => code(args.run().await),
+            Self::Bucket(command) => code(command.run().await),
+            Self::Storage(command) => match command {
+                StorageCommand::Status(args) => args.watch.run(async || heal::run(&args.request).await).await,
+                StorageCommand::Lost(args) => args.watch.run(async || lost::run(&args.request).await).await,
+                StorageCommand::Plan(args) => plan::run(&args),
+                StorageCommand::Pool(verb) => Box::pin(pool::run(&verb)).await,
+                StorageCommand::Nodes(args) => nodes::show(&args).await,
+                StorageCommand::MovePrimary(args) => nodes::move_primary(&args).await,
+                StorageCommand::Recover(args) => nodes::recover(&args).await,
+            },
+            Self::Peer(command) => code(command.run().await),
+            Self::Replicate(args) => replicate::run(&args).await,
+            Self::Rule(command) => code(command.run().await),
+            Self::Failover(command) => command.run().await,
+            Self::Migrate(verb) => Box::pin(migrate::run(&verb)).await,
+            Self::User(verb) => accounts::user(&verb).await,
+            Self::Group(verb) => accounts::group(&verb).await,
+            Self::Policy(PolicyCommand::Manage(verb)) => accounts::policy(&verb).await,
+            Self::Policy(PolicyCommand::Check(args)) => explain_access::run(&args).await,
+            Self::Key(verb) => accounts::key(&verb).await,
+            Self::Profile(ProfileCommand::Manage(verb)) => profile::run(&verb),
+            Self::Profile(ProfileCommand::Use { name, .. }) => code(profile::choose(name.as_deref())),
+            Self::Install(args) => install::run(&args),
+            Self::Check(args) => check::run(&args).await,
+            Self::Demo(args) => demo::run(args).await.unwrap_or_else(|e| {
+                eprintln!("isthmus demo: {e:#}");
+                exit::INTERNAL
+            }),
+            Self::Tools(command) => match command {
+                ToolsCommand::Completions(args) => completions::run(&args),
+                ToolsCommand::Man(args) => man::run(&args),
+                ToolsCommand::Certs(args) => certs::run(&args),
+                ToolsCommand::Crds(args) => crds::run(&args),
+                ToolsCommand::Dashboards(args) => dashboards::run(&args),
+                ToolsCommand::MetricsReference(args) => metrics::run(&args),
+            },
+        }
+    }
+}

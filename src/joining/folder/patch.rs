@@ -1,0 +1,70 @@
+//! Applies a merge patch to the text of a manifest, which preserves its comments and field order.
+use crate::document::{self, Node, Value};
+use crate::joining::stored::merge;
+use serde_json::Value as Json;
+use std::ops::Range;
+
+/// Returns the patched text of a file with one resource, or `None` if the text cannot be edited safely.
+pub fn apply(text: &str, patch: &Json) -> Option<String> {
+    let [root] = &document::parse(text).ok()?[..] else { return None };
+    let mut wanted = root.to_json();
+    merge(&mut wanted, patch);
+    let mut lines: Vec<String> = text.lines().map(String::from).collect();
+    let mut edits = edits(&lines, root, patch, &wanted)?;
+    edits.sort_by_key(|(old, _)| (old.start, old.end));
+    if edits.windows(2).any(|pair| pair[0].0.end > pair[1].0.start) {
+        return None;
+    }
+    for (old, new) in edits.into_iter().rev() {
+        lines.splice(old, new);
+    }
+    let edited = lines.join("\n") + "\n";
+    (document::parse(&edited).ok()?.first()?.to_json() == wanted).then_some(edited)
+}
+
+/// Some lines, and the line that replaces them.
+type Edit = (Range<usize>, Option<String>);
+
+/// Returns the edits that turn a map with one key per line into `wanted`.
+fn edits(lines: &[String], map: &Node, patch: &Json, wanted: &Json) -> Option<Vec<Edit>> {
+    let Value::Map(entries) = &map.value else { return None };
+    let index = |line: u64| usize::try_from(line).ok()?.checked_sub(1).filter(|index| *index < lines.len());
+    let depth = |line: &str| line.len() - line.trim_start().len();
+    let first = index(entries.first()?.0.line)?;
+    let indent = depth(&lines[first]);
+    let mut all = Vec::new();
+    for (name, change) in patch.as_object()? {
+        let new = wanted.get(name).map(|value| format!("{:indent$}{name}: {value}", ""));
+        let Some((key, node)) = entries.iter().find(|(key, _)| key.name == *name) else {
+            all.push((first..first, new));
+            continue;
+        };
+        let is_block = matches!(&node.value, Value::Map(below) if below.iter().any(|(it, _)| it.line > key.line));
+        if is_block && wanted[name].as_object().is_some_and(|fields| !fields.is_empty()) {
+            all.extend(edits(lines, node, change, &wanted[name])?);
+        } else {
+            let start = index(key.line)?;
+            let continued = lines[start + 1..].iter().take_while(|line| depth(line) > indent).count();
+            let comment = lines[start].rsplit_once(" # ").map(|(_, text)| format!("   # {text}")).unwrap_or_default();
+            all.push((start..start + 1 + continued, new.map(|line| line + &comment)));
+        }
+    }
+    Some(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn fields_are_added_replaced_and_removed_and_comments_stay() {
+        let text = "spec:\n  a: 1   # why\n  b:\n    c: 2\n  d: {e: 3}\n  f: 4\n";
+        let patch = json!({"spec": {"a": 5, "b": {"c": null}, "d": {"g": 6}, "f": null, "h": "x"}});
+        assert_eq!(
+            apply(text, &patch).unwrap(),
+            "spec:\n  h: \"x\"\n  a: 5   # why\n  b: {}\n  d: {\"e\":3,\"g\":6}\n"
+        );
+        assert_eq!(apply("{kind: Peer, spec: {a: 1}}\n", &patch), None);
+    }
+}

@@ -1,0 +1,113 @@
+//! Changes single settings of a Peer or a rule that isthmus wrote. A change is validated before it is written.
+use super::error::Error;
+use super::stored::{RULE, StoredResource, merge};
+use super::{Joining, is_endpoint};
+use crate::report::Kind;
+use crate::rule::RuleSet;
+use crate::rule::check::{Checked, Source, Text, check};
+use crate::rule::resource::API_VERSION;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+/// The changes to a Peer resource.
+#[derive(Deserialize)]
+pub(super) struct PeerSettings {
+    name: String,
+    address: Option<String>,
+    drills: Option<bool>,
+    offers: Option<bool>,
+    give_users: Option<bool>,
+    take_users: Option<bool>,
+}
+
+/// The changes to a rule. An empty text removes a setting.
+#[derive(Deserialize)]
+pub(super) struct RuleSettings {
+    name: String,
+    rpo: Option<String>,
+    bandwidth_limit: Option<String>,
+    prefix: Option<String>,
+    delete_markers: Option<bool>,
+}
+
+impl PeerSettings {
+    /// Returns the changed file or object, once the change is active.
+    pub async fn apply(self, joining: &Joining) -> Result<String, Error> {
+        joining.peer(&self.name)?;
+        if self.address.as_deref().is_some_and(|address| !is_endpoint(address)) {
+            return Err(Error::Invalid("invalid address: expected HOST:PORT, such as ams.example.org:8443".into()));
+        }
+        let replicator = given([
+            ("endpoint", self.address.map(|address| format!("https://{address}").into())),
+            ("drills", self.drills.map(switch)),
+            ("offers", self.offers.map(switch)),
+            ("giveUsers", self.give_users.map(switch)),
+            ("takeUsers", self.take_users.map(switch)),
+        ]);
+        let patch = json!({ "replicator": replicator });
+        apply(joining, Kind::Peer, &self.name, &patch, |set| set.peers.get(&self.name).cloned()).await
+    }
+}
+
+impl RuleSettings {
+    /// Returns the changed file or object, once the change is active.
+    pub async fn apply(self, joining: &Joining) -> Result<String, Error> {
+        let text = |text: String| if text.is_empty() { Json::Null } else { text.into() };
+        let patch = given([
+            ("recoveryPointObjective", self.rpo.map(text)),
+            ("bandwidthLimit", self.bandwidth_limit.map(text)),
+            ("filter", self.prefix.map(|prefix| json!({ "prefix": text(prefix) }))),
+            ("replicate", self.delete_markers.map(|is_on| json!({ "deleteMarkers": switch(is_on) }))),
+        ]);
+        apply(joining, Kind::Rule, &self.name, &patch, |set| set.rules.get(&self.name).cloned()).await
+    }
+}
+
+fn switch(is_on: bool) -> Json {
+    if is_on { "Enabled" } else { "Disabled" }.into()
+}
+
+fn given<const N: usize>(fields: [(&str, Option<Json>); N]) -> Json {
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+/// Applies a merge patch to a resource's spec. `find` returns the resource's accepted form.
+async fn apply<T: PartialEq>(
+    joining: &Joining,
+    kind: Kind,
+    name: &str,
+    patch: &Json,
+    find: impl Fn(&RuleSet) -> Option<T>,
+) -> Result<String, Error> {
+    let _turn = joining.turn.lock().await;
+    let kind = kind.word();
+    let mut others = joining.inventory().await?.resources;
+    let index = others.iter().position(|resource| resource.kind == kind && resource.name == name);
+    let mut resource = others.remove(index.ok_or_else(|| Error::NotFound(format!("{kind} {name:?} not found")))?);
+    if let StoredResource { managed_by: Some(manager), place, .. } = &resource {
+        return Err(Error::Conflict(format!("{kind} {name} ({place}) is managed by {manager}; change it there")));
+    }
+    // Only rules of the same bucket can overlap.
+    others.retain(|other| other.kind != RULE || other.spec["bucket"] == resource.spec["bucket"]);
+    let before = validate(&others, &resource);
+    merge(&mut resource.spec, patch);
+    let after = validate(&others, &resource);
+    if let Some(problem) = after.problems.iter().find(|problem| !before.problems.contains(problem)) {
+        return Err(Error::Invalid(format!("{} {}: {}", problem.object, problem.field, problem.message)));
+    }
+    let active = find(&joining.rules.borrow().rules);
+    let place =
+        joining.documents.patch_spec(kind, name, patch).await.map_err(|e| Error::Resources(format!("{e:#}")))?;
+    if find(&before.rules) != find(&after.rules) {
+        joining.in_force(|now| find(&now.rules) != active).await?;
+    }
+    Ok(place)
+}
+
+fn validate(others: &[StoredResource], resource: &StoredResource) -> Checked {
+    let text = |StoredResource { kind, name, place, spec, .. }: &StoredResource| {
+        let manifest = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec});
+        Text { file: place.clone(), text: manifest.to_string() }
+    };
+    check(&Vec::from_iter(others.iter().chain([resource]).map(text)), &Source::Folder)
+}
