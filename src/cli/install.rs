@@ -253,7 +253,7 @@ mod tests {
             ("::1", ("::1", 8443)),
             ("[::1]:9", ("::1", 9)),
         ] {
-            assert_eq!(host_and_port(typed), Ok((meant.0.into(), meant.1)), "{typed}");
+            assert_eq!(host_and_port(typed).ok(), Some((meant.0.into(), meant.1)), "{typed}");
         }
         for typed in ["", "a b", "fra:port", "fra:0", "fra:99999", "https://"] {
             assert!(host_and_port(typed).is_err(), "{typed}");
