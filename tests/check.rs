@@ -369,7 +369,6 @@ fn what_the_documentation_shows_is_right() {
     let configs = [
         page("docs/getting-started/one-site.md", |b| b.contains("drives:")),
         page("docs/operations/separate-processes.md", |b| !b.contains("kind: Site")),
-        page("docs/operations/journal.md", |b| b.starts_with("journal:")),
     ];
     for (place, text) in configs.concat().iter().enumerate() {
         let file = format!("shown-{place}.yaml");

@@ -74,19 +74,22 @@ fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
     let tests = TESTS.map(|file| read(&format!("tests/monitoring/{file}"))).concat();
     let alerts = alerts();
     assert!(alerts.len() >= 20, "{}", alerts.len());
+    let mut runbooks = BTreeSet::new();
     for alert in &alerts {
         let name = name(alert);
         for case in ["fires", "is silent"] {
             assert!(tests.contains(&format!("name: {name} {case}\n")), "no test: {name} {case}");
         }
-        assert_eq!(alert["annotations"]["runbook"], format!("docs/runbooks/{name}.md"));
-        let page = read(&format!("docs/runbooks/{name}.md"));
+        let runbook = alert["annotations"]["runbook"].as_str().expect("the alert names its runbook");
+        runbooks.insert(runbook);
+        let page = read(runbook);
+        assert!(page.split(|c: char| !c.is_alphanumeric()).any(|word| word == name), "{runbook} does not name {name}");
         for heading in ["## Meaning", "## Impact", "## Diagnose", "## Fix"] {
-            assert!(page.contains(heading), "docs/runbooks/{name}.md lacks {heading}");
+            assert!(page.contains(heading), "{runbook} lacks {heading}");
         }
     }
     let pages = fs::read_dir(root().join("docs/runbooks")).expect("there are pages").count();
-    assert_eq!(pages, alerts.len(), "a page of no alert");
+    assert_eq!(pages, runbooks.len(), "a page of no alert");
 }
 
 /// The names under which metrics are registered; a counter's is without its ending.

@@ -31,7 +31,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(120);
 /// How often `--wait` prints the progress if standard error is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const TAKEOVER_MAX: Duration = Duration::from_secs(5);
-const NODES_PAGE: &str = "docs/operations/pools-on-nodes.md";
+const NODES_PAGE: &str = "docs/operations/pools.md";
 
 /// The subcommands of `isthmus store pool`.
 #[derive(clap::Subcommand, Debug)]

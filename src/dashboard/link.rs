@@ -25,7 +25,7 @@ fn lateness() -> Vec<Panel> {
             Chart::Lines,
             "Is each link's lag within its objective?",
             Unit::Seconds,
-            "IsthmusLagAboveObjective",
+            "IsthmusLagHigh",
             "If a link exceeds its objective, find it with `isthmus lag` and get the reason with `isthmus explain \
              --peer PEER`.",
         )

@@ -140,7 +140,7 @@ fn matrix() -> Vec<Panel> {
             Chart::Lines,
             "How far behind is each peer?",
             Unit::Seconds,
-            "IsthmusLagAboveObjective",
+            "IsthmusLagHigh",
             "Lag that rises by one second per second means that nothing is replicating. If the affected links share \
              a peer or a source site, look there first.",
         )

@@ -31,7 +31,7 @@ pub(super) fn panels() -> Vec<Panel> {
             Chart::Lines,
             "How much object data fits into each pool?",
             Unit::Bytes,
-            "operations/capacity.md",
+            "operations/capacity-planning.md",
             "Parity is already subtracted. A full pool needs no action while another active pool has room.",
         )
         .asks("{{site}} pool {{pool}}: free", "min by (site, pool) (isthmus_store_pool_free_bytes)")

@@ -31,7 +31,7 @@ fn standing() -> Vec<Panel> {
             Chart::Number,
             "What share of versions met the SLO in the last 30 days?",
             Unit::Share,
-            "IsthmusBudgetWillNotLast",
+            "IsthmusBudgetBurns",
             "Below 99.9 %, the SLO is missed. The panels below show which bucket and peer are responsible.",
         )
         .asks("on time", format!("1 - {month}"))
@@ -40,7 +40,7 @@ fn standing() -> Vec<Panel> {
             Chart::Number,
             "How much error budget is left?",
             Unit::Share,
-            "IsthmusBudgetWillNotLast",
+            "IsthmusBudgetBurns",
             "If the budget is used up, postpone risky work such as upgrades and drills until it recovers.",
         )
         .asks("left", format!("1 - ({month}) / {BUDGET}"))
@@ -68,8 +68,8 @@ fn standing() -> Vec<Panel> {
 
 fn burning() -> Vec<Panel> {
     let burn = |window: &str| format!("({}) / {BUDGET}", late("rate", window, ""));
-    let burns = |title, fast: &'static str, slow: &'static str, factor: f64, page: &str, todo| {
-        Panel::new(Chart::Lines, title, Unit::Plain, page, todo)
+    let burns = |title, fast: &'static str, slow: &'static str, factor: f64, todo| {
+        Panel::new(Chart::Lines, title, Unit::Plain, "IsthmusBudgetBurns", todo)
             .asks(fast, burn(fast))
             .asks(slow, burn(slow))
             .worse_from(1.0, factor)
@@ -77,10 +77,10 @@ fn burning() -> Vec<Panel> {
     let todo = "The alert fires when both burn rates exceed the upper threshold. Look for the cause on the mesh dashboard, \
          starting with the highest lag.";
     vec![
-        burns("Will the error budget run out within 2 days?", "5m", "1h", 14.4, "IsthmusBudgetBurnsFast", todo),
-        burns("Will the error budget run out within 5 days?", "30m", "6h", 6.0, "IsthmusBudgetBurns", todo),
-        burns("Will the error budget run out within 10 days?", "2h", "24h", 3.0, "IsthmusBudgetBurnsSlowly", todo),
-        burns("Will the error budget last 30 days?", "6h", "3d", 1.0001, "IsthmusBudgetWillNotLast", todo),
+        burns("Will the error budget run out within 2 days?", "5m", "1h", 14.4, todo),
+        burns("Will the error budget run out within 5 days?", "30m", "6h", 6.0, todo),
+        burns("Will the error budget run out within 10 days?", "2h", "24h", 3.0, todo),
+        burns("Will the error budget last 30 days?", "6h", "3d", 1.0001, todo),
         Panel::new(
             Chart::Lines,
             "Which bucket and peer consume the error budget?",

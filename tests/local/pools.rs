@@ -111,7 +111,10 @@ async fn plan_states_the_space_and_the_failures_that_a_layout_survives() {
         let values = fields.split(' ').map(|field| shown.pointer(&format!("/{field}")).unwrap().clone());
         assert_eq!(values.collect::<Json>(), expected, "{layout}");
     }
-    says(include_str!("../../docs/operations/pools.md"), &plan("--nodes 8 --drives 4 --drive-size 4TB", 0).await);
+    says(
+        include_str!("../../docs/operations/capacity-planning.md"),
+        &plan("--nodes 8 --drives 4 --drive-size 4TB", 0).await,
+    );
     for impossible in ["--drives 17", "--drives 4 --parity 3", "--nodes 3 --drives 4", "--drives 4 --drive-size 4"] {
         plan(impossible, 64).await;
     }

@@ -10,7 +10,7 @@ spec:
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[1h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[1h])), 1e-9)) > 14.4 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[5m])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[5m])), 1e-9)) > 14.4 * 0.001 and sum(increase(isthmus_link_slo_versions_total[1h])) >= 100
           labels: {severity: critical}
-          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 14.4 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurnsFast.md}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 14.4 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
         - alert: IsthmusBudgetBurns
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[6h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[6h])), 1e-9)) > 6 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[30m])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[30m])), 1e-9)) > 6 * 0.001 and sum(increase(isthmus_link_slo_versions_total[6h])) >= 100
@@ -20,12 +20,12 @@ spec:
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[24h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[24h])), 1e-9)) > 3 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[2h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[2h])), 1e-9)) > 3 * 0.001 and sum(increase(isthmus_link_slo_versions_total[24h])) >= 100
           labels: {severity: warning}
-          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 3 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurnsSlowly.md}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 3 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
         - alert: IsthmusBudgetWillNotLast
           expr: >-
             (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[3d])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[3d])), 1e-9)) > 1 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[6h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[6h])), 1e-9)) > 1 * 0.001 and sum(increase(isthmus_link_slo_versions_total[3d])) >= 100
           labels: {severity: warning}
-          annotations: {summary: "Replication is slow: at this rate the 30-day error budget will run out", runbook: docs/runbooks/IsthmusBudgetWillNotLast.md}
+          annotations: {summary: "Replication is slow: at this rate the 30-day error budget will run out", runbook: docs/runbooks/IsthmusBudgetBurns.md}
     - name: isthmus-causes
       rules:
         - alert: IsthmusLagAboveObjective
@@ -33,7 +33,7 @@ spec:
             max by (site, rule, bucket, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds) > on (site, rule, bucket, peer) max by (site, rule, bucket, peer) (isthmus_link_rpo_seconds)
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds its recovery point objective", runbook: docs/runbooks/IsthmusLagAboveObjective.md}
+          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds its recovery point objective", runbook: docs/runbooks/IsthmusLagHigh.md}
         - alert: IsthmusLagHigh
           expr: >-
             time() - isthmus_link_oldest_pending_timestamp_seconds > 900 unless on (site, rule, bucket, peer) isthmus_link_rpo_seconds
@@ -75,7 +75,7 @@ spec:
             < (isthmus_store_certificate_expiry_timestamp_seconds - isthmus_store_certificate_issued_timestamp_seconds) / 10
           for: 5m
           labels: {severity: critical}
-          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} expires soon", runbook: docs/runbooks/IsthmusCertificateExpiresSoon.md}
+          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} expires soon", runbook: docs/runbooks/IsthmusCertificateExpires.md}
         - alert: IsthmusAuthorityExpires
           expr: >-
             isthmus_certificate_authority_expiry_timestamp_seconds - time()
@@ -110,7 +110,7 @@ spec:
             abs(isthmus_peer_clock_offset_seconds) > 5
           for: 2m
           labels: {severity: critical}
-          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/runbooks/IsthmusClockFarOff.md}
+          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/runbooks/IsthmusClockOff.md}
         - alert: IsthmusPeerAwayLong
           expr: >-
             max by (site, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds) > 20 * 86400

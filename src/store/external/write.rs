@@ -1,7 +1,7 @@
 //! The write side of an external store: merges the versions of peers into it, and manages its buckets.
 //!
 //! A key's catalog rows say what the store should hold. `merge` changes the rows, and `copies` makes the store match them.
-//! docs/decisions/external-writes.md explains why each step is safe to interrupt and to repeat.
+//! docs/decisions/external-stores.md explains why each step is safe to interrupt and to repeat.
 mod buckets;
 mod copies;
 mod drill;

@@ -35,7 +35,7 @@ pub(super) const LINKS: Section = Section {
         gauge(
             &["link_clock_ahead_versions"],
             &[],
-            "Versions with timestamps [ahead of the peer's clock](decisions/clocks.md). They replicate \
+            "Versions with timestamps [ahead of the peer's clock](operations/clocks.md). They replicate \
              automatically once it catches up",
         ),
         gauge(&["link_braked_versions"], &[], "Deletes held by the mass-delete brake"),

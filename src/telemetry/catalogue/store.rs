@@ -112,7 +112,7 @@ pub(super) const STORE: Section = Section {
         gauge(
             &["store_daily_growth_bytes"],
             &[],
-            "[Current growth](operations/capacity.md) per day; 0 if there is none, and absent with too little history",
+            "[Current growth](operations/capacity-planning.md) per day; 0 if there is none, and absent with too little history",
         ),
         gauge(
             &["store_until_full_seconds"],

@@ -10,7 +10,6 @@ use anyhow::Context;
 use clap::CommandFactory;
 use isthmus::cli::Cli;
 use isthmus::joining::token::Token;
-use isthmus::rule::resource::crd;
 use regex::Regex;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -165,15 +164,6 @@ impl Reader {
             }
             ["apply", "--server-side", "-k", overlay] => {
                 assert!(self.directory.path().join(overlay).join("kustomization.yaml").is_file(), "{overlay}");
-            }
-            ["-n", "isthmus", "get", plurals] => {
-                let definitions = crd::crds();
-                for plural in plurals.split(',') {
-                    assert!(definitions.iter().any(|(_, crd)| crd["spec"]["names"]["plural"] == plural), "{plural}");
-                }
-            }
-            ["-n", "isthmus", "patch", "peer", _, "--type", "merge", "-p", patch] => {
-                serde_json::from_str::<serde_json::Value>(patch.trim_matches('\'')).expect("the patch is JSON");
             }
             ["-n", "isthmus", "get", "secret" | "configmap", name, ..] => {
                 assert!(read("manifests/chart/templates/create-secrets.yaml").contains(name), "nothing creates {name}");

@@ -1,4 +1,4 @@
-//! Checks that every relative link and anchor in the manual resolves, and that every page can be reached from the index.
+//! Checks that every relative link and anchor in the manual resolves, and that the book has every page.
 use super::{anchor, pages, read, root, split};
 use regex::Regex;
 use std::collections::BTreeSet;
@@ -76,12 +76,9 @@ fn every_relative_link_and_anchor_resolves() {
 }
 
 #[test]
-fn the_index_lists_every_page() {
-    let indexes = ["docs/README.md", "docs/decisions/README.md"];
-    let listed: BTreeSet<String> = indexes.into_iter().flat_map(links).map(|(path, _)| path).collect();
-    let is_listed = |page: &String| {
-        listed.contains(page) || page.rsplit_once('/').is_none_or(|(directory, _)| listed.contains(directory))
-    };
-    let missing: Vec<_> = pages().into_iter().filter(|page| page != indexes[0] && !is_listed(page)).collect();
-    assert!(missing.is_empty(), "add {missing:?} to one of {indexes:?}");
+fn the_table_of_contents_lists_every_page() {
+    let contents = "docs/SUMMARY.md";
+    let listed: BTreeSet<String> = links(contents).into_iter().map(|(path, _)| path).collect();
+    let missing: Vec<_> = pages().into_iter().filter(|page| page != contents && !listed.contains(page)).collect();
+    assert!(missing.is_empty(), "add {missing:?} to {contents}");
 }
