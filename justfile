@@ -26,6 +26,10 @@ offer:
 docs:
     UPDATE_DOCS=1 cargo test --workspace --locked --test system -- --nocapture released::manual::reference:: the_openapi_document_is_current
 
+# Build the manual as a searchable book in target/book; `just book --open` shows it. Needs mdBook (`just tools`).
+book *ARGS:
+    bin/book {{ARGS}}
+
 # The figures on this machine, beside the minio, garage and rclone on the path: `just bench --only put4k --ceph /srv/ceph`.
 bench *ARGS:
     cargo bench --locked --profile dist -p isthmus --bench figures -- {{ARGS}}
