@@ -17,7 +17,7 @@ use storage_engine::object::{NewObject, Objects, Versioning};
 use storage_engine::version::{Origin, Version};
 use test_support::comparison::{BUCKET, Numbered, key, rig};
 
-/// Pages compared at the same time, as many as for `isthmus verify`.
+/// Pages compared at the same time, as many as for `isthmus rule verify`.
 const PAGES_AT_ONCE: usize = 4;
 /// Concurrent writes while the stores are filled.
 const WRITES_AT_ONCE: usize = 64;

@@ -1,4 +1,4 @@
-# Written by `isthmus crds`; change src/rule/resource instead.
+# Written by `isthmus tools crds`; change src/rule/resource instead.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -572,7 +572,7 @@ spec:
               parkedVersions:
                 description: >-
                   Number of versions that failed repeatedly and are no longer retried. Fix the
-                  cause, then run `isthmus retry`.
+                  cause, then run `isthmus rule retry`.
                 format: int64
                 type: integer
               peersReady:

@@ -1,4 +1,4 @@
-# Written by `isthmus crds`; change src/rule/resource instead.
+# Written by `isthmus tools crds`; change src/rule/resource instead.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -100,7 +100,7 @@ spec:
                 properties:
                   apiEndpoint:
                     description: |-
-                      HTTPS URL of the bundled store's private API, read when the replicator starts. No effect with `isthmus site`, which runs
+                      HTTPS URL of the bundled store's private API, read when the replicator starts. No effect with `isthmus serve`, which runs
                       the store in the same process. Default: none; s3 is used.
                     maxLength: 2048
                     type: string
@@ -110,7 +110,7 @@ spec:
                   apiTlsSecretRef:
                     description: |-
                       TLS Secret with the client certificate to present to the store and, in ca.crt, the CA of the store's
-                      certificate. No effect with `isthmus site`. Required with apiEndpoint. Default: none.
+                      certificate. No effect with `isthmus serve`. Required with apiEndpoint. Default: none.
                     properties:
                       name:
                         description: Name of the object, in the same namespace.

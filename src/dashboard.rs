@@ -1,7 +1,7 @@
 //! The Grafana dashboards, defined as data. Each panel has a question as its title, the queries that answer it, and
 //! advice on what to do.
 //!
-//! `dashboard/grafana.rs` converts them to Grafana's JSON, and `isthmus dashboards` writes that to `manifests/`; do not
+//! `dashboard/grafana.rs` converts them to Grafana's JSON, and `isthmus tools dashboards` writes that to `manifests/`; do not
 //! edit those files by hand. Queries may use only the metrics in `docs/metrics.md`.
 mod drill;
 pub mod grafana;

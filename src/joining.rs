@@ -118,7 +118,7 @@ impl Joining {
         let known = || snapshot.rules.peer_names().cloned().collect::<Vec<_>>().join(", ");
         snapshot.rules.peers.get(name).cloned().ok_or_else(|| match known() {
             all if all.is_empty() => Error::NotFound(format!(
-                "peer {name} not found: this site has no peers; to add it, run: isthmus invite {name}"
+                "peer {name} not found: this site has no peers; to add it, run: isthmus peer invite {name}"
             )),
             all => Error::NotFound(format!("peer {name} not found, or it is not an isthmus site; known peers: {all}")),
         })
@@ -131,7 +131,7 @@ impl Joining {
         let ca = tokio::fs::read_to_string(&ca)
             .await
             .map_err(|e| Error::Unavailable(format!("cannot read {}: {e}", ca.display())))?;
-        // A certificate from `isthmus site` is valid for the trust domain, whatever the site's address is.
+        // A certificate from `isthmus serve` is valid for the trust domain, whatever the site's address is.
         let has_own_name = own.trust_domain == trust_domain(&own.site_id);
         let server_name = if has_own_name { own.trust_domain } else { host_of(&own.advertised_endpoint) };
         let identity =

@@ -7,6 +7,8 @@
 //! This file defines the events, actions and journal records. `link/machine.rs` implements the state machine, and each
 //! other file holds one part of its state.
 //!
+//! An unreachable peer causes no retry rows, because its changes stay in the change feed.
+//!
 //! Terms used in this module:
 //! - A *retry row* is the journal's record of a version that failed while the peer was reachable.
 //! - The *cursor* is the change feed position before which every change is replicated or has a retry row.

@@ -98,7 +98,7 @@ pub struct SiteDoc {
 impl SiteDoc {
     /// Checks that the Site suits a process that runs the bundled store.
     pub(crate) fn check_bundled(&self) -> Result<(), &'static str> {
-        let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus \
+        let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus serve --only \
                        replicator` with a configuration that has no `store` section";
         if self.external.is_some() { Err(message) } else { Ok(()) }
     }

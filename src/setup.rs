@@ -1,4 +1,4 @@
-//! Creates the directory of a new site for `isthmus site DIR`: configuration, Site resource, certificates and the first
+//! Creates the directory of a new site for `isthmus serve DIR`: configuration, Site resource, certificates and the first
 //! user's secret key.
 //!
 //! These are ordinary files that an operator could have written, and an existing site is never overwritten.
@@ -102,7 +102,7 @@ impl NewSite {
             "\
 # The configuration of this site. After editing it, validate it with `isthmus check --config site.yaml`.
 store:
-  drives: {drives}   # each can be moved to its own disk; `isthmus store pool add` adds more
+  drives: {drives}   # each can be moved to its own disk; `isthmus storage pool add` adds more
   s3_listen: \"{s3}\"
   # s3_tls_dir: s3-tls   # S3 over TLS; clients need s3-tls/ca.crt
 {console}  users:

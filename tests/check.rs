@@ -265,7 +265,7 @@ fn fields_without_effect_are_warnings_and_the_verdict_stays_valid() {
     let (code, out, _) = run(site.dir(), &["--config", "site.yaml"]);
     assert!(code == 0 && out.starts_with("VALID  site.yaml (role site); 3 resources, 1 link; 2 warnings"), "{out}");
     for row in [
-        "!  rules/site.yaml:7  Site/fra  spec.store.apiEndpoint: has no effect: `isthmus site` runs",
+        "!  rules/site.yaml:7  Site/fra  spec.store.apiEndpoint: has no effect: `isthmus serve` runs",
         "!  site.yaml:4        -         store.customer_keys_over_http: has no effect: the S3 listener",
         "√  rules/site.yaml:1",
     ] {

@@ -29,7 +29,7 @@ pub struct Started {
 }
 
 impl Started {
-    /// Types `isthmus site ARGS` in `dir` and reads what it prints.
+    /// Types `isthmus serve ARGS` in `dir` and reads what it prints.
     pub async fn by(dir: &Path, args: &[&str]) -> Started {
         let process = Process::new(dir, &[&["site"], args].concat()).with_short_polls();
         process.clear_log();
@@ -108,7 +108,7 @@ async fn an_auditor_sees_what_is_locked(dir: &Path, client: &aws_sdk_s3::Client)
     assert!(all.contains("COMPLIANCE  2100-01-01") && all.contains("OPEN  2 of 3 versions"), "{all}");
     let held: Json = serde_json::from_str(&said(dir, "store locks records --prefix kept/b -o json", 0)).unwrap();
     assert_eq!((&held["key"], &held["legal_hold"]), (&"kept/b".into(), &true.into()));
-    assert!(said(dir, "store locks recrods", 64).contains("isthmus store usage"));
+    assert!(said(dir, "store locks recrods", 64).contains("isthmus bucket list"));
 }
 
 /// What stands in a folder, with everything below it.
@@ -132,11 +132,11 @@ fn a_mistyped_line_is_answered_with_a_right_one_and_makes_nothing() {
     let before = files(dir.path());
     for (typed, answer) in [
         (vec![], "<DIR>"),
-        (vec!["photos"], "isthmus site photos/site"),
-        (vec!["site.yaml.txt"], "isthmus site --config site.yaml.txt"),
-        (vec!["--config", "photos"], "isthmus site photos"),
-        (vec!["new", "--name", "Fra_1"], "isthmus site new --name fra-1"),
-        (vec!["new", "--listen", &port], "isthmus site new --listen 127.0.0.1:"),
+        (vec!["photos"], "isthmus serve photos/site"),
+        (vec!["site.yaml.txt"], "isthmus serve --config site.yaml.txt"),
+        (vec!["--config", "photos"], "isthmus serve photos"),
+        (vec!["new", "--name", "Fra_1"], "isthmus serve new --name fra-1"),
+        (vec!["new", "--listen", &port], "isthmus serve new --listen 127.0.0.1:"),
         (vec!["new", "--listen", "fra:9000"], ":9000"),
         (vec!["new", "--listen", "127.0.0.1:0", "--bucket", "My_Bucket"], "--bucket: is `My_Bucket`"),
         (vec!["new", "--listen", "127.0.0.1:0", "--drives", "photos"], "photos/isthmus"),
@@ -160,14 +160,14 @@ fn a_mistyped_line_is_answered_with_a_right_one_and_makes_nothing() {
 async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
     let closed = process::free_ports::<1>()[0];
     let invited = said(dir, &format!("invite ams --socket one/fra --address 127.0.0.1:{closed}"), 0);
-    let elsewhere = invited.lines().last().unwrap_or_default().trim_start_matches("isthmus join ");
+    let elsewhere = invited.lines().last().unwrap_or_default().trim_start_matches("isthmus peer join ");
     let answer = said(dir, &format!("join {elsewhere} --socket two/ams"), 64);
     assert!(answer.contains(&format!("127.0.0.1:{closed}")) && answer.contains("--address HOST:PORT"), "{answer}");
 
     // That invitation took the place of the first one; ams is invited anew and says that it is at another port.
-    assert!(said(dir, &format!("join {token} --socket two/ams"), 64).contains("isthmus invite ams"));
+    assert!(said(dir, &format!("join {token} --socket two/ams"), 64).contains("isthmus peer invite ams"));
     let token = said(dir, "invite ams --socket one/fra", 0);
-    let token = token.lines().last().unwrap_or_default().trim_start_matches("isthmus join ").to_string();
+    let token = token.lines().last().unwrap_or_default().trim_start_matches("isthmus peer join ").to_string();
     let file = dir.join("two/ams/rules/site.yaml");
     let before = fs::read_to_string(&file).unwrap();
     let line = before.lines().find(|line| line.contains("advertisedEndpoint")).expect("it says where it is");
@@ -216,7 +216,8 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     };
     put(&fra, "before").await;
 
-    let token = |said: String| said.lines().last().unwrap_or_default().trim_start_matches("isthmus join ").to_string();
+    let token =
+        |said: String| said.lines().last().unwrap_or_default().trim_start_matches("isthmus peer join ").to_string();
     let invite = |name: &str| token(said(dir, &format!("invite {name} --socket one/fra"), 0));
     // What goes wrong is refused, and leaves nothing.
     let before = (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules")));
@@ -224,7 +225,7 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     assert!(said(dir, "invite fra --socket one/fra", 64).contains("fra is this site itself"));
     for (token, answer) in [
         (&good[..good.len() - 3], "cut off"),
-        (&invite("waw"), "isthmus invite ams"),
+        (&invite("waw"), "isthmus peer invite ams"),
         (&old, "replaced by a newer one"),
         ("abc", "invalid join token"),
     ] {
@@ -232,13 +233,13 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
         assert!(said.contains(answer), "{answer}: {said}");
     }
     assert!(said(dir, &format!("join {good} --socket one/fra"), 64).contains("both sites are called fra"));
-    assert!(said(dir, &format!("join {good} --socket nowhere"), 2).contains("isthmus site ams"));
-    assert!(said(dir, "replicate photos --to ams --socket one/fra", 64).contains("isthmus invite ams"));
+    assert!(said(dir, &format!("join {good} --socket nowhere"), 2).contains("isthmus serve ams"));
+    assert!(said(dir, "replicate photos --to ams --socket one/fra", 64).contains("isthmus peer invite ams"));
     // An hour passes.
     let until = Token::read(&good).expect("it is whole").until_millis.to_string();
     process::rewrite(&dir.join("one/fra/invitations/ams.json"), &until, "1700000000000");
     let answer = said(dir, &format!("join {good} --socket two/ams"), 64);
-    assert!(answer.contains("expired at 2023-11-14") && answer.contains("isthmus invite ams"), "{answer}");
+    assert!(answer.contains("expired at 2023-11-14") && answer.contains("isthmus peer invite ams"), "{answer}");
     nobody_is_reached_at_a_wrong_address(dir, &good).await;
     let good = invite("ams");
     assert_eq!(before, (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules"))));
@@ -276,7 +277,7 @@ async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Started) {
         process::rewrite(&dir.join(file), "    offers:", &format!("    {switch}: Enabled\n    offers:"));
     };
     enable("two/ams/rules/peer-fra.yaml", "takeUsers");
-    until("fra refuses", async || ams.process.log().contains("giveUsers: Enabled")).await;
+    until("fra refuses", async || ams.process.log().contains("give-users")).await;
     assert!(!reads().await, "one site alone does not decide");
     enable("one/fra/rules/peer-ams.yaml", "giveUsers");
     until("ann reads at ams", reads).await;

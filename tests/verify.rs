@@ -1,4 +1,4 @@
-//! Tests `isthmus verify` with two replicators, real TLS and a change feed that drops changes.
+//! Tests `isthmus rule verify` with two replicators, real TLS and a change feed that drops changes.
 mod verdicts;
 
 use crate::wait;

@@ -1,7 +1,7 @@
 //! Runs the benchmarks in `docs/reference/benchmarks.md` against real processes, including other object stores:
 //! `just bench`, or `cargo bench --bench figures`.
 //!
-//! It starts `isthmus site` (8 drives, 4+4, in one directory, fsync on) and sends it S3 requests from a lightweight
+//! It starts `isthmus serve` (8 drives, 4+4, in one directory, fsync on) and sends it S3 requests from a lightweight
 //! client, which shares the cores with the server. It prints results, targets and conditions, and asserts only that the
 //! data read equals the data written.
 mod bare;

@@ -1,4 +1,4 @@
-//! Starts and stops real `isthmus site` processes, with their certificates, configuration and resources in one
+//! Starts and stops real `isthmus serve` processes, with their certificates, configuration and resources in one
 //! directory. With two sites, the first replicates to the second.
 use crate::Args;
 use crate::client::Server;

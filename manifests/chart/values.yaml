@@ -25,7 +25,7 @@ nodes: 1
 
 # The volumes of pool 1. None of these values can change after installation; to grow, add an entry to `pools`.
 drives:
-  # The drives of each node. More than 16 in all must divide into equal erasure sets; see `isthmus store plan`.
+  # The drives of each node. More than 16 in all must divide into equal erasure sets; see `isthmus storage plan`.
   count: 4
   size: 20Gi
   # Default: the cluster's default StorageClass.
@@ -36,7 +36,7 @@ drives:
 #   3: {nodes: 8, drives: {count: 4, size: 4Ti, storageClass: hdd}, parity: 4, nodeSelector: {example.org/disks: hdd}}
 # Only drives.size is required. `nodes` and the other `drives` values default to those above, and `parity` to the default for
 # the pool's layout. On several nodes, a pool's nodeSelector, tolerations, affinity and resources replace those in `store`.
-# After `isthmus store pool drain` and `remove`, retire the pool, which keeps its volumes:
+# After `isthmus storage pool drain` and `remove`, retire the pool, which keeps its volumes:
 #   1: {retired: true}
 pools: {}
 
@@ -75,7 +75,7 @@ peers:
     type: ""
     annotations: {}
 
-# Joins another site at startup. Set the token from its `isthmus invite`, or a Secret that has it in the key "token".
+# Joins another site at startup. Set the token from its `isthmus peer invite`, or a Secret that has it in the key "token".
 join:
   token: ""
   existingSecret: ""

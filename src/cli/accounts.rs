@@ -1,4 +1,4 @@
-//! `isthmus store user`, `group`, `policy` and `key`: manage the accounts of a running store.
+//! `isthmus user`, `group`, `policy` and `key`: manage the accounts of a running store.
 //!
 //! The store keeps these accounts; the commands never write a configuration file. Configured accounts are read-only here.
 mod print;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ManagedAccounts, Secret};
 
-/// The subcommands of `isthmus store user`.
+/// The subcommands of `isthmus user`.
 #[derive(Subcommand, Debug)]
 pub enum UserVerb {
     /// Create a user with an access key, and print the secret key once.
@@ -65,7 +65,7 @@ pub enum UserVerb {
     },
 }
 
-/// The subcommands of `isthmus store group`.
+/// The subcommands of `isthmus group`.
 #[derive(Subcommand, Debug)]
 pub enum GroupVerb {
     /// Create a group.
@@ -82,7 +82,7 @@ pub enum GroupVerb {
     Detach(GroupParts),
 }
 
-/// The subcommands of `isthmus store policy`.
+/// The subcommands of `isthmus policy`.
 #[derive(Subcommand, Debug)]
 pub enum PolicyVerb {
     /// Create a named policy.
@@ -106,7 +106,7 @@ pub enum PolicyVerb {
     Remove(Named),
 }
 
-/// The subcommands of `isthmus store key`.
+/// The subcommands of `isthmus key`.
 #[derive(Subcommand, Debug)]
 pub enum KeyVerb {
     /// Create another access key for a user, and print the secret key once.
@@ -215,7 +215,7 @@ pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     text.map_err(|e| anyhow!("cannot read {}: {e}", file.display()))
 }
 
-/// Runs an `isthmus store user` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
+/// Runs an `isthmus user` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn user(verb: &UserVerb) -> u8 {
     let disable = |of: &Named, disabled| AccountRequest::DisableUser { user: of.name.clone(), disabled };
     let parts = |of: &UserParts| (Holder::User(of.name.clone()), of.policies.clone(), of.groups.clone());
@@ -269,12 +269,12 @@ pub async fn user(verb: &UserVerb) -> u8 {
 fn parse_export(text: &str) -> serde_json::Result<ManagedAccounts> {
     let fields: BTreeMap<String, IgnoredAny> = serde_json::from_str(text)?;
     if !["users", "groups", "policies"].iter().any(|field| fields.contains_key(*field)) {
-        return Err(serde::de::Error::custom("expected the output of `isthmus store user export`"));
+        return Err(serde::de::Error::custom("expected the output of `isthmus user export`"));
     }
     serde_json::from_str(text)
 }
 
-/// Runs an `isthmus store group` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
+/// Runs an `isthmus group` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn group(verb: &GroupVerb) -> u8 {
     let holder = |of: &GroupParts| (Holder::Group(of.name.clone()), of.policies.clone());
     match verb {
@@ -298,7 +298,7 @@ pub async fn group(verb: &GroupVerb) -> u8 {
     }
 }
 
-/// Runs an `isthmus store policy` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
+/// Runs an `isthmus policy` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn policy(verb: &PolicyVerb) -> u8 {
     match verb {
         PolicyVerb::List(request) => list(request, print::policies).await,
@@ -317,7 +317,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
     }
 }
 
-/// Runs an `isthmus store key` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
+/// Runs an `isthmus key` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
 pub async fn key(verb: &KeyVerb) -> u8 {
     let disable = |of: &Named, disabled| AccountRequest::DisableKey { access_key: of.name.clone(), disabled };
     match verb {

@@ -1,4 +1,4 @@
-//! `isthmus backlog`: shows what each link has not replicated yet. With options, lists the failed versions or the
+//! `isthmus rule backlog`: shows what each link has not replicated yet. With options, lists the failed versions or the
 //! deletes held by a mass-delete brake.
 use super::RequestArgs;
 use super::client::{api, call, measured_status};
@@ -10,7 +10,7 @@ use crate::exit;
 use crate::report::LinkReport;
 use crate::report::answer::{DeleteReport, RowReport};
 
-/// Arguments of `isthmus backlog`.
+/// Arguments of `isthmus rule backlog`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -21,7 +21,7 @@ pub struct Args {
     /// List all failed versions, including those that are retried automatically.
     #[arg(long)]
     failed: bool,
-    /// List the deletes held by a mass-delete brake; `isthmus release-deletes` replicates them.
+    /// List the deletes held by a mass-delete brake; `isthmus rule release` replicates them.
     #[arg(long, conflicts_with_all = ["parked", "failed"])]
     deletes: bool,
     /// List at most this many versions per link.
@@ -79,7 +79,7 @@ fn verdict(links: &[LinkReport]) -> (String, u8) {
         (0, 0) => (format!("EMPTY  no backlog on {}", output::count(links.len(), "link")), exit::OK),
         (_, 0) => (format!("WAITING  {waiting}, {}", output::bytes(bytes)), exit::DEGRADED),
         _ => {
-            let next = "Next: isthmus backlog --parked, fix the cause, then isthmus retry --all";
+            let next = "Next: isthmus rule backlog --parked, fix the cause, then isthmus rule retry --all";
             let headline = format!("WAITING  {waiting}, {}, {parked} parked. {next}", output::bytes(bytes));
             (headline, exit::DEGRADED)
         }
@@ -97,7 +97,7 @@ async fn deletes(args: &Args) -> Result<u8, socket::Error> {
             n => {
                 say!(
                     "HELD  {n} deletes shown. Next: restore the objects if they were deleted by mistake, or run \
-                     isthmus release-deletes RULE"
+                     isthmus rule release RULE"
                 )
             }
         }
@@ -125,7 +125,9 @@ async fn rows(args: &Args) -> Result<u8, socket::Error> {
         match (rows.len(), parked) {
             (0, _) => say!("EMPTY  no matching versions"),
             (all, 0) => say!("WAITING  {all} versions failed and will be retried automatically"),
-            (all, _) => say!("PARKED  {parked} of {all} versions. Next: fix the cause, then run isthmus retry RULE"),
+            (all, _) => {
+                say!("PARKED  {parked} of {all} versions. Next: fix the cause, then run isthmus rule retry RULE")
+            }
         }
         let head = ["RULE", "PEER", "OBJECT", "VERSION", "SINCE", "ATTEMPTS", "NEXT", "REASON"];
         say!("\n{}", output::table(&head, rows.iter().map(row).collect()));

@@ -1,11 +1,11 @@
-//! `isthmus certs`: generates a CA and, for each site, certificates for its replicator, its store and its S3 listener.
+//! `isthmus tools certs`: generates a CA and, for each site, certificates for its replicator, its store and its S3 listener.
 //!
 //! They are meant for testing; in production, certificates come from a real CA. `certificate.rs` does the work.
 use crate::certificate::make;
 use crate::exit;
 use std::path::PathBuf;
 
-/// Arguments of `isthmus certs`.
+/// Arguments of `isthmus tools certs`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Directory to write the certificates to.
@@ -27,7 +27,7 @@ pub fn run(args: &Args) -> u8 {
             Some((id, hosts)) if !id.is_empty() && !id.contains('/') => sites.push((id, hosts.split(',').collect())),
             _ => {
                 eprintln!(
-                    "isthmus certs: invalid --site {site}: expected ID=HOST,HOST such as fra=127.0.0.1,localhost"
+                    "isthmus tools certs: invalid --site {site}: expected ID=HOST,HOST such as fra=127.0.0.1,localhost"
                 );
                 return exit::USAGE;
             }
@@ -37,7 +37,7 @@ pub fn run(args: &Args) -> u8 {
     match make(&args.dir, &args.trust_domain, &sites) {
         Ok(()) => exit::OK,
         Err(e) => {
-            eprintln!("isthmus certs: {e:#}");
+            eprintln!("isthmus tools certs: {e:#}");
             exit::INTERNAL
         }
     }

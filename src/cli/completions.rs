@@ -1,9 +1,9 @@
-//! `isthmus completions SHELL`: prints a shell completion script.
+//! `isthmus tools completions SHELL`: prints a shell completion script.
 use crate::exit;
 use clap_complete::Shell;
 use std::io::Write;
 
-/// Arguments of `isthmus completions`.
+/// Arguments of `isthmus tools completions`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Shell to generate the script for.

@@ -1,4 +1,4 @@
-//! `isthmus conflicts`: lists pairs of versions of one key that were written concurrently at two sites. Both versions
+//! `isthmus rule conflicts`: lists pairs of versions of one key that were written concurrently at two sites. Both versions
 //! are kept, and the list shows which one is ordered as the newer.
 use super::RequestArgs;
 use super::client::{api, call};
@@ -6,7 +6,7 @@ use super::output;
 use crate::exit;
 use crate::report::answer::{ConflictReport, VersionMark};
 
-/// Arguments of `isthmus conflicts`.
+/// Arguments of `isthmus rule conflicts`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

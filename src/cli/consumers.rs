@@ -1,4 +1,4 @@
-//! `isthmus store consumers` lists the consumers of the store's change feeds with their backlog. `isthmus store
+//! `isthmus bucket consumers` lists the consumers of the store's change feeds with their backlog. `isthmus bucket
 //! drop-consumer` removes one that is no longer needed.
 use super::client::{api, call};
 use super::output::{self, Format};
@@ -6,7 +6,7 @@ use super::{RequestArgs, heal};
 use crate::exit;
 use crate::report::ConsumerReport;
 
-/// Arguments of `isthmus store drop-consumer`.
+/// Arguments of `isthmus bucket drop-consumer`.
 #[derive(clap::Args, Debug)]
 pub struct DropArgs {
     #[command(flatten)]
@@ -14,7 +14,7 @@ pub struct DropArgs {
     /// Bucket whose change feed the consumer reads.
     #[arg(value_name = "BUCKET")]
     bucket: String,
-    /// Name of the consumer, as shown by `isthmus store consumers`.
+    /// Name of the consumer, as shown by `isthmus bucket consumers`.
     #[arg(value_name = "CONSUMER")]
     consumer: String,
     /// Repeat the bucket name to confirm. Required if the consumer has unread changes.

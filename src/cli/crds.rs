@@ -1,10 +1,10 @@
-//! `isthmus crds`: writes the CRDs (`rule/resource/crd.rs`), one file for each kind, or checks that the files are up to
+//! `isthmus tools crds`: writes the CRDs (`rule/resource/crd.rs`), one file for each kind, or checks that the files are up to
 //! date.
 use super::generated_files::GeneratedFiles;
 use crate::rule::resource::crd;
 use std::path::PathBuf;
 
-/// Arguments of `isthmus crds`.
+/// Arguments of `isthmus tools crds`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Write the CRDs to this directory, creating it if needed.

@@ -1,11 +1,11 @@
-//! `isthmus create-secrets`: creates a site's missing Secrets in a cluster. The Helm chart runs it in a hook Job.
+//! `create-secrets`: creates a site's missing Secrets in a cluster. The Helm chart runs it in a hook Job.
 use crate::exit;
 use crate::install::secrets::{Wanted, api};
 use crate::joining::is_site;
 use crate::setup::documents::trust_domain;
 use std::path::PathBuf;
 
-/// Arguments of `isthmus create-secrets`.
+/// Arguments of `create-secrets`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Create the Secrets for this site.
@@ -64,7 +64,7 @@ pub async fn run(args: Args) -> u8 {
         Ok(created) if created.is_empty() => say!("All Secrets exist."),
         Ok(created) => say!("Created these Secrets: {}.", created.join(", ")),
         Err(error) => {
-            eprintln!("isthmus create-secrets: {error}");
+            eprintln!("isthmus: {error}");
             return match error {
                 api::Error::Refused(_) => exit::USAGE,
                 api::Error::Request { .. } => exit::UNKNOWN,

@@ -1,10 +1,10 @@
-//! `isthmus dashboards`: writes the Grafana dashboards (`dashboard.rs`), one file each, or checks that the files are up
+//! `isthmus tools dashboards`: writes the Grafana dashboards (`dashboard.rs`), one file each, or checks that the files are up
 //! to date.
 use super::generated_files::GeneratedFiles;
 use crate::dashboard::grafana;
 use std::path::PathBuf;
 
-/// Arguments of `isthmus dashboards`.
+/// Arguments of `isthmus tools dashboards`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Write the dashboards to this directory, creating it if needed.

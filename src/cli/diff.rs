@@ -1,4 +1,4 @@
-//! `isthmus diff`: compares all versions of one bucket on two sites.
+//! `isthmus bucket diff`: compares all versions of one bucket on two sites.
 use super::client::{api, call};
 use super::output::{self, Format};
 use crate::exit;

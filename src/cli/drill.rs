@@ -1,4 +1,4 @@
-//! `isthmus drill run|list|report|abort`: starts failover drills and shows their reports. The running process performs
+//! `isthmus failover drill run|list|report|abort`: starts failover drills and shows their reports. The running process performs
 //! the drill (`replicator/drill.rs`), on a temporary canary bucket or on the named rules.
 use super::RequestArgs;
 use super::client::{api, call};
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// How often the state of a running drill is asked for.
 const POLL: Duration = Duration::from_millis(250);
 
-/// Arguments of `isthmus drill`.
+/// Arguments of `isthmus failover drill`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -197,7 +197,7 @@ async fn list(request: &RequestArgs) -> u8 {
         ]
     };
     match all.first() {
-        None => say!("NONE  no drills have been run from this site. Next: isthmus drill run --peer PEER"),
+        None => say!("NONE  no drills have been run from this site. Next: isthmus failover drill run PEER"),
         Some(last) => {
             let head = ["ID", "STARTED", "TYPE", "PEER", "VERDICT", "RPO", "RTO"];
             let (passed, of) = trend::passed(&all);

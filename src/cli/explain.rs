@@ -1,4 +1,4 @@
-//! `isthmus explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not.
+//! `isthmus bucket explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not.
 //! `isthmus peer explain` shows why a peer is behind, or measures the link to it.
 use super::RequestArgs;
 use super::client::{api, call, measured_status};
@@ -13,7 +13,7 @@ use crate::report::{LinkReport, PeerReport};
 use anyhow::anyhow;
 use std::time::Duration;
 
-/// Arguments of `isthmus explain`.
+/// Arguments of `isthmus bucket explain`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `isthmus store explain-access`: reports whether a user may perform an action, and which policy statement decides.
+//! `isthmus policy check`: reports whether a user may perform an action, and which policy statement decides.
 //!
 //! The users come from a running store, or from a configuration file without a running process.
 use super::client::{api, call};
@@ -20,7 +20,7 @@ use storage_engine::account::{AccountAnswer, AccountRequest};
 /// The word for requests without a signature.
 const NOBODY: &str = "anonymous";
 
-/// Arguments of `isthmus store explain-access`.
+/// Arguments of `isthmus policy check`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Read the users from this site or store configuration instead of asking a running process, which also knows

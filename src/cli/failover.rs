@@ -1,4 +1,4 @@
-//! `isthmus failover-plan --peer PEER`: shows what would be lost if this site failed now, and the steps to fail over to
+//! `isthmus failover plan PEER`: shows what would be lost if this site failed now, and the steps to fail over to
 //! the peer.
 //!
 //! It reads the site's status, asks which settings and users the peer lacks (`joining/readiness.rs`), and changes
@@ -22,7 +22,7 @@ use anyhow::bail;
 use serde::Serialize;
 use std::collections::HashMap;
 
-/// Arguments of `isthmus failover-plan`.
+/// Arguments of `isthmus failover plan`.
 #[derive(clap::Args, Debug)]
 pub struct PlanArgs {
     #[command(flatten)]
@@ -290,21 +290,21 @@ fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>, form
     let mut all = Vec::new();
     if !is_up {
         all.push(format!(
-            "restore the connection to {peer} first (isthmus explain --peer {peer}); otherwise its backlog is lost"
+            "restore the connection to {peer} first (isthmus peer explain {peer}); otherwise its backlog is lost"
         ));
     }
     for stuck in links.iter().filter(|l| l.stuck > 0) {
         let (rule, versions) = (&stuck.rule, stuck.stuck);
         all.push(format!(
-            "rule {rule}: {versions} versions need manual action; see isthmus backlog, then run isthmus retry \
-             {rule} or isthmus release-deletes {rule}"
+            "rule {rule}: {versions} versions need manual action; see isthmus rule backlog, then run isthmus rule retry \
+             {rule} or isthmus rule release {rule}"
         ));
     }
     for blocked in links.iter().filter(|l| {
         matches!(LinkState::parse(&l.state), Some(LinkState::Suspended | LinkState::Blocked | LinkState::Braked))
     }) {
         all.push(format!(
-            "rule {} is {}: fix that, or accept the loss of its backlog (isthmus explain --peer {peer})",
+            "rule {} is {}: fix that, or accept the loss of its backlog (isthmus peer explain {peer})",
             blocked.rule, blocked.state
         ));
     }
@@ -317,17 +317,17 @@ fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>, form
         }
         if *skips_objects {
             all.push(format!(
-                "rule {rule} skips the objects of a recreated bucket: isthmus verify {rule} --repair --existing"
+                "rule {rule} skips the objects of a recreated bucket: isthmus rule verify {rule} --repair --existing"
             ));
         }
     }
     let mut all = long_list::lines(format, all);
     all.push("stop the clients that write to these buckets at this site".into());
-    all.push(format!("wait until isthmus backlog shows nothing for {peer}"));
+    all.push(format!("wait until isthmus rule backlog shows nothing for {peer}"));
     if long_list::is_cut(format, links.len()) {
-        all.push(format!("verify replication: isthmus verify RULE, for each of the {} rules", links.len()));
+        all.push(format!("verify replication: isthmus rule verify RULE, for each of the {} rules", links.len()));
     } else {
-        all.extend(links.iter().map(|l| format!("verify replication: isthmus verify {}", l.rule)));
+        all.extend(links.iter().map(|l| format!("verify replication: isthmus rule verify {}", l.rule)));
     }
     all.extend(for_options);
     all.push(format!("point clients at {peer}, and test a write, a read, a listing and a delete"));
@@ -380,7 +380,8 @@ fn text(cost: &Cost, format: Format) -> String {
     let mut gaps: String =
         readiness_lines(&cost.readiness, &cost.peer, format).iter().map(|it| printable(it) + "\n").collect();
     if cost.is_store_external {
-        gaps += "UNCHECKED  changes in the external store that no event has reported; isthmus verify scans for them\n";
+        gaps +=
+            "UNCHECKED  changes in the external store that no event has reported; isthmus rule verify scans for them\n";
     }
     let (verdict, peer) = (printable(&verdict), printable(&cost.peer));
     format!("{verdict}\n{gaps}\n{table}\n\nTo fail over to {peer}:\n{steps}Nothing was changed.\n")
@@ -429,7 +430,7 @@ mod tests {
             "{}",
             text(&cost)
         );
-        assert!(cost.steps.iter().any(|s| s.contains("isthmus verify b")), "{:?}", cost.steps);
+        assert!(cost.steps.iter().any(|s| s.contains("isthmus rule verify b")), "{:?}", cost.steps);
     }
 
     #[test]

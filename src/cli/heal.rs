@@ -1,4 +1,4 @@
-//! `isthmus store heal-status`: shows how many drives may fail, the health of each drive and the progress of rebuilds.
+//! `isthmus storage status`: shows how many drives may fail, the health of each drive and the progress of rebuilds.
 //!
 //! The store heals its drives automatically; this command only reports. Use `--watch` to follow a rebuild.
 use super::RequestArgs;
@@ -101,7 +101,9 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         safety if lacks_primary(store) => {
             // Only a primary compares the drives.
             let details = if matches!(safety, Safety::Full { .. }) { "redundancy is unknown" } else { &details };
-            format!("DEGRADED  nothing is healed while the store has no primary (see `isthmus store nodes`); {details}")
+            format!(
+                "DEGRADED  nothing is healed while the store has no primary (see `isthmus storage nodes`); {details}"
+            )
         }
         Safety::Lost { .. } => format!("DEGRADED  {drives}{details}"),
         _ => format!("HEALING  {drives}{details}"),
@@ -161,7 +163,7 @@ mod tests {
             assert_eq!(word(&store(drives, tolerated)), (exit::DEGRADED, "HEALING".into()), "{drives} {tolerated:?}");
         }
         assert!(verdict(&store("....", Some(1))).1.starts_with("HEALING  redundancy is reduced"));
-        let lost = "DEGRADED  1 version is lost: isthmus store lost";
+        let lost = "DEGRADED  1 version is lost: isthmus storage lost";
         assert_eq!(verdict(&with_lost_versions("....", 1)), (exit::DEGRADED, lost.into()));
     }
 

@@ -45,7 +45,7 @@ pub struct Args {
     #[arg(long, value_name = "COUNT", default_value_t = StoreLayout::default().drives())]
     drives: usize,
     /// Use this many parity shards in each erasure set, such as 4 for 75 % usable space on four nodes with four drives.
-    /// It cannot be changed later [default: as `isthmus store plan` shows].
+    /// It cannot be changed later [default: as `isthmus storage plan` shows].
     #[arg(long, value_name = "COUNT")]
     parity: Option<u8>,
     /// Set the size of each drive, such as 200Gi.
@@ -54,7 +54,7 @@ pub struct Args {
     /// Use this StorageClass for the volumes [default: the cluster's default].
     #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
-    /// Join another site on startup, using the token from its `isthmus invite`. Requires --address.
+    /// Join another site on startup, using the token from its `isthmus peer invite`. Requires --address.
     #[arg(long, value_name = "TOKEN", requires = "address")]
     join: Option<String>,
     /// Write the manifests to this directory as a kustomize overlay. Only the Namespace and Secrets are printed, so
@@ -95,7 +95,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
         .map_err(anyhow::Error::msg)?;
     if let Some((_, token)) = token.as_ref().filter(|(_, token)| token.to != args.site) {
         let (from, to, site) = (&token.from, &token.to, &args.site);
-        bail!("the join token is for site {to}; to get one for this site, run at {from}: isthmus invite {site}");
+        bail!("the join token is for site {to}; to get one for this site, run at {from}: isthmus peer invite {site}");
     }
     let layout = StoreLayout::new(args.nodes, args.drives)
         .map_err(|error| anyhow!("invalid --nodes {} with --drives {}: {error}", args.nodes, args.drives))?;
@@ -181,7 +181,7 @@ fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path) {
     let nodes = site.layout().nodes();
     if nodes > 1 {
         eprintln!("  nodes       the store needs {nodes} schedulable nodes and Kubernetes 1.30 or later; to check it:");
-        eprintln!("              kubectl -n isthmus exec isthmus-store-0 -- isthmus store nodes");
+        eprintln!("              kubectl -n isthmus exec isthmus-store-0 -- isthmus storage nodes");
         eprintln!("              if this site ran on one node, Kubernetes refuses the change; to convert the site,");
         eprintln!("              see docs/operations/kubernetes-nodes.md");
     }

@@ -1,4 +1,4 @@
-//! `isthmus invite`, `isthmus join` and `isthmus leave`: connect two sites as peers, or disconnect them. The running
+//! `isthmus peer invite`, `isthmus peer join` and `isthmus peer remove`: connect two sites as peers, or disconnect them. The running
 //! sites do the work (`joining.rs`).
 use super::RequestArgs;
 use super::client::{api, call};
@@ -15,7 +15,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
 /// How long to wait for the connection between two new peers.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
 
-/// Arguments of `isthmus invite`.
+/// Arguments of `isthmus peer invite`.
 #[derive(clap::Args, Debug)]
 pub struct InviteArgs {
     #[command(flatten)]
@@ -28,17 +28,17 @@ pub struct InviteArgs {
     address: Option<String>,
 }
 
-/// Arguments of `isthmus join`.
+/// Arguments of `isthmus peer join`.
 #[derive(clap::Args, Debug)]
 pub struct JoinArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// Join token printed by `isthmus invite` at the other site.
+    /// Join token printed by `isthmus peer invite` at the other site.
     #[arg(value_name = "TOKEN")]
     token: String,
 }
 
-/// Arguments of `isthmus leave`.
+/// Arguments of `isthmus peer remove`.
 #[derive(clap::Args, Debug)]
 pub struct LeaveArgs {
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub async fn invite(args: &InviteArgs) -> u8 {
             let until = output::utc(until_millis);
             say!(
                 "INVITED  {site}, which will connect to {endpoint}. The token is valid once, until {until}. Run \
-                 this at {site}:\n\nisthmus join {token}"
+                 this at {site}:\n\nisthmus peer join {token}"
             );
         }
         Err(e) => return e.report(),
@@ -78,7 +78,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
     if !is_remote && UnixStream::connect(socket).is_err() {
         let (from, at) = (&token.from, socket.display());
         eprintln!(
-            "UNKNOWN  no site is running at {at}. Start it with `isthmus site {to}`, then join {from} from another \
+            "UNKNOWN  no site is running at {at}. Start it with `isthmus serve {to}`, then join {from} from another \
              terminal."
         );
         return exit::UNKNOWN;
@@ -102,7 +102,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
         let state = if is_up {
             format!("JOINED  {peer}. Next: {next}")
         } else {
-            format!("JOINED  {peer}, but it is not connected yet. Next: isthmus explain --peer {peer}")
+            format!("JOINED  {peer}, but it is not connected yet. Next: isthmus peer explain {peer}")
         };
         say!("{state}\n");
         say_files("written here", &files);
@@ -144,7 +144,7 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
     match trouble {
         None => say_files(&format!("removed at {peer}"), &there),
         Some(why) => {
-            say!("{peer} may still have {own} as a peer: {why}. If so, run this at {peer}: isthmus leave {own}")
+            say!("{peer} may still have {own} as a peer: {why}. If so, run this at {peer}: isthmus peer remove {own}")
         }
     }
     code

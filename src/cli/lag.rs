@@ -1,4 +1,4 @@
-//! `isthmus lag`: shows the replication lag of each link, worst first, and compares it with the rule's recovery point
+//! `isthmus rule lag`: shows the replication lag of each link, worst first, and compares it with the rule's recovery point
 //! objective.
 use super::RequestArgs;
 use super::client::measured_status;
@@ -49,7 +49,7 @@ pub fn verdict(links: &[LinkReport]) -> (String, u8) {
             (
                 format!(
                     "BEHIND  {behind} of {all} links exceed their lag objective; the highest lag is {lag} ({}). Next: \
-                 isthmus backlog",
+                 isthmus rule backlog",
                     name(worst)
                 ),
                 1,

@@ -1,4 +1,4 @@
-//! `isthmus store lifecycle`: previews what a bucket's lifecycle rules, or rules from a file, would remove by the next
+//! `isthmus bucket lifecycle`: previews what a bucket's lifecycle rules, or rules from a file, would remove by the next
 //! midnight (UTC), and shows the progress of the current scan. Only `--apply` changes anything.
 mod rules;
 
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use storage_engine::object::lifecycle::{Forecast, ForecastRow, LifecyclePass};
 use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
 
-/// Arguments of `isthmus store lifecycle`.
+/// Arguments of `isthmus bucket lifecycle`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `isthmus store locks`: lists the Object Lock retention and legal hold of every version in a bucket, for audits. Rows
+//! `isthmus bucket locks`: lists the Object Lock retention and legal hold of every version in a bucket, for audits. Rows
 //! are streamed, so the bucket can have any size.
 use super::RequestArgs;
 use super::client::{api, call};
@@ -6,7 +6,7 @@ use super::output::{self, Format};
 use crate::exit;
 use crate::report::lock::LockReport;
 
-/// Arguments of `isthmus store locks`.
+/// Arguments of `isthmus bucket locks`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `isthmus store lost`: lists the versions whose data the drives can no longer reconstruct.
+//! `isthmus storage lost`: lists the versions whose data the drives can no longer reconstruct.
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output;

@@ -1,11 +1,11 @@
-//! `isthmus man`: generates one man page for each command from the `--help` texts.
+//! `isthmus tools man`: generates one man page for each command from the `--help` texts.
 use super::generated_files::GeneratedFiles;
 use crate::exit;
 use clap::Command;
 use clap_mangen::Man;
 use std::path::PathBuf;
 
-/// Arguments of `isthmus man`.
+/// Arguments of `isthmus tools man`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Write the pages to this directory, such as /usr/local/share/man/man1, creating it if needed.
@@ -20,7 +20,7 @@ pub fn run(args: &Args) -> u8 {
     command.build();
     let mut all = Vec::new();
     if let Err(e) = pages(&command, &mut all) {
-        eprintln!("isthmus man: {e}");
+        eprintln!("isthmus tools man: {e}");
         return exit::INTERNAL;
     }
     GeneratedFiles { command: "man", what: "man pages", all: &all }.write(&args.dir)

@@ -1,10 +1,10 @@
-//! `isthmus metrics-reference`: writes the metrics reference page (`telemetry/catalogue.rs`), or checks that it is up
+//! `isthmus tools metrics-reference`: writes the metrics reference page (`telemetry/catalogue.rs`), or checks that it is up
 //! to date.
 use super::generated_files::GeneratedFiles;
 use crate::telemetry::catalogue;
 use std::path::PathBuf;
 
-/// Arguments of `isthmus metrics-reference`.
+/// Arguments of `isthmus tools metrics-reference`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Write `metrics.md` to this directory, creating it if needed.

@@ -1,4 +1,4 @@
-//! `isthmus store nodes`, `move-primary` and `recover`: the commands for a store on several nodes.
+//! `isthmus storage nodes`, `move-primary` and `recover`: the commands for a store on several nodes.
 //!
 //! They connect to the node port with the store's certificate, so they need neither a primary nor a replicator. The state
 //! of the nodes is also available from the admin API.
@@ -37,14 +37,14 @@ impl Args {
     }
 }
 
-/// Arguments of `isthmus store nodes`.
+/// Arguments of `isthmus storage nodes`.
 #[derive(clap::Args, Debug)]
 pub struct StatusArgs {
     #[command(flatten)]
     request: Args,
 }
 
-/// Arguments of `isthmus store move-primary`.
+/// Arguments of `isthmus storage move-primary`.
 #[derive(clap::Args, Debug)]
 pub struct MoveArgs {
     /// Name of the new primary. Default: any other node that can take over.

@@ -1,4 +1,4 @@
-//! `isthmus store plan`: computes the erasure sets, usable space and fault tolerance of a pool, without a store.
+//! `isthmus storage plan`: computes the erasure sets, usable space and fault tolerance of a pool, without a store.
 use super::output::{self, Format, count};
 use super::socket;
 use crate::exit;
@@ -15,7 +15,7 @@ use storage_engine::quorum::{Quorum, SetQuorum};
 /// The largest drive. The space of a pool of them still fits into 64 bits.
 const DRIVE_BYTES_MAX: f64 = 1e16;
 
-/// Arguments of `isthmus store plan`.
+/// Arguments of `isthmus storage plan`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Plan for this many machines.

@@ -1,4 +1,4 @@
-//! `isthmus store pool`: lists, drains and removes the pools of a store. `pool/add.rs` adds one.
+//! `isthmus storage pool`: lists, drains and removes the pools of a store. `pool/add.rs` adds one.
 mod abandon;
 mod add;
 mod disks;
@@ -34,7 +34,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const TAKEOVER_MAX: Duration = Duration::from_secs(5);
 const NODES_PAGE: &str = "docs/operations/pools.md";
 
-/// The subcommands of `isthmus store pool`.
+/// The subcommands of `isthmus storage pool`.
 #[derive(clap::Subcommand, Debug)]
 pub enum PoolVerb {
     /// The commands that work on the configuration file and the drives. They share a variant, because this type is released.
@@ -61,7 +61,7 @@ pub enum PoolVerb {
     Remove(PoolArgs),
 }
 
-/// The subcommands of `isthmus store pool` that need the store's configuration file.
+/// The subcommands of `isthmus storage pool` that need the store's configuration file.
 #[derive(clap::Subcommand, Debug)]
 #[non_exhaustive]
 pub enum FileVerb {
@@ -89,7 +89,7 @@ pub struct StoreArgs {
 /// Arguments of the commands that change one pool.
 #[derive(clap::Args, Debug)]
 pub struct PoolArgs {
-    /// ID of the pool, as shown by `isthmus store pool list`.
+    /// ID of the pool, as shown by `isthmus storage pool list`.
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     id: PoolId,
     #[command(flatten)]
@@ -200,10 +200,10 @@ async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Erro
     }
     let (code, headline) = match find(&list, *id).map(|pool| pool.state) {
         Some(PoolState::Draining) => {
-            (exit::OK, format!("DRAINING  pool {id}; `isthmus store pool list` shows the progress"))
+            (exit::OK, format!("DRAINING  pool {id}; `isthmus storage pool list` shows the progress"))
         }
         Some(PoolState::Drained) => {
-            (exit::OK, format!("DRAINED  pool {id}; next, run `isthmus store pool remove {id}`"))
+            (exit::OK, format!("DRAINED  pool {id}; next, run `isthmus storage pool remove {id}`"))
         }
         Some(PoolState::Removed) => (exit::OK, format!("REMOVED  pool {id} is no longer part of the store")),
         _ => (exit::DEGRADED, format!("CANCELLED  the drain of pool {id} was cancelled")),
@@ -273,7 +273,7 @@ async fn remove(PoolArgs { id, store }: &PoolArgs) -> Result<u8, Error> {
         node.release(*id).await?
     } else if list.spans_nodes {
         format!(
-            "switch its nodes off once `isthmus store nodes` shows them as removed, and then delete it from the configuration \
+            "switch its nodes off once `isthmus storage nodes` shows them as removed, and then delete it from the configuration \
              ({NODES_PAGE})"
         )
     } else {

@@ -1,10 +1,10 @@
-//! `isthmus release-deletes`: replicates the deletes that a rule's mass-delete brake is holding.
+//! `isthmus rule release`: replicates the deletes that a rule's mass-delete brake is holding.
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::{OneRule, for_rule};
 use crate::exit;
 
-/// Arguments of `isthmus release-deletes`.
+/// Arguments of `isthmus rule release`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -23,7 +23,7 @@ pub async fn run(args: &Args) -> u8 {
     match (args.rule.request.output, report.deletes) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
         (_, 0) => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule.name()),
-        (_, n) => say!("RELEASED  {} will now replicate. Next: isthmus backlog", output::count(n, "delete")),
+        (_, n) => say!("RELEASED  {} will now replicate. Next: isthmus rule backlog", output::count(n, "delete")),
     }
     exit::OK
 }

@@ -1,11 +1,11 @@
-//! `isthmus retry`: resends failed and parked versions now, without waiting for their backoff.
+//! `isthmus rule retry`: resends failed and parked versions now, without waiting for their backoff.
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::for_rule;
 use crate::exit;
 
-/// Arguments of `isthmus retry`.
+/// Arguments of `isthmus rule retry`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -48,8 +48,8 @@ pub async fn run(args: &Args) -> u8 {
     };
     match (args.request.output, report.versions) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
-        (_, 0) => say!("NONE  no failed version matches. Next: isthmus backlog --failed"),
-        (_, n) => say!("RETRY  resending {}. Next: isthmus backlog --failed", output::count(n, "version")),
+        (_, 0) => say!("NONE  no failed version matches. Next: isthmus rule backlog --failed"),
+        (_, n) => say!("RETRY  resending {}. Next: isthmus rule backlog --failed", output::count(n, "version")),
     }
     let matches_nothing = report.versions == 0 && (args.key.is_some() || args.version.is_some());
     if matches_nothing { exit::DEGRADED } else { exit::OK }

@@ -1,4 +1,4 @@
-//! `isthmus site`: runs a site from a configuration file or from a site directory, which is created if needed.
+//! `isthmus serve`: runs a site from a configuration file or from a site directory, which is created if needed.
 //!
 //! Options are validated before anything is written, and errors suggest a corrected command. `setup.rs` writes the
 //! directory, `role/site.rs` runs the site, and `site/lines.rs` prints how to connect to it. `site/node.rs` handles
@@ -33,7 +33,7 @@ const VERBS: &[&str] =
 /// Longest path of a Unix socket, on any system.
 const SOCKET_CHARS_MAX: usize = 103;
 
-/// Arguments of `isthmus site`.
+/// Arguments of `isthmus serve`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "The first user of a new site is admin, with a random secret key. Set ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY \
@@ -118,7 +118,7 @@ impl Prepared {
 pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     let typed = Typed::now();
     let refuse = |why: anyhow::Error| {
-        eprintln!("isthmus site: {why:#}");
+        eprintln!("isthmus serve: {why:#}");
         exit::USAGE
     };
     if let Some(dir) = args.dir.as_ref().filter(|_| args.cluster.print_token) {
@@ -133,7 +133,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
     let Some(dir) = &args.dir else {
         let config = args.config.clone().expect("clap asks for one of them");
         if config.is_dir() {
-            bail!("{0} is a directory; run: isthmus site {0}", config.display());
+            bail!("{0} is a directory; run: isthmus serve {0}", config.display());
         }
         let is_node = node::is_configured_by(&config);
         return Ok(Prepared { config, reserved: Vec::new(), dir: None, is_node, next_steps: Vec::new() });
@@ -147,7 +147,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
         );
     }
     if dir.is_file() {
-        bail!("{0} is a file; run: isthmus site --config {0}", dir.display());
+        bail!("{0} is a file; run: isthmus serve --config {0}", dir.display());
     }
     if args.external.apply_to(dir) {
         return external::prepare(args, dir, typed);
@@ -269,7 +269,7 @@ fn name(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<String> {
                 "invalid --name {name:?}: use at most {CHARS_MAX} lower-case letters, digits and hyphens; run: {line}"
             ))
         }
-        // Somebody who types `isthmus site fra` names it.
+        // Somebody who types `isthmus serve fra` names it.
         None if plain(&folder) == folder && args.dir.as_deref() == Some(Path::new(&folder)) => Ok(folder),
         None => {
             let machine = address::hostname().unwrap_or_default();

@@ -224,7 +224,7 @@ fn consumers_line(unneeded: &[ConsumerReport]) -> Option<String> {
     let since = unneeded.iter().map(|c| c.oldest_pending.unwrap_or(c.last_moved)).min()?;
     let buckets: BTreeSet<&str> = unneeded.iter().map(|c| c.bucket.as_str()).collect();
     Some(format!(
-        "{} unused, in buckets {}, retaining {versions} versions ({}) since {}: isthmus store consumers",
+        "{} unused, in buckets {}, retaining {versions} versions ({}) since {}: isthmus bucket consumers",
         unneeded.len(),
         some_of(&Vec::from_iter(buckets), ", "),
         output::bytes(size),
@@ -335,7 +335,10 @@ fn render(report: &SiteReport, format: Format) -> String {
     }
     if let Some(LastDrill { id, peer, kind, verdict, ended_at }) = &report.last_drill {
         let at = output::utc(*ended_at);
-        out += &format!("\nLAST DRILL  {verdict}  {kind} {} -> {peer}, {at}: isthmus drill report {id}\n", report.site);
+        out += &format!(
+            "\nLAST DRILL  {verdict}  {kind} {} -> {peer}, {at}: isthmus failover drill report {id}\n",
+            report.site
+        );
     }
     let problems = report.problems.iter().map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
     for line in long_list::lines(format, problems.collect()) {
@@ -401,8 +404,7 @@ mod tests {
         let costly =
             "CONSUMERS  3 unused, in buckets logs, media, retaining 7 versions (7.0MiB) since 1970-01-01 00:00:00Z";
         assert!(text(&report).contains(costly), "{}", text(&report));
-        let drilled =
-            "LAST DRILL  PASS  partition fra -> ams, 1970-01-01 00:00:00Z: isthmus drill report 0123456789ab\n";
+        let drilled = "LAST DRILL  PASS  partition fra -> ams, 1970-01-01 00:00:00Z: isthmus failover drill report 0123456789ab\n";
         assert!(text(&report).contains(drilled), "{}", text(&report));
         assert!(
             text(&report)

@@ -1,4 +1,4 @@
-//! `isthmus suspend` and `isthmus resume`: pause and resume replication for a rule, for a peer, or on one link.
+//! `isthmus rule suspend` and `isthmus rule resume`: pause and resume replication for a rule, for a peer, or on one link.
 use super::RequestArgs;
 use super::client::{api, call};
 use super::long_list;
@@ -8,7 +8,7 @@ use super::socket;
 use crate::exit;
 use crate::report::LinkReport;
 
-/// Arguments of `isthmus suspend` and `isthmus resume`.
+/// Arguments of `isthmus rule suspend` and `isthmus rule resume`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

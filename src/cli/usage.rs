@@ -1,4 +1,4 @@
-//! `isthmus store usage`: shows the object count, size and quota usage of each bucket.
+//! `isthmus bucket list`: shows the object count, size and quota usage of each bucket.
 use super::output::{self, Format};
 use super::{RequestArgs, heal};
 use crate::exit;

@@ -1,4 +1,4 @@
-//! `isthmus verify RULE [--repair [--existing]]`: starts a comparison in a running process
+//! `isthmus rule verify RULE [--repair [--existing]]`: starts a comparison in a running process
 //! (`replicator/compare/verify.rs`), shows its progress, and prints the verdict.
 use super::client::{api, call};
 use super::output::{self, Format};
@@ -15,7 +15,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// Time between two lines of progress.
 const PROGRESS: Duration = Duration::from_secs(10);
 
-/// Arguments of `isthmus verify`.
+/// Arguments of `isthmus rule verify`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -128,7 +128,7 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
         }
         (None, Outcome::Repaired) => format!("{verdict}  {place}: {} versions resent. {cost}\n", link.repaired),
         (None, _) => {
-            let next = format!(" Next: isthmus verify {} --repair", report.rule);
+            let next = format!(" Next: isthmus rule verify {} --repair", report.rule);
             let next = if report.repair || link.held.is_some() { "" } else { next.as_str() };
             format!("{verdict}  {place}: {} versions.{next}\n{cost}\n", link.differences())
         }
@@ -195,6 +195,6 @@ mod tests {
     #[test]
     fn the_verdict_comes_first_and_says_what_to_do() {
         assert!(text(&report(&["different"])).starts_with("DIFFERENT  "));
-        assert!(text(&report(&["different"])).contains("isthmus verify r --repair"));
+        assert!(text(&report(&["different"])).contains("isthmus rule verify r --repair"));
     }
 }

@@ -1,4 +1,4 @@
-//! `isthmus workers`: lists the background workers of a replicator and its store, with their state and last error.
+//! `isthmus status --workers`: lists the background workers of a replicator and its store, with their state and last error.
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
@@ -9,7 +9,7 @@ use crate::report::WorkersReport;
 use std::path::Path;
 use storage_engine::worker::{WorkerState, WorkerStatus};
 
-/// Arguments of `isthmus workers`.
+/// Arguments of `isthmus status --workers`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

@@ -23,7 +23,7 @@ pub struct Settings {
     pub journal: crate::journal::Settings,
     /// The Unix socket that administrative commands connect to.
     pub admin_socket: PathBuf,
-    /// The file that holds a join token from `isthmus invite`. This site uses the token to join the site that issued it.
+    /// The file that holds a join token from `isthmus peer invite`. This site uses the token to join the site that issued it.
     pub join_token_file: Option<PathBuf>,
     /// The address on which the replicator listens for peers.
     pub peer_listen: SocketAddr,
@@ -60,14 +60,14 @@ pub struct File {
     #[schemars(schema_with = "journal::schema")]
     pub(super) journal: JournalFile,
     /// Keeps the journal in the bundled store, and uses the SQLite file as a working copy. Of several replicators with this
-    /// setting, one is active, and another takes over if it fails. Only for `isthmus replicator`, because the nodes of
-    /// `isthmus site` always do that. Default: false.
+    /// setting, one is active, and another takes over if it fails. Only for `isthmus serve --only replicator`, because the nodes of
+    /// `isthmus serve` always do that. Default: false.
     #[serde(default)]
     pub(super) journal_in_store: bool,
     /// Path of the Unix socket that administrative commands connect to. Default: `admin.sock` next to the SQLite
     /// journal, or else next to this file.
     pub(super) admin_socket: Option<PathBuf>,
-    /// File with a join token from `isthmus invite`. As soon as the file exists, this site joins the site that issued
+    /// File with a join token from `isthmus peer invite`. As soon as the file exists, this site joins the site that issued
     /// the token. Default: none.
     pub(super) join_token_file: Option<PathBuf>,
     /// IP address and port on which peers connect, over mutual TLS. Port 0 picks a free port. Default: `0.0.0.0:8443`.

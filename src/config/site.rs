@@ -43,7 +43,7 @@ pub struct File {
     /// Path of the Unix socket that administrative commands connect to. Default: `admin.sock` next to the SQLite
     /// journal, or else next to this file.
     admin_socket: Option<PathBuf>,
-    /// File with a join token from `isthmus invite`. As soon as the file exists, this site joins the site that issued
+    /// File with a join token from `isthmus peer invite`. As soon as the file exists, this site joins the site that issued
     /// the token. Default: none.
     join_token_file: Option<PathBuf>,
     /// IP address and port on which peers connect, over mutual TLS. Port 0 picks a free port. Default: `0.0.0.0:8443`.

@@ -29,20 +29,20 @@ fn figures() -> Vec<Panel> {
         versus(
             "What was the RPO of the last drill?",
             "rpo",
-            "If it exceeds the objective, run `isthmus drill report` to see which versions were at risk, and check \
+            "If it exceeds the objective, run `isthmus failover drill report` to see which versions were at risk, and check \
              the lag at that time.",
         ),
         versus(
             "What was the RTO of the last drill?",
             "rto",
-            "If it exceeds the objective, run `isthmus drill report` to see how long each step took.",
+            "If it exceeds the objective, run `isthmus failover drill report` to see how long each step took.",
         ),
         Panel::new(
             Chart::Number,
             "When did the last drill end, and with what result?",
             Unit::Days,
             PAGE,
-            "For a failed or aborted drill, find the reason with `isthmus drill report`, fix it, and run the drill \
+            "For a failed or aborted drill, find the reason with `isthmus failover drill report`, fix it, and run the drill \
              again.",
         )
         .asks(
@@ -58,7 +58,7 @@ fn figures() -> Vec<Panel> {
                 "Are RPO and RTO improving?",
                 Unit::Seconds,
                 PAGE,
-                "These metrics reset when the process restarts. `isthmus drill list` shows the last 50 drills.",
+                "These metrics reset when the process restarts. `isthmus failover drill list` shows the last 50 drills.",
             )
         }
         .asks("RPO: {{type}} to {{peer}}", figure("rpo"))
@@ -83,7 +83,7 @@ fn course() -> Vec<Panel> {
             "Which step is the drill in?",
             Unit::Plain,
             PAGE,
-            "Run `isthmus drill abort` to stop a drill now. Otherwise both sites end it at its deadline.",
+            "Run `isthmus failover drill abort` to stop a drill now. Otherwise both sites end it at its deadline.",
         )
         .asks("{{type}} to {{peer}}", format!("max by (peer, type) (isthmus_drill_step{{{PEER}}})"))
         .words([(0.0, "none", Colour::Blue)].into_iter().chain(numbers))

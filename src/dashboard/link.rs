@@ -26,8 +26,8 @@ fn lateness() -> Vec<Panel> {
             "Is each link's lag within its objective?",
             Unit::Seconds,
             "IsthmusLagHigh",
-            "If a link exceeds its objective, find it with `isthmus lag` and get the reason with `isthmus explain \
-             --peer PEER`.",
+            "If a link exceeds its objective, find it with `isthmus rule lag` and get the reason with `isthmus peer \
+             explain PEER`.",
         )
         .asks(EACH, worst(&lag))
         .asks(
@@ -120,8 +120,8 @@ fn flow() -> Vec<Panel> {
             "Which kinds of changes are replicated?",
             Unit::VersionsPerSecond,
             "metrics.md",
-            "If there are more delete markers or permanent deletes than expected, run `isthmus suspend --rule \
-             RULE`, then review `isthmus backlog --deletes`.",
+            "If there are more delete markers or permanent deletes than expected, run `isthmus rule suspend \
+             RULE`, then review `isthmus rule backlog --deletes`.",
         )
         .asks(
             "{{peer}}: {{op}}",
@@ -143,7 +143,7 @@ fn flow() -> Vec<Panel> {
             "How many versions are in the backlog?",
             Unit::Versions,
             "IsthmusBacklogGrows",
-            "A backlog that never drains consists of parked versions or held deletes. Run `isthmus backlog`.",
+            "A backlog that never drains consists of parked versions or held deletes. Run `isthmus rule backlog`.",
         )
         .asks_worst(EACH, format!("sum by ({LINK}) (isthmus_link_backlog_versions{{{CHOSEN}}})"))
         .worse_from(1000.0, 100_000.0),
@@ -171,7 +171,7 @@ fn network() -> Vec<Panel> {
         panel(
             "What limits replication to each peer?",
             Unit::Plain,
-            "The legend names the limit, for all buckets together. `isthmus explain --peer PEER` explains it.",
+            "The legend names the limit, for all buckets together. `isthmus peer explain PEER` explains it.",
         )
         .asks("{{site}} to {{peer}}: {{limit}}", format!("max by (site, peer, limit) ({})", of_peer("limited_by"))),
         panel(
@@ -184,7 +184,7 @@ fn network() -> Vec<Panel> {
         panel(
             "How much crosses the network?",
             Unit::BytesPerSecond,
-            "Compare it with what `isthmus explain --peer PEER --measure` finds that the link can carry.",
+            "Compare it with what `isthmus peer explain PEER --measure` finds that the link can carry.",
         )
         .asks(PAIR, rate("sent_bytes_total"))
         .asks("{{site}} to {{peer}}, saved by compression", rate("compression_saved_bytes_total")),
@@ -246,8 +246,8 @@ fn trouble() -> Vec<Panel> {
             "How many versions are parked or held?",
             Unit::Versions,
             "IsthmusParked",
-            "For parked versions, fix the cause and run `isthmus retry --all`. For braked deletes, review them and run \
-             `isthmus release-deletes`. For clock ahead, check time synchronization at the writing site.",
+            "For parked versions, fix the cause and run `isthmus rule retry --all`. For braked deletes, review them and run \
+             `isthmus rule release`. For clock ahead, check time synchronization at the writing site.",
         )
         .asks_worst(
             "parked, {{reason}}: {{rule}} to {{peer}}",
@@ -283,7 +283,7 @@ fn proof() -> Vec<Panel> {
             Unit::Versions,
             "IsthmusDifferences",
             "Each difference indicates data loss at the peer or a bug. The versions were resent automatically; \
-             confirm with `isthmus verify RULE`.",
+             confirm with `isthmus rule verify RULE`.",
         )
         .asks("differences", format!("sum(increase(isthmus_link_differences_total{{{CHOSEN}}}[24h]))"))
         .bad_from(0.5),
@@ -292,7 +292,7 @@ fn proof() -> Vec<Panel> {
             "How long ago did the last full verification start?",
             Unit::Seconds,
             "operations/verifying-replication.md",
-            "Background verification runs continuously. To verify a rule now, run `isthmus verify RULE`.",
+            "Background verification runs continuously. To verify a rule now, run `isthmus rule verify RULE`.",
         )
         .asks("oldest", format!("time() - min(isthmus_link_verified_timestamp_seconds{{{CHOSEN}}})"))
         .worse_from(7.0 * 86_400.0, 30.0 * 86_400.0)

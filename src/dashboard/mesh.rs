@@ -23,7 +23,7 @@ fn verdicts() -> Vec<Panel> {
             Unit::Seconds,
             "IsthmusLagHigh",
             "Writes acknowledged within this time could be lost if their site failed now. Find the link below, then \
-             run `isthmus explain --peer PEER`.",
+             run `isthmus peer explain PEER`.",
         )
         .asks("highest", format!("time() - min(isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}})"))
         .worse_from(60.0, 900.0),
@@ -57,7 +57,7 @@ fn verdicts() -> Vec<Panel> {
             "How many versions are parked?",
             Unit::Versions,
             "IsthmusParked",
-            "Run `isthmus backlog --parked` to see the reasons, fix the cause, then run `isthmus retry --all`.",
+            "Run `isthmus rule backlog --parked` to see the reasons, fix the cause, then run `isthmus rule retry --all`.",
         )
         .asks("parked", format!("sum(isthmus_link_parked_versions{{{BUCKET}}})"))
         .bad_from(1.0),
@@ -66,7 +66,7 @@ fn verdicts() -> Vec<Panel> {
             "How many deletes is the mass-delete brake holding?",
             Unit::Versions,
             "IsthmusBrakeEngaged",
-            "Review them with `isthmus backlog --deletes`. If they were intended, run `isthmus release-deletes \
+            "Review them with `isthmus rule backlog --deletes`. If they were intended, run `isthmus rule release \
              RULE`; otherwise restore the objects first.",
         )
         .asks("deletes", format!("sum(isthmus_link_braked_versions{{{BUCKET}}})"))
@@ -76,7 +76,7 @@ fn verdicts() -> Vec<Panel> {
             "How many conflicts occurred in the last 24 h?",
             Unit::Versions,
             "guides/consistency.md",
-            "Both versions are kept, and `isthmus conflicts` shows which one is the newer. The kind \
+            "Both versions are kept, and `isthmus rule conflicts` shows which one is the newer. The kind \
              `conditional_write` can mean a lost commit or lock: set `conditionalWrites` in the rules.",
         )
         .asks("{{kind}}", "sum by (kind) (increase(isthmus_conflicts_total[24h]))")
@@ -95,7 +95,7 @@ fn verdicts() -> Vec<Panel> {
             "How long ago was the last drill?",
             Unit::Days,
             "guides/drills.md",
-            "Run a drill with `isthmus drill run --peer PEER`. By default it uses only a temporary bucket.",
+            "Run a drill with `isthmus failover drill run PEER`. By default it uses only a temporary bucket.",
         )
         .asks("days", "(time() - max(isthmus_drill_last_timestamp_seconds)) / 86400")
         .worse_from(30.0, 90.0)
@@ -132,8 +132,8 @@ fn matrix() -> Vec<Panel> {
             "How many links are in each state?",
             Unit::Plain,
             "IsthmusLinkStuck",
-            "The states live and catching_up are healthy. For any other, see `isthmus status` and `isthmus explain \
-             --peer PEER`.",
+            "The states live and catching_up are healthy. For any other, see `isthmus status` and `isthmus peer \
+             explain PEER`.",
         )
         .asks("{{state}}", format!("sum by (state) (isthmus_link_state{{{BUCKET}}})")),
         Panel::new(
@@ -170,7 +170,7 @@ fn peers() -> Vec<Panel> {
             "Which peers are reachable?",
             Unit::Plain,
             "IsthmusPeerDown",
-            "If a peer is down, run `isthmus explain --peer PEER` and check its network, certificate and process. \
+            "If a peer is down, run `isthmus peer explain PEER` and check its network, certificate and process. \
              Changes are queued, so nothing is lost.",
         )
         .asks("{{site}} sees {{peer}}", "min by (site, peer) (isthmus_peer_up)")

@@ -28,7 +28,7 @@ pub(super) fn panels() -> Vec<Panel> {
             "What role does each node have?",
             Unit::Plain,
             "operations/nodes.md",
-            "One node should be the primary, and all others followers. Otherwise, run `isthmus store nodes`.",
+            "One node should be the primary, and all others followers. Otherwise, run `isthmus storage nodes`.",
         )
         .asks("{{site}} {{member}}", by_member(&roles.join(" or ")))
         .words(ROLES),
@@ -55,7 +55,7 @@ pub(super) fn panels() -> Vec<Panel> {
             "How many problems do the nodes report?",
             Unit::Plain,
             "operations/nodes.md",
-            "`isthmus store nodes` lists them, for example a wrong clock, differing users or an unfinished conversion.",
+            "`isthmus storage nodes` lists them, for example a wrong clock, differing users or an unfinished conversion.",
         )
         .asks(
             "{{site}}",

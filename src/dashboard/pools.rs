@@ -41,7 +41,7 @@ pub(super) fn panels() -> Vec<Panel> {
             "How much data do drains have left to move?",
             Unit::Bytes,
             "IsthmusDrainStalled",
-            "If a line stays level above 0, `isthmus store pool list` shows what the drain is waiting for.",
+            "If a line stays level above 0, `isthmus storage pool list` shows what the drain is waiting for.",
         )
         .asks(POOL, format!("max by (site, pool) (isthmus_store_drain_left_bytes) or {IS_DRAINING} * 0")),
         Panel::new(
@@ -49,7 +49,7 @@ pub(super) fn panels() -> Vec<Panel> {
             "When will drains finish?",
             Unit::Seconds,
             "IsthmusDrainStalled",
-            "The time is unknown while nothing moves. Remove a drained pool with `isthmus store pool remove`.",
+            "The time is unknown while nothing moves. Remove a drained pool with `isthmus storage pool remove`.",
         )
         .asks(POOL, format!("max by (site, pool) (isthmus_store_drain_left_seconds) or {IS_DRAINING} - 2"))
         .words([UNKNOWN, NOT_DRAINING]),

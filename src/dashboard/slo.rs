@@ -86,7 +86,7 @@ fn burning() -> Vec<Panel> {
             "Which bucket and peer consume the error budget?",
             Unit::Plain,
             "IsthmusBudgetBurns",
-            "A burn rate of 1 uses up the budget in exactly 30 days. Run `isthmus explain --peer PEER` for the \
+            "A burn rate of 1 uses up the budget in exactly 30 days. Run `isthmus peer explain PEER` for the \
              highest one.",
         )
         .asks_worst("{{bucket}} to {{peer}}", format!("({}) / {BUDGET}", late("rate", "1h", "bucket, peer")))

@@ -26,8 +26,8 @@ fn safety() -> Vec<Panel> {
             "How many more drives may fail?",
             Unit::Plain,
             "IsthmusRedundancyReduced",
-            "With full redundancy this equals the parity. If it is lower or unknown, run `isthmus store \
-             heal-status`, and do not remove a working disk.",
+            "With full redundancy this equals the parity. If it is lower or unknown, run `isthmus storage \
+             status`, and do not remove a working disk.",
         )
         .asks("{{site}}", or_unknown("min by (site) (isthmus_store_tolerated_drive_failures)"))
         .words([UNKNOWN])
@@ -37,7 +37,7 @@ fn safety() -> Vec<Panel> {
             "How many versions are lost or damaged?",
             Unit::Versions,
             "IsthmusVersionsLost",
-            "Damaged versions are readable and are repaired automatically. `isthmus store lost` lists the lost ones.",
+            "Damaged versions are readable and are repaired automatically. `isthmus storage lost` lists the lost ones.",
         )
         .asks("{{site}}: lost", or_unknown("max by (site) (isthmus_store_lost_versions)"))
         .asks("{{site}}: damaged", or_unknown("max by (site) (isthmus_store_damaged_versions)"))
@@ -48,7 +48,7 @@ fn safety() -> Vec<Panel> {
             "How many drives are slow?",
             Unit::Plain,
             "IsthmusDriveSlow",
-            "A slow drive is often failing or shared with another workload. `isthmus store heal-status` names it.",
+            "A slow drive is often failing or shared with another workload. `isthmus storage status` names it.",
         )
         .asks("{{site}}", or_unknown("sum by (site) (max by (site, drive) (isthmus_store_drive_slow))"))
         .words([UNKNOWN])
@@ -72,7 +72,7 @@ fn safety() -> Vec<Panel> {
             "How far along are drive rebuilds?",
             Unit::Share,
             "IsthmusDriveOffline",
-            "A replaced disk is rebuilt from the other drives. `isthmus store heal-status` shows the remaining time.",
+            "A replaced disk is rebuilt from the other drives. `isthmus storage status` shows the remaining time.",
         )
         .asks("{{site}} drive {{drive}}", "max by (site, drive) (isthmus_store_drive_healed_ratio)")
         .absent("no rebuild is reported"),
@@ -230,7 +230,7 @@ fn drives() -> Vec<Panel> {
             "How large is each bucket?",
             Unit::Bytes,
             "IsthmusDriveFull",
-            "The size includes all versions. `isthmus store usage` also shows object counts and quotas.",
+            "The size includes all versions. `isthmus bucket list` also shows object counts and quotas.",
         )
         .asks("{{site}} {{bucket}}", "topk(20, isthmus_bucket_bytes)"),
         Panel::new(

@@ -186,7 +186,8 @@ impl Report {
             out += &format!("service level: {said}\n");
         }
         if let Some(conflicts @ 1..) = self.figures.conflicts {
-            out += &format!("conflicts: {conflicts} since the fault; both versions are kept (isthmus conflicts)\n");
+            out +=
+                &format!("conflicts: {conflicts} since the fault; both versions are kept (isthmus rule conflicts)\n");
         }
         for failed in self.steps.iter().filter(|w| w.failure.is_some()) {
             out += &format!("{}: {}\n", failed.step.name(), failed.failure.as_deref().unwrap_or_default());
@@ -358,7 +359,7 @@ fn remaining_tasks(plan: &Plan, machine: &Machine) -> Vec<String> {
     let has_fault = machine.figures.fault_at.is_some();
     for role in machine.figures.roles.iter().filter(|role| has_fault && role.back_seconds.is_none()) {
         let (rule, peer) = (&role.rule, &plan.peer);
-        all.push(format!("{peer} may still decide for rule {rule}; run isthmus failover --peer {peer} --take-over"));
+        all.push(format!("{peer} may still decide for rule {rule}; run isthmus failover take-over {peer}"));
     }
     all.extend(machine.figures.manual_actions.iter().cloned());
     if let Some(left @ 1..) = machine.figures.left_versions {

@@ -1,4 +1,4 @@
-//! Decides which Secrets `isthmus create-secrets` creates for the Helm chart, and generates their keys.
+//! Decides which Secrets `create-secrets` creates for the Helm chart, and generates their keys.
 //!
 //! An existing Secret is never changed. `secrets/api.rs` reads and creates the Secrets in a cluster.
 pub mod api;

@@ -73,7 +73,7 @@ impl Joining {
                 Attempt::Over
             }
             Err(error) if self.clock.now_millis() > token.until_millis => {
-                tracing::error!(why = error.to_string(), file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus invite`, then restart.");
+                tracing::error!(why = error.to_string(), file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus peer invite`, then restart.");
                 Attempt::Expired
             }
             Err(error) => Attempt::Failed(error.to_string()),

@@ -58,7 +58,7 @@ impl Joining {
         }
         if self.rules.borrow().rules.peers.values().any(|peer| peer.site_id == site) {
             return Err(Error::Conflict(format!(
-                "{site} is already a peer; to join again, first run: isthmus leave {site}"
+                "{site} is already a peer; to join again, first run: isthmus peer remove {site}"
             )));
         }
         let endpoint = address.map_or(Ok(me.endpoint.clone()), |typed| {
@@ -86,18 +86,18 @@ impl Joining {
         let Token { from, endpoint, to, secret, .. } = token;
         if from == own {
             return Err(Error::Conflict(format!(
-                "both sites are called {own}, and a site cannot be renamed; create one of them again: isthmus site DIR --name NAME"
+                "both sites are called {own}, and a site cannot be renamed; create one of them again: isthmus serve DIR --name NAME"
             )));
         }
         if to != own {
             return Err(Error::Invalid(format!(
-                "the token is for site {to}, but this is {own}; at {from}, run: isthmus invite {own}"
+                "the token is for site {to}, but this is {own}; at {from}, run: isthmus peer invite {own}"
             )));
         }
-        let again = format!("for a new token, run at {from}: isthmus invite {own}");
+        let again = format!("for a new token, run at {from}: isthmus peer invite {own}");
         if self.rules.borrow().rules.peers.values().any(|peer| peer.site_id == from) {
             return Err(Error::Conflict(format!(
-                "{from} is already a peer; to join again, first run: isthmus leave {from}"
+                "{from} is already a peer; to join again, first run: isthmus peer remove {from}"
             )));
         }
         self.documents.check().await.map_err(Error::Resources)?;
@@ -110,7 +110,7 @@ impl Joining {
         let called = visit::ask(&endpoint, &host_of(&endpoint), settings_to_join(None), question).await;
         drop(expected);
         let (answer, host) = called.map_err(|e| {
-            Error::Unreachable(format!("{from} cannot be reached at {endpoint}: {e}. Open that port, or create a token with an address that this machine can reach: isthmus invite {own} --address HOST:PORT"))
+            Error::Unreachable(format!("{from} cannot be reached at {endpoint}: {e}. Open that port, or create a token with an address that this machine can reach: isthmus peer invite {own} --address HOST:PORT"))
         })?;
         let Answer::Welcome { proof, me: other, you_at, files } = read(&answer, &from)? else {
             return Err(Error::Unsupported(format!("{from} sent an unexpected response; {again}")));
@@ -139,7 +139,7 @@ impl Joining {
         other.check().map_err(Error::Invalid)?;
         let me = self.me().await?;
         let (own, site) = (me.site.clone(), other.site.clone());
-        let again = format!("for a new token, run at {own}: isthmus invite {site}");
+        let again = format!("for a new token, run at {own}: isthmus peer invite {site}");
         let kept = tokio::fs::read(self.invitation(&site)).await.ok();
         let kept = kept.and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
         let mut invitation =
@@ -167,7 +167,7 @@ impl Joining {
             true if invitation.used_by.is_some() => Vec::new(),
             true => {
                 return Err(Error::Conflict(format!(
-                    "{site} is already a peer of {own}; first run at {own}: isthmus leave {site}"
+                    "{site} is already a peer of {own}; first run at {own}: isthmus peer remove {site}"
                 )));
             }
             false => {

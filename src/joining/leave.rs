@@ -1,4 +1,4 @@
-//! Runs `isthmus leave` at both sites. It removes the Peer resource, the rules that send to that peer, and any
+//! Runs `isthmus peer remove` at both sites. It removes the Peer resource, the rules that send to that peer, and any
 //! replication setup that is waiting for it. No object is deleted.
 use super::Joining;
 use super::error::Error;

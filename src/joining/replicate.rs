@@ -3,6 +3,10 @@
 //! All local checks run before the peer is contacted, and the peer is contacted before anything changes here. The
 //! exception is `--from`, which grants access to the local bucket regardless of the peer's response. The receiving site
 //! always allows the writes before the sending site's rule becomes active.
+//!
+//! The peer agrees (`decide.rs`) if it can create the bucket, is already set up, or has its administrator's consent
+//! (`consent.rs`). Otherwise this site records its own consent. The command then polls both sites until `verdict.rs`
+//! reaches a final verdict.
 use super::Joining;
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};

@@ -37,7 +37,7 @@ pub(crate) mod setup {
 /// The largest request of `isthmus migrate`, which may contain an IAM export.
 const MIGRATE_BYTES_MAX: usize = 64 << 20;
 
-/// The answer to `isthmus invite`.
+/// The answer to `isthmus peer invite`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Invited {
     /// The site that may join.
@@ -49,7 +49,7 @@ pub struct Invited {
     pub endpoint: String,
 }
 
-/// The answer to `isthmus join`.
+/// The answer to `isthmus peer join`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Joined {
     /// The ID of the inviting site.
@@ -78,7 +78,7 @@ pub struct Replicated {
     pub peer_error: Option<String>,
 }
 
-/// The answer to `isthmus leave`.
+/// The answer to `isthmus peer remove`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LeaveReport {
     pub peer: String,

@@ -185,7 +185,7 @@ fn link_state(link: &LinkReport) -> LinkState {
     } else if link.is_standby() {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
     } else if matches!(link.state(), PeerDown | Suspended | Blocked | Braked) {
-        LinkState::Blocked(format!("the link is {}: isthmus explain --peer {}", link.state, link.peer))
+        LinkState::Blocked(format!("the link is {}: isthmus peer explain {}", link.state, link.peer))
     } else if link.state() == Live && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {
         LinkState::Drained { at_millis: link.measured_at }
     } else {

@@ -51,7 +51,7 @@ impl Token {
         let text = text.split_once(" join ").map_or(text, |(_, token)| token);
         let plain: String = text.chars().filter(|c| !c.is_whitespace() && !"'\"`".contains(*c)).collect();
         let coded = plain.strip_prefix(BEGIN).ok_or("invalid join token: expected text that starts with isthmus1-")?;
-        let cut = "the join token is cut off or altered; copy the whole line that `isthmus invite` printed";
+        let cut = "the join token is cut off or altered; copy the whole line that `isthmus peer invite` printed";
         let bytes = BASE64.decode(coded).map_err(|_| cut)?;
         let (said, checksum) = bytes.split_at_checked(bytes.len().wrapping_sub(CHECKSUM_BYTES)).ok_or(cut)?;
         if Sha256::digest(said)[..CHECKSUM_BYTES] != *checksum {
@@ -95,7 +95,7 @@ mod tests {
         let text = token().text();
         let (first, last) = text.split_at(40);
         for copied in
-            [text.clone(), format!(" {text}\n"), format!("isthmus join {text}"), format!("'{first}\n  {last}'")]
+            [text.clone(), format!(" {text}\n"), format!("isthmus peer join {text}"), format!("'{first}\n  {last}'")]
         {
             assert_eq!(Token::read(&copied), Ok(token()), "{copied}");
         }

@@ -122,7 +122,7 @@ impl ReadBack {
                 LinkState::Blocked(why) => return Verdict::Blocked(format!("{at}{why}")),
                 LinkState::Parked => {
                     return Verdict::Parked(format!(
-                        "{at}some versions were refused and are parked; list them with `isthmus backlog --parked`"
+                        "{at}some versions were refused and are parked; list them with `isthmus rule backlog --parked`"
                     ));
                 }
             };

@@ -175,7 +175,7 @@ impl PostgresJournal {
         }
         tracing::warn!(
             "The journal's tables are missing; creating them again. Links will compare all keys, and suspensions made with \
-             `isthmus suspend` are lost."
+             `isthmus rule suspend` are lost."
         );
         migrate(&self.pool.connect_options()).await
     }

@@ -85,7 +85,7 @@ fn source_name(url: &str) -> String {
 }
 
 fn not_minio() -> Summary {
-    let message = "users can be imported only from MinIO; create them with `isthmus store user add --access-key`";
+    let message = "users can be imported only from MinIO; create them with `isthmus user add --access-key`";
     Summary { findings: vec![Finding::warning("NotMinio", SUBJECT, message)], ..Summary::default() }
 }
 

@@ -1,5 +1,5 @@
 //! Tells a store in another process whether its site has lost data. A store that started on empty drives serves no S3
-//! requests until then (`isthmus store --wait-for-replicator`).
+//! requests until then (`isthmus serve --only store --wait-for-replicator`).
 //!
 //! The evidence comes from the journal, from the Kubernetes API server if the journal was lost too, and otherwise from the
 //! peers. If none of them remembers an earlier store, the site is new.
@@ -65,7 +65,7 @@ impl CompletenessCheck {
     /// Returns why the store serves no S3 requests, if it is waiting for this check.
     pub fn trouble(&self) -> Option<String> {
         let message = "the store started on empty drives, and serves no S3 requests until it has been checked for data \
-                       loss: see data-loss-check in isthmus workers";
+                       loss: see data-loss-check in isthmus status --workers";
         self.is_awaited.load(Ordering::Relaxed).then(|| message.into())
     }
 

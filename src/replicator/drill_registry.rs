@@ -93,7 +93,7 @@ impl LivePart {
 
 /// The site already takes part in the drill with this ID.
 #[derive(Debug, thiserror::Error)]
-#[error("drill {0} is still running or has not been cleaned up yet; see isthmus drill list")]
+#[error("drill {0} is still running or has not been cleaned up yet; see isthmus failover drill list")]
 pub(super) struct Busy(pub String);
 
 /// Performs the drill steps that peers request. The receiver reaches it through [`Drills`], because the implementation

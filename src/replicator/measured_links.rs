@@ -1,4 +1,4 @@
-//! Measures all links of a site on request, for commands such as `isthmus lag` and `isthmus failover-plan`.
+//! Measures all links of a site on request, for commands such as `isthmus rule lag` and `isthmus failover plan`.
 //!
 //! A link's periodic measurement can be a second old, so it may miss a write that was acknowledged just before the
 //! command. These commands therefore wait for new measurements.

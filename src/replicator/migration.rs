@@ -3,6 +3,10 @@
 //! The store's record of a bucket is the only state that matters, so a migration resumes after a kill or the loss of the
 //! journal. Every replicator may start, renew or roll back, because each is one atomic, idempotent request to the store.
 //! Only the owner of the bucket's import link copies and cuts over. It shares its report through the journal.
+//!
+//! `decide` compares the resource with that record, and `setup` imports accounts and settings and starts the forwarding.
+//! A derived import rule mirrors the old bucket until `cutover` completes the record. From then on no rule is derived,
+//! whatever the resource says.
 mod bucket;
 mod coverage;
 mod cutover;

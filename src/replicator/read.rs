@@ -1,5 +1,7 @@
 //! Proxied reads of versions that have not been replicated yet. `neighbour` fetches them from peers for local clients,
 //! `remote_store` does so for a store in another process, and `lend` serves such reads to peers.
+//!
+//! A store never connects to a replicator, so a separate store queues the read and its replicator long-polls for it.
 pub mod lend;
 pub mod neighbour;
 pub mod remote_store;

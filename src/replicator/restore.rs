@@ -115,7 +115,7 @@ impl Restorer {
         if let Some(why) = failure {
             let LostEntry { bucket, key, version_id, .. } = &lost;
             let error = format!("bucket {bucket:?}, key {key:?}, version {version_id}: {why}");
-            worker::fail("Cannot restore a lost version from a peer; see `isthmus store lost`.", error);
+            worker::fail("Cannot restore a lost version from a peer; see `isthmus storage lost`.", error);
         }
     }
 

@@ -48,7 +48,7 @@ fn unreadable_keys(store: &ExternalStore, bucket: &str) -> Option<ConditionRepor
     // The status is shown to users who may not list the bucket.
     let keys = crate::words::count(failed.len(), "key");
     let message =
-        format!("the changes of {keys} cannot be read; `isthmus verify` and the log name the keys: {message}");
+        format!("the changes of {keys} cannot be read; `isthmus rule verify` and the log name the keys: {message}");
     Some(ConditionReport { reason: reason.clone(), message, holds: false })
 }
 

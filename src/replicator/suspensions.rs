@@ -1,4 +1,4 @@
-//! Tracks what operators have paused with `isthmus suspend`. Suspensions are stored in the journal, which a site's
+//! Tracks what operators have paused with `isthmus rule suspend`. Suspensions are stored in the journal, which a site's
 //! replicators share, and are applied to the rule set before links are planned. They stop only outgoing replication.
 use crate::journal::{self, Journal};
 use crate::report::answer::Suspended;
@@ -10,7 +10,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The target of `isthmus suspend`: a rule, a peer or a single link.
+/// The target of `isthmus rule suspend`: a rule, a peer or a single link.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// All links of the rule with this UID.
@@ -55,9 +55,9 @@ impl Subject {
     /// The command that suspended it, as it was typed.
     fn command(&self, rule: &str) -> String {
         match self {
-            Subject::Rule(_) => format!("isthmus suspend --rule {rule}"),
-            Subject::Peer(name) => format!("isthmus suspend --peer {name}"),
-            Subject::Link(_, name) => format!("isthmus suspend --rule {rule} --peer {name}"),
+            Subject::Rule(_) => format!("isthmus rule suspend {rule}"),
+            Subject::Peer(name) => format!("isthmus peer suspend {name}"),
+            Subject::Link(_, name) => format!("isthmus rule suspend {rule} --peer {name}"),
         }
     }
     /// Whether resuming `self` also resumes `other`, which is a part of it.

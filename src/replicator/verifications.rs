@@ -1,4 +1,4 @@
-//! Starts the comparisons that `isthmus verify` and drills request, and keeps the last report of each rule.
+//! Starts the comparisons that `isthmus rule verify` and drills request, and keeps the last report of each rule.
 //! `compare/verify.rs` performs a comparison.
 use super::compare::Comparer;
 use super::compare::verify::{self, Comparison};

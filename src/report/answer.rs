@@ -69,7 +69,7 @@ impl ConflictReport {
     }
 }
 
-/// The number of deletes that `isthmus release-deletes` released.
+/// The number of deletes that `isthmus rule release` released.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseReport {
     pub deletes: u64,
@@ -89,7 +89,7 @@ pub struct DeleteReport {
     pub pending_since: u64,
 }
 
-/// The number of versions that `isthmus retry` resends.
+/// The number of versions that `isthmus rule retry` resends.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RetryReport {
     pub versions: usize,
@@ -159,7 +159,7 @@ word_enum! {
     }
 }
 
-/// One row of a version list for `isthmus diff`.
+/// One row of a version list for `isthmus bucket diff`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionRow {
     pub key: String,

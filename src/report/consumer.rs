@@ -26,7 +26,7 @@ pub struct ConsumerReport {
     pub keeps_versioning: bool,
 }
 
-/// The response to `isthmus store drop-consumer`.
+/// The response to `isthmus bucket drop-consumer`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DroppedConsumer {
     pub dropped: ConsumerReport,

@@ -75,7 +75,7 @@ impl OptionState {
     /// The state of conditional writes while the deciding site `site` cannot be reached.
     pub fn unreachable(site: &str) -> Self {
         let message = format!(
-            "conditional writes get 503: site {site} does not answer; if it is lost, see `isthmus failover --take-over`"
+            "conditional writes get 503: site {site} does not answer; if it is lost, see `isthmus failover take-over`"
         );
         Self::new(false, "DecidingSiteUnreachable", message)
     }
@@ -149,8 +149,7 @@ impl OptionState {
                            lag, and that the timeout covers the largest object";
             Self::new(false, "WritesTimedOut", message.into())
         } else if status.has_enough_links && status.has_unconfirmed_past {
-            let message =
-                "the peers have not confirmed the writes from before the store's restart yet; see `isthmus backlog`";
+            let message = "the peers have not confirmed the writes from before the store's restart yet; see `isthmus rule backlog`";
             OptionState { works: None, reason: "EarlierWritesUnconfirmed".into(), message: message.into() }
         } else if status.has_enough_links {
             Self::new(true, AVAILABLE, "writes are acknowledged once enough peers have them".into())

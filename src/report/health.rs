@@ -16,7 +16,7 @@ use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 pub const CLOCK_OFF_MAX_MS: i64 = SKEW_MAX_MILLIS.cast_signed();
 
 /// The command that shows the state of each drive.
-const HEAL_STATUS: &str = "isthmus store heal-status";
+const HEAL_STATUS: &str = "isthmus storage status";
 
 /// One reason why a site is not healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub(crate) fn why_paused(cluster: &ClusterReport) -> String {
 /// Returns the reasons why the nodes of a store are not healthy. Nodes that are down come first, because they cause the rest.
 pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
     let mut all = Reasons::default();
-    let command = "isthmus store nodes";
+    let command = "isthmus storage nodes";
     let mut problems = cluster.problems.clone();
     if cluster.primary.is_none() {
         let message = if problems.is_empty() { "the store has no primary".into() } else { problems.join("; ") };
@@ -122,7 +122,7 @@ impl SiteReport {
         let down: Vec<&str> = self.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
         if let [first, ..] = down[..] {
             let (count, of, names) = (down.len(), self.peers.len(), down.join(", "));
-            let message = format!("{count} of {of} peers down ({names}): isthmus explain --peer {first}");
+            let message = format!("{count} of {of} peers down ({names}): isthmus peer explain {first}");
             all.add("PeerDown", count, "peers down", status, message);
         }
         self.add_clocks(&mut all);
@@ -168,7 +168,7 @@ impl SiteReport {
         match safety {
             Safety::Full { .. } | Safety::NotReported | Safety::External => {}
             Safety::Lost { versions } => {
-                let command = "isthmus store lost";
+                let command = "isthmus storage lost";
                 all.add("VersionsLost", versions as usize, "lost versions", command, format!("{message}: {command}"));
             }
             Safety::Reduced { tolerated, parity } => {
@@ -204,7 +204,7 @@ impl SiteReport {
             |error: &str| store.accounts_trouble.as_ref().is_some_and(|last_error| last_error.contains(error));
         if let Some(error) = store.pool_configuration_error.as_ref().filter(|error| !is_reported(error)) {
             let message = format!("cannot apply the configured pools: {error}");
-            all.add("PoolMisconfigured", 1, "invalid pool configurations", "isthmus store pool list", message);
+            all.add("PoolMisconfigured", 1, "invalid pool configurations", "isthmus storage pool list", message);
         }
     }
 
@@ -251,25 +251,25 @@ impl SiteReport {
 
         let parked = sum(|l| l.parked_versions);
         let message = format!(
-            "{parked} versions parked: see isthmus backlog --parked, fix the cause, then run isthmus retry --all"
+            "{parked} versions parked: see isthmus rule backlog --parked, fix the cause, then run isthmus rule retry --all"
         );
-        all.add("VersionsParked", parked, "parked versions", "isthmus backlog --parked", message);
+        all.add("VersionsParked", parked, "parked versions", "isthmus rule backlog --parked", message);
 
         let braked = count(|l| l.braked_since.is_some());
         let message = format!(
-            "the mass-delete brake is holding deletes on {braked} links: restore the objects, or run isthmus \
-             release-deletes RULE"
+            "the mass-delete brake is holding deletes on {braked} links: restore the objects, or run isthmus rule \
+             release RULE"
         );
         all.add(
             "MassDelete",
             braked,
             "links with deletes held by the mass-delete brake",
-            "isthmus backlog --deletes",
+            "isthmus rule backlog --deletes",
             message,
         );
 
         let suspended = count(|l| l.suspended.is_some());
-        let message = format!("{suspended} of {of} links suspended: isthmus resume --rule RULE");
+        let message = format!("{suspended} of {of} links suspended: isthmus rule resume RULE");
         all.add("Suspended", suspended, "suspended links", "isthmus status", message);
 
         let resyncing = count(LinkReport::refills_peer);
@@ -290,16 +290,22 @@ impl SiteReport {
         let names = crowded.iter().copied().collect::<Vec<_>>().join(", ");
         let message =
             format!("replication is waiting for free space at {names}: delete objects or enlarge the disks there");
-        all.add("TargetFull", crowded.len(), "peers without free space", "isthmus backlog --failed", message);
+        all.add("TargetFull", crowded.len(), "peers without free space", "isthmus rule backlog --failed", message);
 
         let keyless = self.links.iter().filter(|l| l.waits_for_encryption());
         let keyless: BTreeSet<_> = keyless.map(|l| l.peer.as_str()).collect();
         let names = keyless.iter().copied().collect::<Vec<_>>().join(", ");
         let message = format!(
-            "versions that require encryption are waiting because {names} cannot encrypt them: see isthmus \
+            "versions that require encryption are waiting because {names} cannot encrypt them: see isthmus rule \
                  backlog --failed"
         );
-        all.add("PeerCannotEncrypt", keyless.len(), "peers that cannot encrypt", "isthmus backlog --failed", message);
+        all.add(
+            "PeerCannotEncrypt",
+            keyless.len(),
+            "peers that cannot encrypt",
+            "isthmus rule backlog --failed",
+            message,
+        );
 
         let ahead = sum(|l| l.clock_ahead_versions);
         let message = format!(
@@ -309,8 +315,8 @@ impl SiteReport {
         all.add("ClockAhead", ahead, "versions with timestamps ahead of a peer's clock", "isthmus status", message);
 
         let late = count(LinkReport::is_late);
-        let message = format!("{late} of {of} links exceed their lag objective: isthmus lag");
-        all.add("Late", late, "links that exceed their lag objective", "isthmus lag", message);
+        let message = format!("{late} of {of} links exceed their lag objective: isthmus rule lag");
+        all.add("Late", late, "links that exceed their lag objective", "isthmus rule lag", message);
 
         // Links that are held back or whose peer is down already have a reason above.
         let unknown = count(|l| (l.is_expected_to_run() && l.lag_seconds.is_none()) || l.is_unknown_elsewhere());

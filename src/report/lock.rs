@@ -1,4 +1,4 @@
-//! Reports the Object Lock retention and legal hold of object versions, for `isthmus store locks`.
+//! Reports the Object Lock retention and legal hold of object versions, for `isthmus bucket locks`.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_engine::version::Version;

@@ -1,4 +1,4 @@
-//! Reports the versions whose data the local store has lost, for `isthmus store lost`.
+//! Reports the versions whose data the local store has lost, for `isthmus storage lost`.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

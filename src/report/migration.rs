@@ -178,7 +178,8 @@ impl MigrationReport {
     /// Returns the problems of all buckets, each with the bucket's name in its message. An unknown state is a problem.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         self.buckets.iter().filter_map(|bucket| {
-            let unknown = || Problem::new("StateUnknown", "no recent report; try again, and check `isthmus workers`");
+            let unknown =
+                || Problem::new("StateUnknown", "no recent report; try again, and check `isthmus status --workers`");
             let problem = bucket.problem.clone().or_else(|| (bucket.phase == Phase::Unknown).then(unknown))?;
             Some(Problem { message: format!("migration of bucket {}: {}", bucket.bucket, problem.message), ..problem })
         })

@@ -1,6 +1,6 @@
 //! How safe the data of the local store is: the number of drives that may still fail.
 //!
-//! The store computes the number. [`Safety`] classifies it once for `isthmus status`, `isthmus store heal-status`, the
+//! The store computes the number. [`Safety`] classifies it once for `isthmus status`, `isthmus storage status`, the
 //! status page and the Site's condition.
 use super::{SiteReport, StoreReport};
 use crate::words::count;
@@ -110,7 +110,7 @@ impl StoreReport {
         let safety = self.safety();
         let reason = self.redundancy.as_ref().and_then(|redundancy| redundancy.reason.as_ref());
         let details = match (safety, reason) {
-            (Safety::Lost { .. }, _) => format!("{safety}: isthmus store lost"),
+            (Safety::Lost { .. }, _) => format!("{safety}: isthmus storage lost"),
             (Safety::Reduced { .. }, Some(why)) => format!("{safety} ({why})"),
             _ => safety.to_string(),
         };

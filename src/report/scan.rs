@@ -71,7 +71,7 @@ impl ScanReport {
             (self.error_reason.as_deref().unwrap_or("ScanFailing"), format!("cannot scan bucket {name}: {error}"))
         } else if self.is_overdue {
             let since = self.scanned_at.map_or("the start".into(), utc);
-            let remedy = "check the store's load and isthmus workers";
+            let remedy = "check the store's load and isthmus status --workers";
             ("ScanOverdue", format!("bucket {name} has not been scanned since {since}; {remedy}"))
         } else if let Some(error) = &self.events_error {
             ("EventsFailing", format!("changes in bucket {name} wait for a scan: {error}"))
@@ -81,7 +81,10 @@ impl ScanReport {
                 Some(_) => "the bucket was recreated, and its earlier versions stay at the destinations",
                 None => "recent permanent deletes are unknown, and peers may get delete markers twice",
             };
-            ("CatalogRebuilt", format!("the catalog of bucket {name} was rebuilt at {at}: {why}; run isthmus verify"))
+            (
+                "CatalogRebuilt",
+                format!("the catalog of bucket {name} was rebuilt at {at}: {why}; run isthmus rule verify"),
+            )
         };
         Some(ConditionReport { reason: reason.into(), message, holds: self.is_failing() })
     }

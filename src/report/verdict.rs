@@ -39,7 +39,7 @@ pub fn why(link: &LinkReport) -> String {
         (None, Some(since), _) => {
             let (deletes, since) = (link.braked_versions, utc(since));
             format!(
-                "MassDelete: {deletes} deletes held since {since}; to replicate them, run isthmus release-deletes {}",
+                "MassDelete: {deletes} deletes held since {since}; to replicate them, run isthmus rule release {}",
                 link.rule
             )
         }
@@ -47,7 +47,7 @@ pub fn why(link: &LinkReport) -> String {
         (None, None, None) if link.recent_deletes >= DELETES_SHOWN_MIN => {
             let (deletes, rule) = (link.recent_deletes, &link.rule);
             format!(
-                "{deletes} deletes were replicated recently; if that is unexpected, run isthmus suspend --rule {rule}"
+                "{deletes} deletes were replicated recently; if that is unexpected, run isthmus rule suspend {rule}"
             )
         }
         (None, None, None) => "-".into(),
@@ -83,7 +83,7 @@ mod tests {
     fn many_deletes_are_shown_before_a_brake_holds_them() {
         let of = |recent_deletes| why(&LinkReport { rule: "logs".into(), recent_deletes, ..LinkReport::default() });
         assert_eq!(of(DELETES_SHOWN_MIN - 1), "-");
-        assert!(of(1_200).contains("1200 deletes") && of(1_200).contains("isthmus suspend --rule logs"));
+        assert!(of(1_200).contains("1200 deletes") && of(1_200).contains("isthmus rule suspend logs"));
     }
 
     #[test]
@@ -92,6 +92,6 @@ mod tests {
         let of = |peers| verdict(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
         assert!(of(vec![peer("ams", true)]).starts_with("HEALTHY  site fra, 0 links\n"));
         let both = of(vec![peer("ams", false), peer("osl", true), peer("waw", false)]);
-        assert_eq!(both, "DEGRADED  site fra: 2 of 3 peers down (ams, waw): isthmus explain --peer ams\n\n");
+        assert_eq!(both, "DEGRADED  site fra: 2 of 3 peers down (ams, waw): isthmus peer explain ams\n\n");
     }
 }

@@ -1,4 +1,4 @@
-//! The result of comparing a rule's bucket with its peers, link by link. Used by `isthmus verify` and by
+//! The result of comparing a rule's bucket with its peers, link by link. Used by `isthmus rule verify` and by
 //! ReplicationJobs.
 use crate::link::reconcile::Difference;
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_engine::worker::WorkerStatus;
 
-/// The response to `isthmus workers`.
+/// The response to `isthmus status --workers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkersReport {
     /// The store's workers; absent if they are unknown.

@@ -159,7 +159,8 @@ impl Replication {
     /// Creates the client of the Site's external store, without connecting.
     pub(super) async fn external_store(&self, clock: Arc<dyn Clock>) -> anyhow::Result<Arc<ExternalStore>> {
         let doc = self.site.external.as_ref();
-        let doc = doc.context("the Site selects the bundled store; run `isthmus replicator --config FILE`")?;
+        let doc =
+            doc.context("the Site selects the bundled store; run `isthmus serve --only replicator --config FILE`")?;
         let settings = external_site::settings(&self.refs, doc).await.map_err(|why| anyhow!("spec.store.s3: {why}"))?;
         let origin = Origin::new(&self.site.site_id);
         Ok(ExternalStore::new(external_site::CATALOG, Purpose::Site, origin, settings, self.journal.clone(), clock))

@@ -24,7 +24,7 @@ const CONVERTED: &str = "site.yaml.converted";
 const TLS_DIR: &str = "node-tls";
 const CA_KEY: &str = "node-tls/ca.key";
 
-/// Whether `isthmus site` has set up a node in this directory. A conversion is not complete while `site.yaml` exists.
+/// Whether `isthmus serve` has set up a node in this directory. A conversion is not complete while `site.yaml` exists.
 pub fn exists(dir: &Path) -> bool {
     dir.join(STORE).is_file() && dir.join(CA_KEY).is_file() && !dir.join(CONFIGURATION).exists()
 }

@@ -1,4 +1,4 @@
-//! The catalogue of all metrics. `isthmus metrics-reference` generates `docs/metrics.md` from it, and tests check that
+//! The catalogue of all metrics. `isthmus tools metrics-reference` generates `docs/metrics.md` from it, and tests check that
 //! dashboards and running processes use exactly these metrics.
 mod links;
 mod site;
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn the_page_is_the_one_in_the_tree() {
         let there = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md")).unwrap();
-        assert!(there == page(), "docs/metrics.md is not what `isthmus metrics-reference` writes");
+        assert!(there == page(), "docs/metrics.md is not what `isthmus tools metrics-reference` writes");
     }
 
     #[test]

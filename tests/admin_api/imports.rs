@@ -1,4 +1,4 @@
-//! Tests `isthmus store user import` with files that are not complete exports.
+//! Tests `isthmus user import` with files that are not complete exports.
 use super::*;
 
 #[tokio::test]

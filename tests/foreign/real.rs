@@ -143,7 +143,7 @@ async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3:
     }
 }
 
-/// `isthmus verify` finds no difference, or leaves none.
+/// `isthmus rule verify` finds no difference, or leaves none.
 async fn verify(fra: &Site, more: &[&str]) {
     crate::process::ended(&fra.cli(&[&["verify", "to-real"], more].concat()).await, 0);
 }

@@ -76,7 +76,7 @@ async fn a_switchover_drill_hands_the_role_over_and_takes_it_back() {
 async fn a_site_loss_drill_does_not_force_the_role_of_an_asynchronous_rule() {
     let sites = Sites::start(decided_by("fra")).await;
     let report = drill(sites.pair()[0], "site-loss").await;
-    assert!(report.figures.roles.is_empty() && report.text().contains("--take-over --force"), "{}", report.text());
+    assert!(report.figures.roles.is_empty() && report.text().contains("take-over --force"), "{}", report.text());
 }
 
 #[tokio::test(flavor = "multi_thread")]

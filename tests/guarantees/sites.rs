@@ -294,7 +294,7 @@ impl Sites {
         }
     }
 
-    /// Waits until `isthmus verify` finds no difference at any site, and checks that no process has panicked.
+    /// Waits until `isthmus rule verify` finds no difference at any site, and checks that no process has panicked.
     pub async fn verify(&self) {
         let line = format!("verify {BUCKET}");
         futures::future::join_all(self.all.iter().map(|site| site.until_succeeds(&line))).await;

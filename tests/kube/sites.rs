@@ -58,7 +58,7 @@ impl Fleet {
                 .args(["--trust-domain", "kube.example"])
                 .args(names.iter().flat_map(|name| ["--site".to_string(), format!("{name}=127.0.0.1")]))
                 .status();
-            assert!(made.expect("run isthmus certs").success());
+            assert!(made.expect("run isthmus tools certs").success());
         }
         let cut = Arc::new(AtomicBool::new(false));
         let mut sites = Vec::new();

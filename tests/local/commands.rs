@@ -48,7 +48,7 @@ async fn a_suspended_rule_sends_nothing_over_a_restart_and_shows_what_waits() {
     let waiting = ended(&fra.cli(&["backlog"]).await, 1);
     assert!(waiting.starts_with("WAITING  1 version,"), "{waiting}");
     let status = ended(&fra.cli(&["status"]).await, 1);
-    assert!(status.contains("isthmus suspend --rule orders --peer ams"), "{status}");
+    assert!(status.contains("isthmus rule suspend orders --peer ams"), "{status}");
     ended(&fra.cli(&["resume", "--rule", "orders"]).await, 0);
     until("it arrives", async || ams.s3().is_listed("a", &id).await).await;
     fleet.drained(TIMEOUT).await;
@@ -216,7 +216,7 @@ async fn explain_says_where_each_version_is_and_why_not() {
     let id = put(fra, "b").await;
     let found = places(&format!("orders/b?versionId={id}")).await;
     assert_eq!((found[0].0.as_str(), found[0].1.as_str()), ("ams", "suspended"), "{found:?}");
-    assert!(found[0].2.contains("isthmus suspend --peer ams"), "{found:?}");
+    assert!(found[0].2.contains("isthmus peer suspend ams"), "{found:?}");
     assert_eq!((found[1].0.as_str(), found[1].1.as_str()), ("waw", "unknown"), "nobody guesses: {found:?}");
     assert!(found[1].2.contains("unreachable"), "{found:?}");
     ended(&fra.cli(&["explain", "orders/b"]).await, 1);

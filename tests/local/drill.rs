@@ -233,7 +233,7 @@ async fn a_drill_is_refused_with_its_reason_and_touches_nothing() {
     rewrite(ams, "fra", "    drills: Enabled\n", "");
     until("the grant is gone", async || {
         let (code, text) = ended(fra, &["run", "--peer", "ams", "--duration", "1s", "--deadline", "2s"]).await;
-        code == 1 && text.contains("set drills: Enabled")
+        code == 1 && text.contains("isthmus peer allow fra drills")
     })
     .await;
     fleet.proxies.iter().for_each(|proxy| proxy.set(Fault::Cut));

@@ -58,7 +58,7 @@ fn spoil(site: &Site, slot: usize, how: u64) {
     }
 }
 
-/// Waits until `isthmus store heal` says that every drive is in sync, even with the writes of the last few seconds.
+/// Waits until `isthmus storage status` says that every drive is in sync, even with the writes of the last few seconds.
 async fn healed(site: &Site) {
     wait::within(HEALED, async || {
         let output = site.cli(&["store", "heal", "-o", "json"]).await;

@@ -38,7 +38,7 @@ fn destroy_shards(site: &Site) {
     }
 }
 
-/// Whether `isthmus store lost` lists exactly these keys, each with a reason that contains the text beside it.
+/// Whether `isthmus storage lost` lists exactly these keys, each with a reason that contains the text beside it.
 async fn lists(site: &Site, expected: &[(&str, &str)]) -> bool {
     let output = site.cli(&["store", "lost", "-o", "json"]).await;
     let Ok(report) = serde_json::from_slice::<LostReport>(&output.stdout) else { return false };
@@ -145,7 +145,7 @@ async fn a_separate_store_is_restored_through_its_replicator_and_never_sends_a_l
     until("the replicated version is restored", fra, async || is_intact(&s3).await).await;
     until("the other one is listed", fra, async || lists(fra, &[("kept/unsent", "does not have")]).await).await;
     until("the link says why it cannot send it", fra, async || {
-        String::from_utf8_lossy(&fra.cli(&["backlog", "--failed"]).await.stdout).contains("isthmus store lost")
+        String::from_utf8_lossy(&fra.cli(&["backlog", "--failed"]).await.stdout).contains("isthmus storage lost")
     })
     .await;
 

@@ -94,7 +94,7 @@ async fn pause(site: &Site, rng: &mut Rng) {
     site.signal("-CONT").await;
 }
 
-/// All running sites show the same and what the oracle knows, through S3 and through `isthmus diff`.
+/// All running sites show the same and what the oracle knows, through S3 and through `isthmus bucket diff`.
 pub async fn alike(fleet: &Fleet, oracle: &Oracle) -> Vec<View> {
     let sites: Vec<_> = fleet.sites.iter().filter(|s| s.door().is_some()).collect();
     let doors: Vec<_> = sites.iter().map(|s| s.s3()).collect();
@@ -106,7 +106,7 @@ pub async fn alike(fleet: &Fleet, oracle: &Oracle) -> Vec<View> {
     for site in &sites[1..] {
         let mut diff = crate::process::command();
         diff.arg("diff").arg(sites[0].socket()).arg(site.socket()).args(["--bucket", BUCKET]);
-        let said = diff.output().expect("run isthmus diff");
+        let said = diff.output().expect("run isthmus bucket diff");
         assert_eq!(said.status.code(), Some(0), "{}", String::from_utf8_lossy(&said.stdout));
     }
     views

@@ -69,7 +69,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
         &[
             "<strong>DEGRADED</strong>",
             "peer ams has been down since 20",
-            "isthmus explain --peer ams",
+            "isthmus peer explain ams",
             "Lag to peers: ams down",
         ],
     )
@@ -78,7 +78,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     ams.start().await;
     ams.s3().put(KEY, Bytes::from("z")).await.expect("an acked put");
     fra.start().await;
-    until_it_says(fra, &["<strong>HEALTHY</strong>", "<code>isthmus explain 'orders/&lt;img src=x"]).await;
+    until_it_says(fra, &["<strong>HEALTHY</strong>", "<code>isthmus bucket explain 'orders/&lt;img src=x"]).await;
     ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
     let deadline = Instant::now() + TIMEOUT;
     // The grant takes effect within a moment; what came before is taken.
@@ -89,12 +89,12 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     }
     until_it_says(
         fra,
-        &["<td>orders/&lt;img src=x onerror='go()'&gt;&amp;amp;</td>", "isthmus retry orders --version"],
+        &["<td>orders/&lt;img src=x onerror='go()'&gt;&amp;amp;</td>", "isthmus rule retry orders --version"],
     )
     .await;
-    in_a_browser(fra, &["DEGRADED", "isthmus retry orders --version", "&lt;img src=x"]).await;
+    in_a_browser(fra, &["DEGRADED", "isthmus rule retry orders --version", "&lt;img src=x"]).await;
     let (_, body) = get(ams, "/", "").await;
-    assert!(body.contains("isthmus conflicts") && !body.contains("&lt;img"), "an open page shows no key: {body}");
+    assert!(body.contains("isthmus rule conflicts") && !body.contains("&lt;img"), "an open page shows no key: {body}");
     fleet.no_alarm();
 }
 

@@ -30,7 +30,7 @@ async fn isthmus(dir: &Path, line: &str, code: i32) -> String {
     ended(&output.unwrap_or_else(|_| panic!("{line} does not end:\n{}", tail(&dir.join("log")))).unwrap(), code)
 }
 
-/// Runs `isthmus store pool` in a site's directory.
+/// Runs `isthmus storage pool` in a site's directory.
 pub async fn pool(site: &Site, line: &str, code: i32) -> String {
     isthmus(&site.dir, &format!("store pool {line}"), code).await
 }

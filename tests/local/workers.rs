@@ -1,4 +1,4 @@
-//! Tests `isthmus workers` against real processes: a site, and a replicator whose store is another process.
+//! Tests `isthmus status --workers` against real processes: a site, and a replicator whose store is another process.
 use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::fields::separate_roles;

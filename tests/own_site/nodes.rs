@@ -12,7 +12,7 @@ fn addresses() -> String {
     process::free_ports::<4>().map(|port| format!("127.0.0.1:{port}")).join(",")
 }
 
-/// Runs `isthmus site` in a directory that stands for a machine.
+/// Runs `isthmus serve` in a directory that stands for a machine.
 async fn start(dir: &Path, machine: &str, line: &str) -> Started {
     fs::create_dir_all(dir.join(machine)).unwrap();
     Started::by(&dir.join(machine), &line.split(' ').collect::<Vec<_>>()).await
@@ -27,7 +27,7 @@ async fn printed(first: &Started) -> Vec<String> {
 
 fn commands_in(text: &str) -> Vec<String> {
     let arguments = |line: &str| {
-        let (token, arguments) = line.strip_prefix("  ISTHMUS_NODE_TOKEN=")?.split_once(" isthmus site ")?;
+        let (token, arguments) = line.strip_prefix("  ISTHMUS_NODE_TOKEN=")?.split_once(" isthmus serve ")?;
         Some(format!("{arguments} --token {token}"))
     };
     text.lines().filter_map(arguments).collect()
@@ -207,7 +207,8 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
         ["1", "other"].map(|at| said(dir, &format!("site {at}/fra --print-token"), 0).trim().to_owned());
     assert_eq!(NodeToken::read(&token).unwrap().settings["parity"], 1);
     let (head, tail) = token.split_at(80);
-    for copied in [format!("\u{feff} '{head}\r\n  {tail}'\n"), format!("ISTHMUS_NODE_TOKEN={token} isthmus site fra")] {
+    for copied in [format!("\u{feff} '{head}\r\n  {tail}'\n"), format!("ISTHMUS_NODE_TOKEN={token} isthmus serve fra")]
+    {
         assert_eq!(NodeToken::read(&copied).unwrap().text().unwrap(), token);
     }
     assert!((0..token.len()).all(|end| NodeToken::read(&token[..end]).is_err()));
@@ -215,7 +216,7 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
     let before = files(dir);
     for (line, error) in [
         (format!("new --token {head}"), "cut off"),
-        ("new --token isthmus1-abc".into(), "isthmus join"),
+        ("new --token isthmus1-abc".into(), "isthmus peer join"),
         ("new --token-file missing".into(), "cannot read missing"),
         (format!("new --token-file {token}"), "expects the name of a file"),
         ("new --node node2".into(), "needs a node token"),

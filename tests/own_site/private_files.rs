@@ -5,7 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Runs `isthmus site fra` with umask 022 until it listens. Returns the process and its log.
+/// Runs `isthmus serve fra` with umask 022 until it listens. Returns the process and its log.
 async fn start(dir: &Path) -> (Process, String) {
     let script = "umask 022; exec \"$0\" site fra --listen 127.0.0.1:0";
     let site = Process::new(dir, &["-c", script, process::ISTHMUS]).with_program("sh");

@@ -34,7 +34,7 @@ fn configuration(node: usize, ports: &[[u16; 3]]) -> Json {
     })
 }
 
-/// Runs `isthmus store` against a node, and returns whether it ends with `code` and prints `expected`.
+/// Runs a command against a node, and returns whether it ends with `code` and prints `expected`.
 fn answers(node: &Process, args: &[&str], code: i32, expected: &str) -> bool {
     let mut command = crate::process::command();
     let output = command.arg("store").args(args).arg("--config").arg(node.config()).output().unwrap();

@@ -7,7 +7,7 @@ from harness.mesh import Mesh
 
 
 def link_measurement(mesh: Mesh) -> None:
-    """Run `isthmus explain --peer` in an unprivileged pod, with and without `--measure`."""
+    """Run `isthmus peer explain` in an unprivileged pod, with and without `--measure`."""
     site, peer = mesh.sites[:2]
     explain = ("explain", "--peer", peer.name)
     wait("the explanation describes the network", lambda: "NETWORK" in site.isthmus(*explain))

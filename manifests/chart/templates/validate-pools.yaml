@@ -20,7 +20,7 @@
   {{- end }}
   {{- $parities := include "isthmus.parities" . | fromJson }}
   {{- if not $parities }}
-    {{- fail (printf "%snodes and %sdrives.count: %v x %v drives do not divide into at most 32 equal erasure sets of 4 to 16 drives; try other numbers with `isthmus store plan`" .path .path .nodes .drives.count) }}
+    {{- fail (printf "%snodes and %sdrives.count: %v x %v drives do not divide into at most 32 equal erasure sets of 4 to 16 drives; try other numbers with `isthmus storage plan`" .path .path .nodes .drives.count) }}
   {{- end }}
   {{- $parity := dig "parity" $parities.default . }}
   {{- if or (lt $parity $parities.least) (gt $parity $parities.most) }}

@@ -31,7 +31,7 @@ patches:
       # The primary waits for uploads before it hands over.
       - {op: replace, path: /spec/template/spec/terminationGracePeriodSeconds, value: 150}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: nodes, containerPort: 9002}}
-      # `isthmus store nodes` reads store.yaml from the working directory.
+      # `isthmus storage nodes` reads store.yaml from the working directory.
       - {op: add, path: /spec/template/spec/containers/0/workingDir, value: /etc/isthmus}
       # A terminating pod serves until the Service has stopped sending it new connections.
       - {op: add, path: /spec/template/spec/containers/0/lifecycle, value: {preStop: {sleep: {seconds: 5}}}}

@@ -4,27 +4,30 @@ use hyper::StatusCode;
 
 /// Parts of an operation's path, and the advice for it. The first match counts.
 const EQUIVALENTS: &[(&[&str], &str)] = &[
-    (&["healthinfo", "inspect-data", "profil", "license", "telemetry"], "use `isthmus status` and `isthmus workers`"),
-    (&["heal/"], "healing is automatic; watch it with `mc admin heal ALIAS` or `isthmus store heal-status`"),
-    (&["site-replication"], "use `isthmus invite`, `isthmus join` and `isthmus replicate`"),
+    (
+        &["healthinfo", "inspect-data", "profil", "license", "telemetry"],
+        "use `isthmus status` and `isthmus status --workers`",
+    ),
+    (&["heal/"], "healing is automatic; watch it with `mc admin heal ALIAS` or `isthmus storage status`"),
+    (&["site-replication"], "use `isthmus peer invite`, `isthmus peer join` and `isthmus replicate`"),
     (&["remote-target"], "use `isthmus replicate`, or a ReplicationRule resource"),
-    (&["replication", "bandwidth"], "use `isthmus backlog` and `isthmus lag`"),
+    (&["replication", "bandwidth"], "use `isthmus rule backlog` and `isthmus rule lag`"),
     (&["kms/"], "set store.encryption_keys_file or store.encryption_vault"),
     (&["idp"], "set store.web_identities for OpenID Connect; there is no LDAP"),
     (&["tier"], "set store.tiers"),
     (&["config"], "edit the configuration file, and test it with `isthmus check`"),
-    (&["-iam"], "use `isthmus store user export` and `isthmus store user import`, or `isthmus migrate`"),
+    (&["-iam"], "use `isthmus user export` and `isthmus user import`, or `isthmus migrate`"),
     (&["bucket-metadata"], "use `isthmus migrate` or `isthmus replicate`"),
-    (&["-job"], "use a ReplicationJob resource, or `isthmus verify --repair`"),
+    (&["-job"], "use a ReplicationJob resource, or `isthmus rule verify --repair`"),
     (&["trace"], "read the audit log, which store.audit_dir enables"),
     (&["log"], "read the standard error of the process, for example with journalctl or `kubectl logs`"),
-    (&["revoke-tokens", "temporary-account"], "sessions are not stored; end them with `isthmus store key disable`"),
+    (&["revoke-tokens", "temporary-account"], "sessions are not stored; end them with `isthmus key disable`"),
     (&["service", "update"], "restart or upgrade the process with systemd or Kubernetes"),
-    (&["pools"], "use `isthmus store pool list`, `drain` and `cancel`"),
+    (&["pools"], "use `isthmus storage pool list`, `drain` and `cancel`"),
     (&["rebalance"], "pools are not rebalanced; new objects go to the pools that have free space"),
     (&["speedtest"], "use an S3 benchmark such as warp"),
-    (&["accountinfo", "storageinfo"], "use `isthmus store usage` and `isthmus store explain-access`"),
-    (&["metrics", "scanner", "top/", "unlock"], "use `isthmus workers`, and /metrics at the admin port"),
+    (&["accountinfo", "storageinfo"], "use `isthmus bucket list` and `isthmus policy check`"),
+    (&["metrics", "scanner", "top/", "unlock"], "use `isthmus status --workers`, and /metrics at the admin port"),
 ];
 
 /// Returns the error for a path that has no route.

@@ -72,7 +72,7 @@ fn login_key(user: &ListedUser, now_millis: u64) -> Result<Option<String>, Minio
     match &Vec::from_iter(plain.map(|key| key.access_key.clone()))[..] {
         [first, second, ..] => Err(MinioError::invalid(format!(
             "the user {0} has several keys, such as {first} and {second}; change one with `mc admin accesskey edit`, \
-             or replace all with `isthmus store key rotate {0}`",
+             or replace all with `isthmus key rotate {0}`",
             user.name
         ))),
         keys => Ok(keys.first().cloned()),

@@ -234,7 +234,7 @@ impl Site {
              AWS_ACCESS_KEY_ID={ACCESS_KEY} AWS_SECRET_ACCESS_KEY={secret} AWS_REGION=us-east-1 aws --endpoint-url {endpoint} s3 ls s3://{BUCKET}\n  \
              mc alias set {name} {endpoint} {ACCESS_KEY} {secret} && mc ls --versions {name}/{BUCKET}\n  \
              rclone lsf \":s3,provider=Other,endpoint='{endpoint}',access_key_id={ACCESS_KEY},secret_access_key={secret}:{BUCKET}\"\n  \
-             isthmus status --socket {}",
+             isthmus status --site {}",
             self.dir.join("admin.sock").display()
         )
     }

@@ -77,7 +77,7 @@ fn outcome(role: &MovedRole, report: Option<&GuaranteeReport>) -> Outcome {
         warnings.push(format!(
             "conditional writes that {excused} acknowledged but did not replicate are unknown here, so the same commit or \
              lock can be granted again. If {excused} is still running, it decides until it reaches this site; stop its \
-             clients. When it returns, check `isthmus conflicts`"
+             clients. When it returns, check `isthmus rule conflicts`"
         ));
     }
     if let Some(state) = report.synchronous.filter(|state| state.works == Some(false)) {
@@ -114,8 +114,8 @@ pub(super) fn steps(report: &SiteReport, peer: &str) -> Vec<String> {
     let (site, mut steps) = (&report.site, Vec::new());
     if rules().any(|it| it.deciding_site.as_ref() == Some(site)) {
         steps.push(format!(
-            "move the deciding site: isthmus failover --peer {peer} --hand-over; if this site is already lost, run isthmus \
-             failover --peer {site} --take-over --force at {peer}"
+            "move the deciding site: isthmus failover hand-over {peer}; if this site is already lost, run isthmus failover take-over \
+             {site} --force at {peer}"
         ));
     }
     if rules().any(|it| it.synchronous.is_some()) {

@@ -1,4 +1,4 @@
-//! `isthmus store pool abandon`: gives up pools whose drives are permanently lost, so that the store serves the others again.
+//! `isthmus storage pool abandon`: gives up pools whose drives are permanently lost, so that the store serves the others again.
 use super::file::ConfigFile;
 use super::nodes::Node;
 use super::{StoreArgs, remove_entry};
@@ -21,7 +21,7 @@ const CONSEQUENCES: [&str; 6] = [
     "This cannot be undone, even if its drives return.",
 ];
 
-/// Arguments of `isthmus store pool abandon`.
+/// Arguments of `isthmus storage pool abandon`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "On one machine, stop the store first. On several nodes, run the command on a node of a remaining pool."

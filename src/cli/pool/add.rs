@@ -1,4 +1,4 @@
-//! `isthmus store pool add`: writes a pool into the configuration file, where the store finds it.
+//! `isthmus storage pool add`: writes a pool into the configuration file, where the store finds it.
 //!
 //! No request names a directory, so only someone who may edit that file can make the store format one.
 use super::file::ConfigFile;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 /// How long the store may take to format the drives and activate the pool.
 const ACTIVE_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// Arguments of `isthmus store pool add`.
+/// Arguments of `isthmus storage pool add`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Use these empty directories as the pool's drives, such as /mnt/new{0...7}. With --nodes, they are those of each node.
@@ -150,7 +150,7 @@ fn check_unlisted(file: &ConfigFile, drives: &[PathBuf], states: &BTreeMap<PoolI
         let Some(dir) = drives.iter().find(|dir| listed.contains(dir)) else { continue };
         let advice = match states.get(&id) {
             Some(PoolState::Removed) => format!("that pool was removed, so delete it from {}", file.path.display()),
-            Some(PoolState::Drained) => format!("run `isthmus store pool remove {id}`, and empty its drives"),
+            Some(PoolState::Drained) => format!("run `isthmus storage pool remove {id}`, and empty its drives"),
             _ => "choose other directories".into(),
         };
         return Err(Error::Refused(format!("--drives: {} is listed for pool {id}; {advice}", dir.display())));
@@ -176,7 +176,10 @@ async fn until_active(site: &Path, id: PoolId, file: &Path) -> Result<PoolList, 
             }
         }
         if begun.elapsed() > ACTIVE_WAIT_MAX {
-            break format!("pool {id} is not active after {}s; see `isthmus workers`", ACTIVE_WAIT_MAX.as_secs());
+            break format!(
+                "pool {id} is not active after {}s; see `isthmus status --workers`",
+                ACTIVE_WAIT_MAX.as_secs()
+            );
         }
         sleep(POLL_INTERVAL).await;
     };

@@ -78,7 +78,7 @@ impl Node {
         while self.report().await?.nodes.iter().any(|node| is_in(node, id) && node.role != NodeRole::Removed) {
             if begun.elapsed() > LEAVE_WAIT_MAX {
                 return Err(Error::Unknown(anyhow!(
-                    "the nodes of pool {id} are still needed; see `isthmus store nodes`"
+                    "the nodes of pool {id} are still needed; see `isthmus storage nodes`"
                 )));
             }
             sleep(POLL_INTERVAL).await;
@@ -106,7 +106,9 @@ pub(super) async fn until_primary_leaves(site: &Path, id: PoolId) -> Result<(), 
         }
         sleep(POLL_INTERVAL).await;
     }
-    Err(Error::Unknown(anyhow!("pool {id} is drained, but no other pool has a primary yet; see `isthmus store nodes`")))
+    Err(Error::Unknown(anyhow!(
+        "pool {id} is drained, but no other pool has a primary yet; see `isthmus storage nodes`"
+    )))
 }
 
 /// Adds a pool with these nodes, each of which has these drives, and prints the commands that start them.
@@ -184,7 +186,7 @@ fn define(
     }
     if let Some(PoolSettings { id, .. }) = cluster.pools.iter().find(|other| Some(other.id) > used) {
         return Err(Error::Refused(format!(
-            "pool {id} still waits for its nodes; start them, or run `isthmus store pool remove {id}`"
+            "pool {id} still waits for its nodes; start them, or run `isthmus storage pool remove {id}`"
         )));
     }
     pool.id =
@@ -209,7 +211,7 @@ fn start_commands(file: &ConfigFile, pool: &PoolSettings, drives: &[String]) -> 
             quoted(&if is_shared { format!("{}-{}", path.trim_end_matches('/'), member.name) } else { path.into() })
         };
         let dir = own(&file.dir().components().as_path().display().to_string());
-        let mut command = format!("{TOKEN_VARIABLE}={token} isthmus site {dir} --node {}", member.name);
+        let mut command = format!("{TOKEN_VARIABLE}={token} isthmus serve {dir} --node {}", member.name);
         if !drives.is_empty() {
             command += &format!(" --drives {}", Vec::from_iter(drives.iter().map(|pattern| own(pattern))).join(" "));
         }

@@ -1,4 +1,4 @@
-//! Checks the options of `isthmus site DIR` against an existing site, so that a conflicting option is refused and not
+//! Checks the options of `isthmus serve DIR` against an existing site, so that a conflicting option is refused and not
 //! silently ignored.
 use super::lines::{Typed, quoted};
 use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drives};
@@ -28,7 +28,7 @@ pub(super) fn check_replicator(
     let socket = &settings.admin_socket;
     if std::os::unix::net::UnixStream::connect(socket).is_ok() {
         let (dir, socket) = (dir.display(), quoted(&socket.display().to_string()));
-        bail!("site {dir} is already running in another process; check it with: isthmus status --socket {socket}");
+        bail!("site {dir} is already running in another process; check it with: isthmus status --site {socket}");
     }
 
     let documents = watch_directory::read(&settings.rules_dir, None);
@@ -56,7 +56,7 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
     if !args.drives.is_empty() && !known.is_empty() && given_drives(args)? != known {
         let line = go_on(typed, "--drives");
         bail!(
-            "--drives differs from the {} drives in {at}, and the number of drives cannot be changed; `isthmus store pool add` \
+            "--drives differs from the {} drives in {at}, and the number of drives cannot be changed; `isthmus storage pool add` \
              adds more. {line}",
             known.len()
         );

@@ -1,4 +1,4 @@
-//! `isthmus site DIR --store URL`: creates or restarts a site on an external S3 store.
+//! `isthmus serve DIR --store URL`: creates or restarts a site on an external S3 store.
 use super::lines::{Typed, near, quoted};
 use super::{ADMIN_PORT, Args, PEER_PORT, PORTS_TRIED, Prepared, absolute_dir, advertised_host, again, name};
 use crate::config;
@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;
 
-/// The options of `isthmus site` for a site on an external store.
+/// The options of `isthmus serve` for a site on an external store.
 #[derive(clap::Args, Debug)]
 pub(super) struct ExternalArgs {
     /// Run only a replicator, in front of this Ceph, MinIO or AWS S3 endpoint. A new site saves AWS_ACCESS_KEY_ID,
@@ -137,7 +137,7 @@ fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<()> 
     ];
     let Some((option, file, _)) = differences.iter().find(|(.., differs)| *differs) else { return Ok(()) };
     Err(anyhow!(
-        "{option} differs from {}; change it there. To start the site unchanged, run: isthmus site {}",
+        "{option} differs from {}; change it there. To start the site unchanged, run: isthmus serve {}",
         dir.join(file).display(),
         quoted(&dir.display().to_string())
     ))
@@ -147,11 +147,11 @@ fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<()> 
 pub(super) fn say(dir: &Path, addresses: &Json) {
     let text = |name: &str| addresses[name].as_str().unwrap_or_default();
     let dir = quoted(&dir.display().to_string());
-    say!("\nSite {} is up. Press Ctrl-C to stop it; `isthmus site {dir}` starts it again.\n", text("site"));
+    say!("\nSite {} is up. Press Ctrl-C to stop it; `isthmus serve {dir}` starts it again.\n", text("site"));
     say!("  store        {}   applications keep using it directly", text("store"));
     if let Ok(admin) = text("admin").parse() {
         say!("  status page  http://{}/", near(admin));
     }
     say!("  files        {dir}: replicator.yaml, rules/, refs/");
-    say!("\nTo check the connection to the store, run: isthmus status --socket {dir}\n");
+    say!("\nTo check the connection to the store, run: isthmus status --site {dir}\n");
 }

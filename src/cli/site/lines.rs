@@ -105,7 +105,7 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     let endpoint = format!("{scheme}://{}", near(s3));
     let folder = quoted(&dir.display().to_string());
     let subject = node.map_or_else(|| format!("Site {site}"), |node| format!("Node {node} of site {site}"));
-    say!("\n{subject} is up. Press Ctrl-C to stop it; `isthmus site {folder}` starts it again.\n");
+    say!("\n{subject} is up. Press Ctrl-C to stop it; `isthmus serve {folder}` starts it again.\n");
     let far = address::own().filter(|_| s3.ip().is_unspecified()).map(|ip| SocketAddr::new(ip, s3.port()));
     let far = far.map(|far| format!("   from other machines {scheme}://{far}")).unwrap_or_default();
     say!("  S3           {endpoint}{far}");
@@ -120,8 +120,8 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     }
     if let Some(probes) = address("probes") {
         say!("  readiness    http://{}/readyz", near(probes));
-        say!("  all nodes    isthmus store nodes --config {}", quoted(&file.display().to_string()));
-        say!("  node token   isthmus site {folder} --print-token");
+        say!("  all nodes    isthmus storage nodes --site {}", quoted(&file.display().to_string()));
+        say!("  node token   isthmus serve {folder} --print-token");
     }
     let files = match (node, admin) {
         (None, _) => "site.yaml, rules/, refs/",
@@ -160,14 +160,14 @@ mod tests {
     fn a_refused_line_is_said_again_with_the_change() {
         let typed = |line: &str| Typed(line.split(' ').map(String::from).collect());
         let line = typed("serve a b --name Fra --drives x y --listen=:9000 --bucket photos");
-        assert_eq!(line.without("--drives"), "isthmus site a b --name Fra --listen=:9000 --bucket photos");
+        assert_eq!(line.without("--drives"), "isthmus serve a b --name Fra --listen=:9000 --bucket photos");
         assert_eq!(
             line.with("--listen", ":9001"),
-            "isthmus site a b --name Fra --drives x y --bucket photos --listen :9001"
+            "isthmus serve a b --name Fra --drives x y --bucket photos --listen :9001"
         );
         assert_eq!(
             line.with_dir(Path::new("a"), Path::new("a/it's")),
-            r"isthmus site 'a/it'\''s' b --name Fra --drives x y --listen=:9000 --bucket photos"
+            r"isthmus serve 'a/it'\''s' b --name Fra --drives x y --listen=:9000 --bucket photos"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! `isthmus site` for a site on several nodes: decides whether to create, join, convert or restart, and prints the token.
+//! `isthmus serve` for a site on several nodes: decides whether to create, join, convert or restart, and prints the token.
 //!
 //! `node/create.rs` validates the options for a new node, and `node/commands.rs` builds the commands for the other nodes.
 mod commands;
@@ -24,7 +24,7 @@ pub(in crate::cli) const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
 /// How much is read of a token file or a configuration.
 const FILE_BYTES_MAX: u64 = document::TEXT_BYTES_MAX as u64;
 
-/// The options of `isthmus site` for a site on several nodes.
+/// The options of `isthmus serve` for a site on several nodes.
 #[derive(clap::Args, Debug)]
 pub(super) struct NodeArgs {
     /// Create a site on these nodes, at least four, starting with this machine. The default port is 9002.

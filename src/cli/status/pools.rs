@@ -1,4 +1,4 @@
-//! The table of pools in `isthmus status` and `isthmus store pool list`.
+//! The table of pools in `isthmus status` and `isthmus storage pool list`.
 use super::or_dash;
 use crate::cli::output;
 use crate::report::PoolReport;
@@ -14,7 +14,7 @@ pub fn table(pools: &[PoolReport]) -> String {
 fn row(pool: &PoolReport) -> Vec<String> {
     let online: u32 = pool.sets.iter().map(|set| set.online_drives).sum();
     let drives: u32 = pool.sets.iter().map(|set| set.drives).sum();
-    let done = (pool.state == PoolState::Drained).then(|| format!("done: isthmus store pool remove {}", pool.id));
+    let done = (pool.state == PoolState::Drained).then(|| format!("done: isthmus storage pool remove {}", pool.id));
     vec![
         pool.id.to_string(),
         if pool.is_missing() { format!("{} (missing)", pool.state) } else { pool.state.to_string() },
@@ -38,7 +38,7 @@ mod tests {
         let text = table(&store.pools);
         let rows: Vec<_> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         let expected = [
-            "2 drained 1 x 2+2 - - - done: isthmus store pool remove 2",
+            "2 drained 1 x 2+2 - - - done: isthmus storage pool remove 2",
             "3 draining 2 x 2+2 7/8 2.0TiB 1.0TiB 75.0 %, 5 versions (1.0GiB) to move, about 1m30s left",
             "4 active (missing) - - - - -",
         ];

@@ -7,7 +7,7 @@ use crate::drill::Load;
 use crate::drill::report::Verdict;
 use serde_json::json;
 
-/// The time that a drill gets to recover after its fault, as with `isthmus drill run`.
+/// The time that a drill gets to recover after its fault, as with `isthmus failover drill run`.
 const RECOVERY_MILLIS: u64 = 120_000;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {

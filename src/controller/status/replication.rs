@@ -438,7 +438,8 @@ fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&LinkReport]) -
         return verdict("Ready", "False", &condition.reason, format!("to {}: {}", link.peer, condition.message));
     }
     if let Some(link) = links.iter().find(|l| l.parked_versions > 0) {
-        let message = format!("versions for {} are parked and are not retried: isthmus backlog --parked", link.peer);
+        let message =
+            format!("versions for {} are parked and are not retried: isthmus rule backlog --parked", link.peer);
         return verdict("Ready", "False", "VersionsParked", message);
     }
     if let Some(link) = links.iter().find(|l| l.suspended.is_some()) {

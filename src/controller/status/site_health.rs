@@ -78,6 +78,6 @@ pub(super) fn redundancy(safety: Option<Safety<'_>>) -> (ConditionDraft, Option<
         Safety::External => ("Unknown", "ExternalStore", None),
         Safety::NotReported => ("Unknown", "NotReported", None),
     };
-    let next_step = if reason == "VersionsLost" { ": isthmus store lost" } else { "" };
+    let next_step = if reason == "VersionsLost" { ": isthmus storage lost" } else { "" };
     (verdict("FullyRedundant", status, reason, format!("{safety}{next_step}")), tolerated.map(i64::from))
 }

@@ -59,7 +59,7 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
     }
     match links.iter().find_map(|link| Some((link, failure(link)?))) {
         Some((link, reason)) => {
-            let why = link.last_error.as_deref().unwrap_or("see isthmus backlog --failed");
+            let why = link.last_error.as_deref().unwrap_or("see isthmus rule backlog --failed");
             verdict(kind, "True", reason, format!("cannot replicate to {}: {why}", link.peer))
         }
         None => verdict(kind, "False", "Progressing", ""),

@@ -50,7 +50,7 @@ impl Joining {
         let own = self.own()?.site_id;
         if !doc.give_users {
             return Err(Error::Denied(format!(
-                "{own} does not share its users with {peer}; set `giveUsers: Enabled` in Peer {peer} at {own}"
+                "{own} does not share its users with {peer}; at {own}, run: isthmus peer allow {peer} give-users"
             )));
         }
         if doc.suspend {

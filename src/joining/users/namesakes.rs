@@ -54,7 +54,7 @@ impl Half<'_> {
         };
         Err(Error::Conflict(format!(
             "user {name:?} {role} bucket {}, but the users of that name here and at {} have no key in common, so an \
-             unrelated user could gain access. If they are the same user, give them the same key with `isthmus store key \
+             unrelated user could gain access. If they are the same user, give them the same key with `isthmus key \
              add`, or {alternative}. Otherwise replace one with a user of another name",
             self.bucket, self.peer.name
         )))

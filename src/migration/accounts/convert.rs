@@ -345,7 +345,7 @@ impl<'a> Converter<'a> {
             }
         }
         let message = "service accounts of LDAP and OpenID identities are not imported; \
-            use `isthmus store user add --access-key` for";
+            use `isthmus user add --access-key` for";
         self.report("ExternalServiceAccounts", quoted(of_external), message);
         let message = "service accounts with an unknown parent are not imported; \
             if it is the root user, migrate with the root keys";

@@ -32,7 +32,7 @@ pub fn receive(sent: &Value) -> anyhow::Result<Received> {
     if let Some(digest) = native_digest(&sent) {
         ensure!(
             digest == digest_of(&sent),
-            "it is an edited copy of a policy that has AWS's meaning; save it with `isthmus store policy add` to keep \
+            "it is an edited copy of a policy that has AWS's meaning; save it with `isthmus policy add` to keep \
              that meaning, or remove its ID to give it MinIO's"
         );
         return Ok(Received { document: without_id(sent), as_sent: None });

@@ -1,4 +1,4 @@
-//! The admin socket route behind `isthmus store user`, `group`, `policy` and `key`. It passes a JSON request to the
+//! The admin socket route behind `isthmus user`, `group`, `policy` and `key`. It passes a JSON request to the
 //! store and returns the response.
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::admin_routes::{self as api, Serve};

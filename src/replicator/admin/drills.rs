@@ -79,7 +79,7 @@ async fn show(State(replicator): State<Arc<Replicator>>, Query(query): Query<Rep
     let report = replicator.drill_report(query.id.as_deref()).await;
     let none = || match &query.id {
         Some(id) => AdminError::NotFound(format!(
-            "no report found for drill {id}; run `isthmus drill list` to see the stored reports"
+            "no report found for drill {id}; run `isthmus failover drill list` to see the stored reports"
         )),
         None => AdminError::NotFound("this site has not run any drill".into()),
     };

@@ -1,4 +1,4 @@
-//! Implements `isthmus explain` for an object: shows the replication state of each version and why it has not reached a
+//! Implements `isthmus bucket explain` for an object: shows the replication state of each version and why it has not reached a
 //! peer. It queries the links and the peers, and reports "unknown" if neither can tell.
 use crate::admin_error::AdminError;
 use crate::link::planted::{self, Planted};
@@ -194,7 +194,7 @@ fn state(
     match peer_item {
         Some(theirs) if is_there(theirs) => return (VersionState::Replicated, String::new()),
         _ if is_too_old && report.is_some_and(LinkReport::is_of_remade_bucket) => {
-            let verb = format!("isthmus verify {} --repair --existing", view.rule.name);
+            let verb = format!("isthmus rule verify {} --repair --existing", view.rule.name);
             return (
                 VersionState::Suspended,
                 format!(
@@ -238,7 +238,7 @@ fn state_on_link(
         (Some(VersionStatus::Row(row)), _) if row.state == RowState::Parked => (
             VersionState::Parked,
             format!(
-                "rejected {} times: {}; fix the cause and run isthmus retry {}",
+                "rejected {} times: {}; fix the cause and run isthmus rule retry {}",
                 row.attempts, row.last_error, view.rule.name
             ),
         ),
@@ -256,7 +256,7 @@ fn state_on_link(
         (None, _) => (VersionState::Unknown, "this process does not own the link; ask the replicator that does".into()),
         (_, _) if is_delete(version) && report.is_some_and(|l| l.braked_since.is_some()) && is_peer_known => (
             VersionState::Braked,
-            format!("held by the mass-delete brake; to replicate it, run isthmus release-deletes {}", view.rule.name),
+            format!("held by the mass-delete brake; to replicate it, run isthmus rule release {}", view.rule.name),
         ),
         (_, _) if is_peer_known => (VersionState::Pending, "not yet read from the change feed".into()),
         (_, _) => (VersionState::Unknown, String::new()),

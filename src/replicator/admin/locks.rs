@@ -1,4 +1,4 @@
-//! The admin socket route behind `isthmus store locks`. It lists the retention and legal hold of a bucket's versions,
+//! The admin socket route behind `isthmus bucket locks`. It lists the retention and legal hold of a bucket's versions,
 //! one page at a time.
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::replicator::Replicator;
@@ -27,7 +27,7 @@ pub(super) async fn page(State(replicator): State<Arc<Replicator>>, Query(asked)
 async fn read_page(replicator: &Replicator, asked: &Asked) -> Result<LockPage, AdminError> {
     let stretch = replicator.store().stretch(&asked.bucket, &asked.prefix, asked.after.as_deref(), KEYS).await;
     let stretch = stretch.map_err(|error| match error {
-        Error::NoSuchBucket(_) => AdminError::NotFound(format!("{error}; `isthmus store usage` lists the buckets")),
+        Error::NoSuchBucket(_) => AdminError::NotFound(format!("{error}; `isthmus bucket list` lists the buckets")),
         _ => AdminError::Unavailable(error.to_string()),
     })?;
     let now = replicator.now_millis();

@@ -236,7 +236,7 @@ fn certificates(report: &SiteReport, now: u64) -> String {
         head: &["Certificate", "Expires", "Time left"],
         bytes_max: PEERS_BYTES_MAX / 2,
         all: all.len() as u64,
-        command: "isthmus certs",
+        command: "isthmus tools certs",
     };
     table.with(all.iter().map(row))
 }
@@ -301,7 +301,7 @@ fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
     let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
-        let command = code(&format!("isthmus explain --peer {}", p.peer));
+        let command = code(&format!("isthmus peer explain {}", p.peer));
         format!("<li>peer {} has been down {since} ({command})</li>", escaped(&p.peer))
     });
     // Of the peers each is named, with the time since when it is down.
@@ -321,7 +321,7 @@ fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
 
 fn drills_table(drills: &[Report]) -> String {
     if drills.is_empty() {
-        return "<p>No drills have been run from this site. To start one: <code>isthmus drill run --peer PEER</code></p>".into();
+        return "<p>No drills have been run from this site. To start one: <code>isthmus failover drill run PEER</code></p>".into();
     }
     let seconds = |s: Option<f64>| s.map_or("-".into(), |s| format!("{s:.3}s"));
     let row = |r: &Report| {
@@ -332,7 +332,7 @@ fn drills_table(drills: &[Report]) -> String {
             r.verdict.word().into(),
             seconds(r.figures.at_risk.as_ref().map(|risk| risk.seconds)),
             seconds(r.figures.rto_seconds),
-            code(&format!("isthmus drill report {}", r.plan.id)),
+            code(&format!("isthmus failover drill report {}", r.plan.id)),
         ]
     };
     let table = Table {
@@ -340,7 +340,7 @@ fn drills_table(drills: &[Report]) -> String {
         head: &["Started", "Type", "Peer", "Verdict", "RPO", "RTO", "Command"],
         bytes_max: PEERS_BYTES_MAX,
         all: drills.len() as u64,
-        command: "isthmus drill list",
+        command: "isthmus failover drill list",
     };
     let (passed, of) = trend::passed(drills);
     let passed = if of > 0 { format!("<p>{passed} of the last {of} passed.</p>") } else { String::new() };

@@ -1,4 +1,4 @@
-//! The admin socket routes behind `isthmus store pool`. They pass each request to the store.
+//! The admin socket routes behind `isthmus storage pool`. They pass each request to the store.
 use crate::admin_error::RouteGroup;
 use crate::admin_routes::{self as api, Serve};
 use crate::replicator::Replicator;

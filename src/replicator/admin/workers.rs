@@ -1,4 +1,4 @@
-//! The admin socket route behind `isthmus workers`. Errors may contain object keys, so the network port does not serve it.
+//! The admin socket route behind `isthmus status --workers`. Errors may contain object keys, so the network port does not serve it.
 use crate::admin_routes::{self as api, Serve};
 use crate::report::WorkersReport;
 use crate::store::Store;

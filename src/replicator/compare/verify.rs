@@ -1,4 +1,4 @@
-//! Implements `isthmus verify RULE [--repair]`: checks that a rule's peers have every version they should, lists the
+//! Implements `isthmus rule verify RULE [--repair]`: checks that a rule's peers have every version they should, lists the
 //! differences and optionally resends them.
 //!
 //! A page that differs is compared again after the link has caught up. A difference counts only if it is unchanged and
@@ -440,7 +440,7 @@ impl Comparison {
         }
         let condition =
             self.watch.conditions.borrow().iter().find(|c| c.holds).map(|c| format!("{}: {}", c.reason, c.message));
-        let suspended = "the link is suspended or stopping; run `isthmus status` to see why, and `isthmus resume --rule RULE` to resume it";
+        let suspended = "the link is suspended or stopping; run `isthmus status` to see why, and `isthmus rule resume RULE` to resume it";
         Some(condition.unwrap_or_else(|| suspended.into()))
     }
 

@@ -145,7 +145,8 @@ impl<'a> Cutover<'a> {
     /// Copies and compares the keys that have changed. Those that differ stay dirty. Cancel-safe.
     async fn round(&mut self) -> Result<(), Problem> {
         self.collect_written().await?;
-        let late = |_| Problem::new("Interrupted", "new writes are not copied in time; see: isthmus backlog --failed");
+        let late =
+            |_| Problem::new("Interrupted", "new writes are not copied in time; see: isthmus rule backlog --failed");
         timeout(ROUND_TIMEOUT, self.read_back(false)).await.map_err(late)??;
         let proof = timeout(ROUND_TIMEOUT, self.prove_dirty()).await.map_err(late)??;
         if is_truncated(&proof) {
@@ -264,7 +265,7 @@ impl<'a> Cutover<'a> {
         }
         let active = self.uploads.active(old, self.bucket, self.migrations.shared.clock.now_millis()).await?;
         refuse_uploads(active.into_iter().map(|upload| (upload.key, upload.id)).collect())?;
-        let message = "writes that this site has acknowledged cannot be copied; see `isthmus backlog --failed` for the cause, \
+        let message = "writes that this site has acknowledged cannot be copied; see `isthmus rule backlog --failed` for the cause, \
                        or delete these objects, then repeat the cutover";
         refuse("Differences", message.into(), self.read_back(true).await?.into_iter())?;
         if self.is_small {
@@ -282,7 +283,7 @@ impl<'a> Cutover<'a> {
 
     fn require_equal(&self, proof: &Proof) -> Result<(), Problem> {
         let message = format!(
-            "the stores have {}; see `isthmus backlog --failed` for the cause, or delete these objects, then repeat the cutover",
+            "the stores have {}; see `isthmus rule backlog --failed` for the cause, or delete these objects, then repeat the cutover",
             count(proof.count, "difference")
         );
         let example = |it: &Difference| format!("{}: {}", it.key, self.failures.get(&it.key).unwrap_or(&it.what));

@@ -33,8 +33,7 @@ impl Losses {
 
     /// Fails if a bucket has lost versions.
     pub fn check(&self, bucket: &str) -> Result<(), Problem> {
-        let message =
-            "the local drives have lost some of the copied data, which is being copied again; see: isthmus store lost";
+        let message = "the local drives have lost some of the copied data, which is being copied again; see: isthmus storage lost";
         self.keys
             .get(bucket)
             .map_or(Ok(()), |keys| Err(Problem { examples: keys.clone(), ..Problem::new("DataLost", message) }))

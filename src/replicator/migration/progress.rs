@@ -51,7 +51,7 @@ pub(super) fn obstacle(link: &LinkReport) -> Option<Problem> {
     if let Some(condition) = link.conditions.iter().find(|condition| condition.holds) {
         return Some(Problem::new(&condition.reason, &condition.message));
     }
-    let message = format!("copying is suspended; run `isthmus resume --rule {}`, or resume the Site", link.rule);
+    let message = format!("copying is suspended; run `isthmus rule resume {}`, or resume the Site", link.rule);
     (link.state() == LinkState::Suspended).then(|| Problem::new("Suspended", message))
 }
 
@@ -62,10 +62,12 @@ pub(super) fn failure(link: &LinkReport) -> Option<Problem> {
     }
     let (reason, versions, remedy) = match (link.parked_versions, link.retry_versions) {
         (0, 0) => return None,
-        (0, failing) => ("CopyFails", failing, "they are retried; see: isthmus backlog --failed"),
-        (parked, _) => {
-            ("VersionsParked", parked, "see `isthmus backlog --parked`, fix the cause, then run: isthmus retry --all")
-        }
+        (0, failing) => ("CopyFails", failing, "they are retried; see: isthmus rule backlog --failed"),
+        (parked, _) => (
+            "VersionsParked",
+            parked,
+            "see `isthmus rule backlog --parked`, fix the cause, then run: isthmus rule retry --all",
+        ),
     };
     let problem = Problem::new(reason, format!("versions that cannot be copied: {versions}; {remedy}"));
     Some(Problem { examples: link.last_error.iter().cloned().collect(), ..problem })

@@ -18,7 +18,9 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
         Some(doc) if doc.suspend => return Answer::Unavailable(Refusal::Suspended.to_string()),
         Some(doc) if doc.drills => doc,
         Some(_) => {
-            return refused(format!("drills are not allowed; set drills: Enabled in Peer {peer} at the remote site"));
+            return refused(format!(
+                "drills are not allowed; at the remote site, run: isthmus peer allow {peer} drills"
+            ));
         }
         None => return refused(format!("Peer {peer} no longer exists at the remote site")),
     };

@@ -44,7 +44,7 @@ pub(crate) fn condition(rule: &Rule, recreated: Option<u64>, at: Option<u64>) ->
     let (name, bucket, at) = (&rule.name, &rule.bucket, at.map_or("time unknown".into(), utc));
     let message = format!(
         "bucket {bucket} was deleted and recreated; objects that it held when this was detected ({at}) are not \
-         replicated, but later writes are. To replicate them, run a ReplicationJob of type Backfill (isthmus verify \
+         replicated, but later writes are. To replicate them, run a ReplicationJob of type Backfill (isthmus rule verify \
          {name} --repair --existing), or change the rule's spec"
     );
     Some(ConditionReport { reason: BUCKET_RECREATED.into(), message, holds: false })

@@ -2,6 +2,8 @@
 //!
 //! `source` gives the link the external bucket's change feed. For each change, `plan` decides what the local bucket needs,
 //! and `copy` does it, with `ranges` if the source is distant. `compare` finds the differences between the two buckets.
+//!
+//! Imported versions have this site as their origin, so other rules replicate them like local writes.
 mod compare;
 mod copy;
 mod plan;

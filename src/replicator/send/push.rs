@@ -256,7 +256,7 @@ fn push_error(e: Error) -> Pushed {
         Error::NotOwned => Pushed::Failed(Failure::PeerGone),
         // The version is retried, because it can still be restored from a peer or be deleted.
         Error::Body(e) if is_data_loss(&e) => {
-            let message = "the version's data is lost in the local store; see `isthmus store lost`";
+            let message = "the version's data is lost in the local store; see `isthmus storage lost`";
             Pushed::Failed(Failure::Retryable(Why::new(Reason::OwnStore, message)))
         }
         // The own store could not read all bytes, or the version fits into no frame.

@@ -78,7 +78,7 @@ fn a_slow_drive_and_writes_of_the_last_seconds_leave_the_site_healthy() {
 fn lost_versions_keep_the_site_degraded_even_without_parity() {
     for drives in ["........", "."] {
         let report = site(with_lost_versions(drives, 16));
-        assert_eq!(verdict(&report), "DEGRADED  site fra: 16 versions are lost: isthmus store lost\n\n");
+        assert_eq!(verdict(&report), "DEGRADED  site fra: 16 versions are lost: isthmus storage lost\n\n");
         assert_eq!((report.reasons()[0].word, report.reasons()[0].count), ("VersionsLost", 16));
     }
 }

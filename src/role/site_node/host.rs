@@ -98,7 +98,7 @@ impl Host {
         known.expect("this value has the sender")
     }
 
-    /// Sets or clears what `isthmus store nodes` shows about one subject.
+    /// Sets or clears what `isthmus storage nodes` shows about one subject.
     pub fn report(&self, subject: &str, problem: Option<String>) {
         self.handle.update_replicator(|state| {
             state.problems.remove(subject);

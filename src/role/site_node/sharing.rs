@@ -72,7 +72,7 @@ fn obstacle(host: &Host, primary: &ReplicatorNode) -> Option<String> {
         }
         None if primary.state.is_none() => {
             format!(
-                "the primary, {}, cannot run the replicator; upgrade it, or run `isthmus store move-primary`",
+                "the primary, {}, cannot run the replicator; upgrade it, or run `isthmus storage move-primary`",
                 primary.member.name
             )
         }

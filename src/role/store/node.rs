@@ -59,7 +59,7 @@ pub(in crate::role) async fn start(
     store.bind().await.map_err(|e| Configuration(e.into()))?;
 
     if let Some(console) = settings.store.console.as_mut().filter(|console| console.session_key_file.is_none()) {
-        // The nodes that `isthmus site` sets up all have this key.
+        // The nodes that `isthmus serve` sets up all have this key.
         console.session_key_file = Some(settings.api.files.key.with_file_name("ca.key")).filter(|file| file.is_file());
     }
     let console = console::start(&store, &settings.store, &settings.origin, reserved).await.map_err(Configuration)?;

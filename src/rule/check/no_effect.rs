@@ -104,7 +104,7 @@ fn has_default_brake(rule: &Rule) -> bool {
 }
 
 /// Returns warnings for the Site of a process that runs its own store. The schema requires `apiEndpoint` and
-/// `apiTlsSecretRef`, so the placeholders that `isthmus site` writes (a loopback address and the peer listener's Secret) are
+/// `apiTlsSecretRef`, so the placeholders that `isthmus serve` writes (a loopback address and the peer listener's Secret) are
 /// not reported.
 pub(super) fn in_one_process_site(site: &SiteDoc) -> Vec<Warning> {
     let host = &site.api_server_name;
@@ -113,12 +113,12 @@ pub(super) fn in_one_process_site(site: &SiteDoc) -> Vec<Warning> {
         (
             !is_loopback,
             "spec.store.apiEndpoint",
-            "`isthmus site` runs its own store; run `isthmus replicator` to use this endpoint, or set https://127.0.0.1:9001",
+            "`isthmus serve` runs its own store; run `isthmus serve --only replicator` to use this endpoint, or set https://127.0.0.1:9001",
         ),
         (
             site.api_secret != site.tls_secret,
             "spec.store.apiTlsSecretRef",
-            "`isthmus site` calls its own store without TLS; set this to the same Secret as spec.listener.tlsSecretRef",
+            "`isthmus serve` calls its own store without TLS; set this to the same Secret as spec.listener.tlsSecretRef",
         ),
     ])
 }

@@ -1,4 +1,4 @@
-//! Generates the CRDs from the types in `rule/resource`. `isthmus crds` writes them to `crds/`, and a test fails if
+//! Generates the CRDs from the types in `rule/resource`. `isthmus tools crds` writes them to `crds/`, and a test fails if
 //! those files are out of date.
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
 use kube::CustomResourceExt;
@@ -20,7 +20,7 @@ pub fn crds() -> Vec<(String, Json)> {
 /// Formats a CRD as YAML, with a header comment that marks it as generated.
 pub fn yaml(definition: &Json) -> String {
     let body = serde_saphyr::to_string(definition).expect("a definition has string keys");
-    format!("# Written by `isthmus crds`; change src/rule/resource instead.\n{body}")
+    format!("# Written by `isthmus tools crds`; change src/rule/resource instead.\n{body}")
 }
 
 fn definition<K: CustomResourceExt>() -> (String, Json) {

@@ -341,7 +341,7 @@ pub struct ReplicationRuleStatus {
     /// Size in bytes of the versions that have not reached every peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_bytes: Option<Bytes>,
-    /// Number of versions that failed repeatedly and are no longer retried. Fix the cause, then run `isthmus retry`.
+    /// Number of versions that failed repeatedly and are no longer retried. Fix the cause, then run `isthmus rule retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked_versions: Option<i64>,
     /// The last value of spec.brakeRelease that was applied.

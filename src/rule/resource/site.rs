@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 #[x_kube(validation = Rule::new("has(self.apiEndpoint) == has(self.apiTlsSecretRef)").message("apiEndpoint and apiTlsSecretRef must be set together"))]
 #[x_kube(validation = Rule::new("has(self.apiEndpoint) == has(oldSelf.apiEndpoint)").message("a site cannot switch between the bundled store and an external one; create a new site"))]
 pub struct Store {
-    /// HTTPS URL of the bundled store's private API, read when the replicator starts. No effect with `isthmus site`, which runs
+    /// HTTPS URL of the bundled store's private API, read when the replicator starts. No effect with `isthmus serve`, which runs
     /// the store in the same process. Default: none; s3 is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2048))]
     #[x_kube(validation = Rule::new("isURL(self) && url(self).getScheme() == 'https'").message("apiEndpoint must be an https URL"))]
     pub api_endpoint: Option<String>,
     /// TLS Secret with the client certificate to present to the store and, in ca.crt, the CA of the store's
-    /// certificate. No effect with `isthmus site`. Required with apiEndpoint. Default: none.
+    /// certificate. No effect with `isthmus serve`. Required with apiEndpoint. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_tls_secret_ref: Option<NameRef>,
     /// An external store, such as Ceph, MinIO or AWS S3, to use instead of the bundled one. No effect if apiEndpoint is

@@ -232,7 +232,7 @@ impl Cluster {
             let listed = self.within(self.api(kind).list(&ListParams::default().limit(1))).await?;
             match listed.map(drop) {
                 Err(kube::Error::Api(status)) if status.code == 404 => lacking.push(format!(
-                    "the CRD for {kind} ({GROUP}/v1alpha1) is not installed; run: isthmus crds && kubectl apply \
+                    "the CRD for {kind} ({GROUP}/v1alpha1) is not installed; run: isthmus tools crds && kubectl apply \
                      --server-side -f crds/"
                 )),
                 // The missing right is found with the others below.

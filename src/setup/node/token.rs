@@ -99,17 +99,17 @@ impl NodeToken {
     /// # Errors
     /// The text is not a node token, is damaged, or comes from an incompatible release. The message never quotes it.
     pub fn read(text: &str) -> anyhow::Result<NodeToken> {
-        let text = text.split_once(" isthmus site ").map_or(text, |(token, _)| token);
+        let text = text.split_once(" isthmus ").map_or(text, |(token, _)| token);
         let plain: String = text.chars().filter(|c| c.is_ascii_graphic() && !"'\"`\\".contains(*c)).collect();
         let Some((_, coded)) = plain.split_once(PREFIX) else {
             ensure!(
                 !plain.contains("isthmus1-"),
-                "this is a join token, which connects two sites with `isthmus join`; a node token starts with {PREFIX}"
+                "this is a join token, which connects two sites with `isthmus peer join`; a node token starts with {PREFIX}"
             );
             bail!("invalid node token: expected text that starts with {PREFIX}");
         };
         let cut =
-            "the node token is cut off or altered; run `isthmus site DIR --print-token` on a node and copy all of it";
+            "the node token is cut off or altered; run `isthmus serve DIR --print-token` on a node and copy all of it";
         let bytes = BASE64.decode(coded).ok().context(cut)?;
         let (content, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().context(cut)?;
         ensure!(Sha256::digest(content)[..CHECKSUM_BYTES] == checksum[..], cut);

@@ -184,7 +184,7 @@ pub(super) const STORE: Section = Section {
              `primary`, `follower`, `read-only`, `waiting`, `refused`, \
              `down`, `removed` or `unknown`. Only the primary exports the drive and redundancy metrics",
         ),
-        gauge(&["store_node_problems"], &["member"], "Problems of a member, which `isthmus store nodes` lists"),
+        gauge(&["store_node_problems"], &["member"], "Problems of a member, which `isthmus storage nodes` lists"),
         gauge(
             &["store_cluster_problems"],
             &[],

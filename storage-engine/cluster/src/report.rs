@@ -25,7 +25,7 @@ pub enum NotReady {
     DriveMissing,
     #[error("waiting for the other nodes")]
     NoPrimary,
-    #[error("waiting for this node's pool to be attached; see `isthmus store nodes`")]
+    #[error("waiting for this node's pool to be attached; see `isthmus storage nodes`")]
     PoolNotAttached,
     #[error("this node's pool has been removed from the store")]
     PoolRemoved,
@@ -140,7 +140,7 @@ pub fn if_pool_is_lost(nodes: &Nodes) -> String {
     let pools = || attached.iter().filter_map(|id| nodes.topology.pool(*id));
     let lost = pools().find(|pool| !is_readable(nodes, pool)).filter(|_| pools().any(|pool| is_readable(nodes, pool)));
     let advice =
-        |pool: &NodePool| format!("; if pool {0} is permanently lost, run `isthmus store pool abandon {0}`", pool.id);
+        |pool: &NodePool| format!("; if pool {0} is permanently lost, run `isthmus storage pool abandon {0}`", pool.id);
     lost.map(advice).unwrap_or_default()
 }
 
@@ -233,7 +233,7 @@ pub fn why_no_primary(nodes: &Nodes) -> String {
         });
         format!("too few nodes can vote, so check their disks ({})", hindered.collect::<Vec<_>>().join("; "))
     } else if has_served(nodes) && !nodes.has_majority(|state| state.is_voter || state.group.is_none()) {
-        "too many nodes have lost their drives; if those cannot be brought back, run `isthmus store recover`".into()
+        "too many nodes have lost their drives; if those cannot be brought back, run `isthmus storage recover`".into()
     } else {
         "an election is in progress".into()
     };

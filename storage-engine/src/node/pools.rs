@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 /// How often the configuration is read for new pools.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-const IF_LOST: &str = "If the pool is permanently lost, see `isthmus store pool abandon --help`";
+const IF_LOST: &str = "If the pool is permanently lost, see `isthmus storage pool abandon --help`";
 
 type States = BTreeMap<PoolId, PoolState>;
 

@@ -170,9 +170,9 @@ async fn reports_show_an_offline_drive_and_other_commands_name_their_equivalent(
     mc.until("admin info s", &["7 B Used, 1 Bucket, 1 Object", "4 drives online, 0 drives offline"]).await;
     mc.until("stat s/box", &["7 B"]).await;
     mc.expect(&[
-        ("admin heal -r s/box", 1, "isthmus store heal-status"),
+        ("admin heal -r s/box", 1, "isthmus storage status"),
         ("admin config get s api", 1, "isthmus check"),
-        ("admin replicate info s", 1, "isthmus join"),
+        ("admin replicate info s", 1, "isthmus peer join"),
         ("ilm tier ls s", 1, "store.tiers"),
     ])
     .await;

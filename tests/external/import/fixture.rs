@@ -72,7 +72,7 @@ impl Fixture {
         }
     }
 
-    /// Waits until `isthmus verify` succeeds, and checks that clients then see the same history apart from version IDs.
+    /// Waits until `isthmus rule verify` succeeds, and checks that clients then see the same history apart from version IDs.
     pub async fn assert_same(&self) {
         let since = Instant::now();
         while let (1.., output) = self.run("verify import").await {

@@ -34,7 +34,7 @@ impl Member {
         Member { name, s3: store.client().await, store: store.clone(), process, root }
     }
 
-    /// Runs `isthmus site` with these options.
+    /// Runs `isthmus serve` with these options.
     pub async fn start(&mut self, options: &str) {
         self.spawn(&format!("site {} {options}", self.name)).await;
     }
@@ -139,13 +139,13 @@ impl Pair {
         bucket
     }
 
-    /// Waits until `isthmus verify` succeeds at both sites.
+    /// Waits until `isthmus rule verify` succeeds at both sites.
     pub async fn verify(&self, bucket: &str) {
         self.fra.until_ok(&format!("verify {bucket}-to-ams")).await;
         self.ams.until_ok(&format!("verify {bucket}-to-fra")).await;
     }
 
-    /// Checks that clients see the same history at both sites, apart from version IDs, once `isthmus verify` says so.
+    /// Checks that clients see the same history at both sites, apart from version IDs, once `isthmus rule verify` says so.
     pub async fn assert_same(&self, bucket: &str) {
         self.verify(bucket).await;
         let mut both = [read(&self.fra.s3, bucket).await, read(&self.ams.s3, bucket).await];

@@ -149,7 +149,7 @@ impl Nodes {
         say!("bucket {BUCKET}  access key {ACCESS_KEY}  secret key {}", self.secret_key);
         for (index, node) in self.nodes.iter().enumerate() {
             let config = node.dir.join("store.yaml");
-            say!("{}: http://{}  isthmus store nodes --config {}", name(index), node.s3, config.display());
+            say!("{}: http://{}  isthmus storage nodes --site {}", name(index), node.s3, config.display());
         }
         say!("Press Ctrl-C to stop the nodes and remove {}", self.dir.path().display());
         tokio::signal::ctrl_c().await.context("cannot wait for Ctrl-C")

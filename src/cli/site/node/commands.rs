@@ -32,7 +32,7 @@ pub(super) fn for_others(args: &Args, first: &NewNode<'_>, converted: &[PathBuf]
                 if path.file_name().is_some() { path.components().as_path() } else { Path::new(&first.token.site) };
             quoted(&if neighbours == 0 { path.display().to_string() } else { format!("{}-{name}", path.display()) })
         };
-        let mut command = format!("  {TOKEN_VARIABLE}={token} isthmus site {} --node {name}", own(first.dir));
+        let mut command = format!("  {TOKEN_VARIABLE}={token} isthmus serve {} --node {name}", own(first.dir));
         let mut heading = format!("On {host}, run:");
         if let Some(drives) = converted.chunks(first.token.drives_per_node).nth(position) {
             let drives = drives.iter().map(|drive| quoted(&drive.display().to_string())).collect::<Vec<_>>().join(" ");

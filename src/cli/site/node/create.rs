@@ -178,7 +178,7 @@ fn validate(node: &NewNode<'_>, zone: Option<&str>) -> anyhow::Result<()> {
 
 /// Returns the drives of a new node. Each must be empty, or be the store's drive for that slot.
 fn drives(args: &Args, dir: &Path, token: &NodeToken, position: usize) -> anyhow::Result<Vec<String>> {
-    const REMEDY: &str = "use the token that `isthmus site DIR --print-token` prints on a running node";
+    const REMEDY: &str = "use the token that `isthmus serve DIR --print-token` prints on a running node";
     let mut paths = site::given_drives(args)?;
     if paths.is_empty() {
         paths.push(dir.join(format!("drives/{position}")));

@@ -71,7 +71,7 @@ fn the_verdict_the_mesh_and_the_worst_link_come_first() {
     assert!(at("<strong>HEALTHY</strong>") < at("Lag to peers: ams 2.0s"));
     assert!(at("<td>rule-2</td>") < at("<td>rule-1</td>"));
     assert!(at("3 / 2.0KiB") < at("18.0ms"));
-    assert!(text.contains("<p>Nothing.</p>") && text.contains("isthmus drill run"));
+    assert!(text.contains("<p>Nothing.</p>") && text.contains("isthmus failover drill run"));
     assert!(!text.contains("<script") && !text.contains("style="), "the policy allows neither");
 }
 
@@ -133,7 +133,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     (peer.is_up, peer.last_seen, peer.last_error) =
         (false, Some(1_800_000_000_000), Some("connection <refused>".into()));
     let open = shown(&report, &History::default());
-    let line = "peer ams has been down since 2027-01-15 08:00:00Z (<code>isthmus explain --peer ams</code>)";
+    let line = "peer ams has been down since 2027-01-15 08:00:00Z (<code>isthmus peer explain ams</code>)";
     let at = |what: &str| open.find(what).unwrap_or_else(|| panic!("no {what} in\n{open}"));
     assert!(at("DEGRADED") < at(line) && at(line) < at("Lag to peers"), "{open}");
     assert!(!open.contains("connection &lt;refused&gt;") && !open.contains("secret-key"), "{open}");
@@ -201,7 +201,7 @@ fn drills_say_how_many_passed_and_how_to_read_them() {
     let drills = [drill("0123456789ab", Verdict::Pass), drill("ba9876543210", Verdict::Fail)];
     let text = html(&site(1), &Waiting::default(), Reader::Anybody, &drills, &History::default(), 0);
     assert!(text.contains("<p>1 of the last 2 passed.</p>"), "{text}");
-    assert!(text.contains("<code>isthmus drill report ba9876543210</code>"), "{text}");
+    assert!(text.contains("<code>isthmus failover drill report ba9876543210</code>"), "{text}");
 }
 
 #[test]
@@ -212,10 +212,10 @@ fn what_waits_is_listed_with_its_command_and_its_key_is_text() {
     let text = html(&report, &waiting, Reader::Trusted, &[], &History::default(), 0);
     for part in [
         "<td>orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'</td>",
-        "<code>isthmus retry rule-0 --version 019a0000-0000-7000-8000-000000000000</code>",
+        "<code>isthmus rule retry rule-0 --version 019a0000-0000-7000-8000-000000000000</code>",
         "<td>the peer refused orders/&lt;img",
-        r"<code>isthmus explain 'orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'\'''</code>",
-        "<p>2 more: <code>isthmus backlog --parked</code></p>",
+        r"<code>isthmus bucket explain 'orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'\'''</code>",
+        "<p>2 more: <code>isthmus rule backlog --parked</code></p>",
         "<td>later-id</td><td>earlier-id</td>",
     ] {
         assert!(text.contains(part), "no {part} in\n{text}");
@@ -224,7 +224,7 @@ fn what_waits_is_listed_with_its_command_and_its_key_is_text() {
 
     let open = html(&report, &waiting, Reader::Anybody, &[], &History::default(), 0);
     assert!(!open.contains("onerror") && open.contains("page_token_file"), "{open}");
-    assert!(open.contains("isthmus retry rule-0 --version") && open.contains("isthmus conflicts"), "{open}");
+    assert!(open.contains("isthmus rule retry rule-0 --version") && open.contains("isthmus rule conflicts"), "{open}");
 }
 
 #[test]
@@ -256,7 +256,9 @@ fn a_thousand_links_with_an_hour_of_lag_and_full_lists_are_a_small_page() {
     assert!(text.len() + STYLE.len() < 100_000, "{}", text.len());
     let more = |command: &str| text.contains(&format!(" more: <code>{command}</code>"));
     assert!(
-        more("isthmus status -o wide") && more("isthmus backlog --parked") && more("isthmus conflicts --limit 1000")
+        more("isthmus status -o wide")
+            && more("isthmus rule backlog --parked")
+            && more("isthmus rule conflicts --limit 1000")
     );
     assert!(text.matches("<td>rule-").count() > 30, "some of each are shown");
 }

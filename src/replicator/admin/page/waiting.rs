@@ -55,7 +55,7 @@ impl Waiting {
 
     /// Renders list items for the recent conflicts that are not known to be harmless.
     pub(super) fn conflict_tasks(&self, now: u64) -> Vec<String> {
-        let command = code("isthmus conflicts --limit 1000");
+        let command = code("isthmus rule conflicts --limit 1000");
         let Some(pairs) = &self.conflicts else { return vec![format!("<li>conflicts: unknown ({command})</li>")] };
         let conditional = self.inspected.iter().filter(|pair| pair.is_conditional()).count();
         let ordinary = self.inspected.iter().filter(|pair| pair.is_ordinary()).count();
@@ -76,7 +76,7 @@ impl Waiting {
             Some(rows) => {
                 let reason: &[&str] = if reader == Reader::Trusted { &["Reason"] } else { &[] };
                 let head = [&["Rule", "Peer", object_head(reader), "Version", "Since"], reason, &["Command"]].concat();
-                let command = "isthmus backlog --parked";
+                let command = "isthmus rule backlog --parked";
                 let table =
                     Table { caption: "Parked versions, newest first", head: &head, bytes_max: BYTES_MAX, all, command };
                 table.with(rows.iter().map(|row| parked_row(row, reader))) + hidden_note(reader)
@@ -98,12 +98,12 @@ impl Waiting {
             head: &[object_head(reader), "Newer version", "Older version", "Seen", "Command"],
             bytes_max: BYTES_MAX,
             all: pairs.len() as u64,
-            command: "isthmus conflicts --limit 1000",
+            command: "isthmus rule conflicts --limit 1000",
         };
         let list = table.with(pairs.iter().map(|pair| conflict_row(pair, reader)));
         let since = report.conflicts;
         format!(
-            "<p>Both versions are kept. <code>isthmus conflicts</code> shows whether both writes were conditional, which \
+            "<p>Both versions are kept. <code>isthmus rule conflicts</code> shows whether both writes were conditional, which \
              needs action. Conflicts since the process started: {since}.</p>{list}{}",
             hidden_note(reader)
         )
@@ -132,7 +132,7 @@ fn hidden_note(reader: Reader) -> &'static str {
 }
 
 fn parked_row(row: &RowReport, reader: Reader) -> Vec<String> {
-    let command = format!("isthmus retry {} --version {}", row.rule, row.version_id);
+    let command = format!("isthmus rule retry {} --version {}", row.rule, row.version_id);
     let names = [escaped(&row.rule), escaped(&row.peer), object(&row.bucket, &row.key, reader)];
     let reason = (reader == Reader::Trusted).then(|| cut(&row.reason, CHARS_MAX));
     let facts = [escaped(&row.version_id), words::utc(row.pending_since)].into_iter().chain(reason);
@@ -144,8 +144,8 @@ fn conflict_row(pair: &Conflict, reader: Reader) -> Vec<String> {
     // A key that is cut, or that no shell command can contain, must not be copied from here.
     let is_whole = object_name.chars().count() <= CHARS_MAX && !object_name.chars().any(words::terminal::needs_escape);
     let command = match reader == Reader::Trusted && is_whole {
-        true => format!("isthmus explain {}", quoted(&object_name)),
-        false => "isthmus conflicts".into(),
+        true => format!("isthmus bucket explain {}", quoted(&object_name)),
+        false => "isthmus rule conflicts".into(),
     };
     let object = object(&pair.bucket, &pair.key, reader);
     vec![object, escaped(&pair.later), escaped(&pair.earlier), words::utc(pair.seen_millis), code(&command)]

@@ -1,4 +1,4 @@
-//! `isthmus verify` for a rule with a source: lists the external bucket again and compares it with the local one. A repair
+//! `isthmus rule verify` for a rule with a source: lists the external bucket again and compares it with the local one. A repair
 //! changes only the local bucket.
 use super::{Comparison, Fate, REPAIRS_AT_ONCE, Update};
 use crate::link::{reconcile, weight_of};
@@ -82,7 +82,7 @@ impl Comparison {
             // The comparison of the records has dealt with it.
             (_, Err(store::Error::NoSuchVersion)) => return Ok(()),
             (Err(error), _) => {
-                Some(format!("the object data is unreadable at this site; see `isthmus store lost`: {error}"))
+                Some(format!("the object data is unreadable at this site; see `isthmus storage lost`: {error}"))
             }
             (_, Err(error)) => Some(format!("the object data is unreadable at the source: {error}")),
             _ => {

@@ -45,7 +45,7 @@ impl Conductor {
             }
             if is_forced && !rule.holds_every_acknowledged_write() {
                 figures.manual_actions.push(format!(
-                    "conditional writes of rule {name} need `isthmus failover --take-over --force` at {peer}; the drill did \
+                    "conditional writes of rule {name} need `isthmus failover take-over --force` at {peer}; the drill did \
                      not run it, because {peer} may lack acknowledged writes"
                 ));
             } else {

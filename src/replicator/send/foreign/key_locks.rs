@@ -1,6 +1,6 @@
 //! [`KeyLocks`]: lets one request at a time work on a key at an external S3 target.
 //!
-//! The link keeps to that by itself, but `isthmus verify --repair` and background verification send versions beside it. Two
+//! The link keeps to that by itself, but `isthmus rule verify --repair` and background verification send versions beside it. Two
 //! senders of one version would both find it missing, and then duplicate it or complete each other's upload.
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;

@@ -85,7 +85,7 @@ async fn check_overwrites_nothing(end: &End, key: &str, birth: &Birth) -> Result
     match end.target.head(key, NULL).await? {
         Some(own) if own.identity.is_none() && own.etag != birth.etag => Err(s3::Error::Refused(
             "replicating this version would overwrite the target's own null version of this key; copy that version \
-             elsewhere, delete it at the target with version ID null, and run `isthmus retry --all`"
+             elsewhere, delete it at the target with version ID null, and run `isthmus rule retry --all`"
                 .into(),
         )),
         _ => Ok(()),

@@ -61,7 +61,7 @@ async fn move_primary(shared: &Shared, to: Option<String>) -> Answer {
         let names: Vec<String> = candidates(&nodes).into_iter().map(name).collect();
         let who = to.map_or_else(|| "no other node can".to_owned(), |name| format!("{name:?} cannot"));
         let others = if names.is_empty() {
-            "see `isthmus store nodes`".into()
+            "see `isthmus storage nodes`".into()
         } else {
             format!("the candidates are {}", names.join(", "))
         };

@@ -196,7 +196,7 @@ async fn after_all_nodes_stop_two_read_and_two_lost_ones_need_recovery() {
     cluster.wipe(0);
     cluster.wipe(1);
     cluster.start_all().await;
-    cluster.until_reported(2, "isthmus store recover").await;
+    cluster.until_reported(2, "isthmus storage recover").await;
     let report = cluster.command(2, Command::Recover).await.unwrap();
     assert_eq!(report.nodes.iter().filter(|node| node.role == NodeRole::Follower).count(), NODES - 1, "{report:?}");
     cluster.until_healthy().await;

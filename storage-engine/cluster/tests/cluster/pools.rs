@@ -140,7 +140,7 @@ async fn two_of_four_nodes_read_both_sets_and_recover_them() {
     cluster.until_readiness(2, Ok(())).await;
     client.check(cluster.s3(2)).await;
     cluster.start_all().await;
-    cluster.until_reported(2, "isthmus store recover").await;
+    cluster.until_reported(2, "isthmus storage recover").await;
     cluster.command(2, Command::Recover).await.unwrap();
     cluster.until_healthy().await;
     cluster.kill(3).await;

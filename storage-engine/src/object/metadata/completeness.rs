@@ -2,6 +2,8 @@
 //!
 //! A store on empty drives cannot tell whether its site is new or has lost its data, but its replicator can. The state is
 //! a system object, so it survives restarts. A store without that object is complete, unless it holds nothing at all.
+//!
+//! The result names the feed position that was checked, so it never applies to drives that were replaced meanwhile.
 use super::feed::Feed;
 use super::system::SystemObjects;
 use super::system::document::DocumentContent;

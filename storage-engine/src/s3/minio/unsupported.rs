@@ -60,7 +60,7 @@ pub fn check_request(parts: &Parts, path: &str) -> S3Result<()> {
             "qos" | "qos-metrics" => "limit clients with store.limits",
             "replication-check" | "replication-metrics" => "use `isthmus status`",
             "replication-reset" | "replication-reset-cancel" | "replication-reset-status" => {
-                "use `isthmus verify --repair`"
+                "use `isthmus rule verify --repair`"
             }
             "versionId" if chooses_version_id(method, uri) => "the store assigns the ID of a new version",
             _ => continue,

@@ -206,7 +206,7 @@ impl Repairer {
             bucket,
             key = record.key(),
             version = %record.id(),
-            "The data of a version is lost: too few intact shards are left. `isthmus store lost` lists such versions."
+            "The data of a version is lost: too few intact shards are left. `isthmus storage lost` lists such versions."
         );
     }
 
