@@ -13,12 +13,12 @@ const EXCEPTIONS: [(&str, &str); 8] = [
     ("src/cli/demo", "append(true)"),
     ("storage-engine/src/s3/security/audit", "append(true)"),
     // The file is opened only to lock it.
-    ("src/config/edit", "File::options().write(true).open("),
+    ("src/configuration/config/edit", "File::options().write(true).open("),
     // A socket ends with its process.
     ("src/role", "fs::remove_file("),
     // These are working copies of what the store has.
-    ("src/journal/stored", ""),
-    ("src/site_files/active", ""),
+    ("src/replication/journal/stored", ""),
+    ("src/configuration/site_files/active", ""),
     ("src/role/site_node/host", "NamedTempFile"),
     ("src/role/site_node/primary", "NamedTempFile"),
 ];

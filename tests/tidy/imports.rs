@@ -20,7 +20,7 @@ pub fn sources(directory: &str) -> BTreeMap<Module, String> {
     read_sources(&[directory])
         .into_iter()
         .map(file)
-        .filter(|(module, _)| !module.iter().any(|m| m == "tests"))
+        .filter(|(module, _)| !module.iter().any(|m| m == "tests" || m == "mod"))
         .collect()
 }
 

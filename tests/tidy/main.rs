@@ -48,17 +48,22 @@ fn no_module_is_included_by_path() {
 
 #[test]
 fn sql_lives_in_the_journal() {
-    assert_only_in(&["src"], "sqlx::", &["src/journal"]);
+    assert_only_in(&["src"], "sqlx::", &["src/replication/journal"]);
 }
 
 #[test]
 fn the_aws_sdk_lives_in_the_demo_and_at_foreign_targets() {
-    assert_only_in(&["src"], "aws_sdk_s3", &["src/cli/demo", "src/store/s3"]);
+    assert_only_in(&["src"], "aws_sdk_s3", &["src/cli/demo", "src/stores/store/s3"]);
 }
 
 #[test]
 fn kubernetes_stays_at_the_rule_edge() {
-    let allowed = ["src/rule/resource", "src/rule/watch_kube", "src/controller", "src/install/secrets/api"];
+    let allowed = [
+        "src/configuration/rule/resource",
+        "src/configuration/rule/watch_kube",
+        "src/controller",
+        "src/configuration/install/secrets/api",
+    ];
     // `kube::` is the crate, but `watch_kube::` is our own module.
     let names_kube = |line: &str| {
         let is_crate = |at: usize| !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_');
@@ -74,10 +79,10 @@ fn kubernetes_stays_at_the_rule_edge() {
 
 #[test]
 fn only_telemetry_knows_open_telemetry_and_the_link_traces_nothing() {
-    assert_only_in(&["src"], "opentelemetry", &["src/telemetry/trace"]);
+    assert_only_in(&["src"], "opentelemetry", &["src/monitoring/telemetry/trace"]);
     assert_only_in(&STORE, "opentelemetry", &[]);
     for word in ["telemetry::", "tracing::"] {
-        assert_only_in(&["src/link"], word, &[]);
+        assert_only_in(&["src/replication/link"], word, &[]);
     }
 }
 

@@ -6,6 +6,8 @@ use crate::sources::{CLUSTER, CONSENSUS, STORE, code_lines, is_within, packages,
 use std::collections::{BTreeMap, BTreeSet};
 
 const DRIVE: &str = "storage-engine/drive/src";
+/// The directories of the root package that group its modules.
+const GROUPS: [&str; 6] = ["admin", "configuration", "monitoring", "replication", "stores", "support"];
 /// Each source directory, and the heading of its table.
 const TABLES: [(&str, &str); 6] = [
     ("src", "### Modules of the root package"),
@@ -24,7 +26,7 @@ fn drive_module(item: &str) -> &str {
 /// The module of a file below `src`, unless the file is a test or only declares modules.
 fn module_of(src: &str, path: &str) -> Option<String> {
     let inside = path.strip_prefix(src)?.strip_prefix('/')?;
-    let first = inside.split(['/', '.']).next()?;
+    let first = inside.split(['/', '.']).find(|name| src != "src" || !GROUPS.contains(name))?;
     let module = if src == DRIVE { drive_module(first) } else { first };
     (!["lib", "main"].contains(&module) && !inside.contains("tests")).then(|| module.to_owned())
 }
@@ -136,11 +138,18 @@ fn modules_have_no_dependency_cycle() {
 #[test]
 fn pure_modules_have_no_runtime_clock_or_dice() {
     // The pure parts of other modules. The tables mark the modules that are pure as a whole.
-    let mut pure =
-        ["src/rule/validate", "src/rule/plan", "src/rule/allow", "src/peer/frame"].map(String::from).to_vec();
+    let mut pure = [
+        "src/configuration/rule/validate",
+        "src/configuration/rule/plan",
+        "src/configuration/rule/allow",
+        "src/replication/peer/frame",
+    ]
+    .map(String::from)
+    .to_vec();
     for (src, heading) in TABLES {
-        let marked = table(heading).into_iter().filter(|(_, row)| row.is_pure);
-        pure.extend(marked.map(|(module, _)| format!("{src}/{module}")));
+        let rows = table(heading);
+        let is_marked = |path: &String| module_of(src, path).is_some_and(|module| rows[&module].is_pure);
+        pure.extend(read_sources(&[src]).into_iter().map(|(path, _)| path).filter(is_marked));
     }
     let banned = ["tokio::", "sqlx::", "kube::", "std::time::Instant", "SystemTime", "HashMap", "HashSet", "entropy::"];
     let mut broken = Vec::new();

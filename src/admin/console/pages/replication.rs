@@ -1,0 +1,189 @@
+//! The overview of replication, the list of what needs attention, and the commands for links.
+use super::pager::Pager;
+use super::{Reply, Visit, lag, refresh_seconds, section, storage};
+use crate::admin_api::operations as api;
+use crate::console::error::Result;
+use crate::report::LinkState;
+use crate::report::labels::OTHERS;
+use crate::report::resources::LagHistory;
+use crate::report::{LinkReport, summary, verdict};
+use crate::words::{count, some_of};
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeSet, HashMap};
+
+/// The overview shows this many links on a page, the worst first.
+const LINKS_MAX: usize = 25;
+/// The number of failed versions, held deletes and conflicts that are listed.
+const ROWS_MAX: usize = 100;
+/// With more failing links, their causes are listed instead.
+const NOTES_MAX: usize = 10;
+
+pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
+    let mut report = match visit.client.call(api::GET_STATUS, &[("fresh", "true")]).await {
+        // The cause is often a node or a drive, which the store can report by itself.
+        Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
+        answer => answer?,
+    };
+    let reasons: Vec<String> = report.reasons().into_iter().map(|reason| for_browser(&reason.message)).collect();
+    let links = std::mem::take(&mut report.links);
+    let is_long = links.len() > LINKS_MAX;
+    let mut sorted: Vec<&LinkReport> = links.iter().collect();
+    if is_long {
+        sorted.sort_by(|a, b| summary::worst_first(a, b));
+    } else {
+        // The rows of a short list do not move while their lag changes.
+        sorted.sort_by_key(|link| std::cmp::Reverse(lag::link_state(link).0));
+    }
+    let (shown, pager) = Pager::select(&visit.params, ("/", "page"), LINKS_MAX, sorted, |link, text| {
+        link.rule.contains(text) || link.bucket.contains(text) || link.peer.contains(text)
+    })?;
+    let histories = histories(visit, &shown).await?;
+    let by_link: HashMap<_, _> = histories.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
+    let row = |link: &&LinkReport| {
+        let (tone, state) = lag::link_state(link);
+        let chart = by_link.get(&(&link.rule, &link.peer)).copied().map(lag::chart);
+        json!({ "link": link, "tone": tone, "state": state, "why": verdict::why(link), "chart": chart })
+    };
+    let rows: Vec<Json> = shown.iter().map(row).collect();
+    let step_seconds = histories.iter().map(|history| history.step_seconds).fold(1, u64::max);
+    let causes = if is_long { causes(links.iter()) } else { Vec::new() };
+    let values = json!({
+        "report": { "site": report.site, "peers": report.peers, "conflicts": report.conflicts, "last_drill": report.last_drill },
+        "has_buckets": report.store.as_ref().is_some_and(|store| !store.buckets.is_empty()),
+        "reasons": reasons,
+        "outlook": report.store.as_ref().and_then(storage::outlook),
+        "edges": report.peers.iter().map(|peer| lag::edge(peer, &links)).collect::<Vec<_>>(),
+        "links": links.len(),
+        "refresh_seconds": refresh_seconds(links.len()),
+        "causes": causes,
+        "rows": rows,
+        "pager": pager,
+        "chart": lag::chart(&LagHistory::worst(step_seconds, histories)),
+        "worst_lag": links.iter().max_by(|one, other| one.by_lag(other)).and_then(|link| link.lag_seconds),
+        "backlog_versions": links.iter().map(|link| link.backlog_versions).sum::<Option<u64>>(),
+        "backlog_bytes": links.iter().map(|link| link.backlog_bytes).sum::<Option<u64>>(),
+    });
+    Ok(Reply::Page("overview.html", values))
+}
+
+/// Reads the lag histories of at least these links. Together they include the worst lag of the site.
+async fn histories(visit: &Visit<'_>, links: &[&LinkReport]) -> Result<Vec<LagHistory>> {
+    if links.len() <= LINKS_MAX {
+        let rules = links.iter().fold(OTHERS.to_owned(), |rules, link| rules + "," + &link.rule);
+        match visit.client.call(api::GET_LAG_HISTORY, &[("rules", &rules)]).await {
+            // A primary node of the previous release refuses the parameter.
+            Err(error) if error.status() == StatusCode::BAD_REQUEST => {}
+            answer => return answer,
+        }
+    }
+    visit.client.call(api::GET_LAG_HISTORY, &[]).await
+}
+
+/// Describes the problems that these links share.
+fn causes<'a>(links: impl Iterator<Item = &'a LinkReport>) -> Vec<Json> {
+    let describe = |summary::Cause { reason, links, worst }: summary::Cause<'_>| {
+        let tone = lag::link_state(worst).0;
+        json!({ "reason": reason, "links": links, "worst": worst, "tone": tone, "why": verdict::why(worst) })
+    };
+    summary::causes(links).into_iter().map(describe).collect()
+}
+
+/// Replaces references to the output of `isthmus status`.
+fn for_browser(message: &str) -> String {
+    let places = [
+        ("WHY column", "links below"),
+        ("STORE section", "Storage page"),
+        ("SCANS section", "output of isthmus status"),
+    ];
+    places.iter().fold(message.to_owned(), |text, (in_cli, here)| text.replace(in_cli, here))
+}
+
+pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
+    let (links, status_error) = match visit.part("admin:ServerInfo", api::GET_STATUS, &[]).await.transpose() {
+        Ok(report) => (report.map(|report| report.links).unwrap_or_default(), None),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    // The limits apply to each link, so many links with entries fill the page with one entry each.
+    let limit = |entries: fn(&LinkReport) -> u64| {
+        let is_many = links.iter().filter(|link| entries(link) > 0).count() >= ROWS_MAX;
+        if is_many { 1 } else { ROWS_MAX }
+    };
+    let (failed, deletes, conflicts) = tokio::join!(
+        first_rows(visit, api::LIST_FAILED_VERSIONS, limit(|link| link.retry_versions + link.parked_versions)),
+        first_rows(visit, api::LIST_HELD_DELETES, limit(|link| link.braked_versions)),
+        first_rows(visit, api::LIST_CONFLICTS, ROWS_MAX),
+    );
+    let is_failing = |link: &&LinkReport| {
+        !link.conditions.is_empty()
+            || matches!(link.state(), LinkState::Blocked | LinkState::Stopped | LinkState::PeerDown)
+    };
+    let mut failing: Vec<&LinkReport> = links.iter().filter(is_failing).collect();
+    let causes = if failing.len() > NOTES_MAX { causes(failing.drain(..)) } else { Vec::new() };
+    let left_out = links.iter().filter(|link| {
+        matches!(link.state(), LinkState::Standby | LinkState::Blocked | LinkState::Stopped | LinkState::Starting)
+    });
+    let left_out: BTreeSet<&String> = left_out.map(|link| &link.rule).collect();
+    let braked: Vec<&LinkReport> = links.iter().filter(|link| link.braked_versions > 0).take(ROWS_MAX).collect();
+    let values = json!({
+        "failed": failed?, "deletes": section(deletes), "conflicts": section(conflicts), "limit": ROWS_MAX,
+        "status_error": status_error, "failing": failing, "causes": causes, "braked": braked,
+        "left_out": some_of(&Vec::from_iter(left_out), ", "), "refresh_seconds": refresh_seconds(links.len()),
+    });
+    Ok(Reply::Page("attention.html", values))
+}
+
+async fn first_rows<T: DeserializeOwned>(
+    visit: &Visit<'_>,
+    list: api::Operation<Vec<T>>,
+    limit: usize,
+) -> Result<Vec<T>> {
+    let mut rows = visit.client.call(list, &[("limit", &limit.to_string())]).await?;
+    rows.truncate(ROWS_MAX);
+    Ok(rows)
+}
+
+pub async fn suspend(visit: &Visit<'_>) -> Result<Reply> {
+    let rule = visit.params.required("rule")?;
+    visit.client.call(api::SUSPEND_REPLICATION, &[("rule", rule)]).await?;
+    Ok(Reply::done("/", format!("Rule {rule} is suspended. Its changes are queued.")))
+}
+
+pub async fn resume(visit: &Visit<'_>) -> Result<Reply> {
+    let query = ["rule", "peer"].map(|name| (name, visit.params.text(name)));
+    visit.client.call(api::RESUME_REPLICATION, &query).await?;
+    Ok(Reply::done("/", "The suspension was removed."))
+}
+
+pub async fn retry(visit: &Visit<'_>) -> Result<Reply> {
+    let query = ["rule", "key", "version"].map(|name| (name, visit.params.text(name)));
+    let report = visit.client.call(api::RETRY_VERSIONS, &query).await?;
+    Ok(Reply::done("/attention", format!("Retrying {}.", count(report.versions, "version"))))
+}
+
+pub async fn release(visit: &Visit<'_>) -> Result<Reply> {
+    let query = [("rule", visit.params.required("rule")?)];
+    let report = visit.client.call(api::RELEASE_DELETES, &query).await?;
+    Ok(Reply::done("/attention", format!("Released {}.", count(report.deletes, "delete"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The messages are read from their source, so that a new or reworded reference is noticed too.
+    #[test]
+    fn no_reason_refers_to_a_part_of_the_status_command() {
+        let refers_to_cli = |line: &str| {
+            let mut before = [" section", " column"].into_iter().filter_map(|part| line.split_once(part));
+            before.any(|(text, _)| text.ends_with(|last: char| last.is_ascii_uppercase()))
+        };
+        let source = include_str!("../../../monitoring/report/health.rs");
+        let messages: Vec<&str> = source.lines().filter(|line| line.contains('"') && refers_to_cli(line)).collect();
+        assert!(!messages.is_empty());
+        for message in messages {
+            assert!(!refers_to_cli(&for_browser(message)), "{message}");
+        }
+    }
+}
