@@ -60,6 +60,7 @@ pub mod man;
 pub mod metrics;
 pub mod migrate;
 pub mod nodes;
+mod object;
 pub mod output;
 mod parse;
 mod peer;

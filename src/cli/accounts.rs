@@ -23,7 +23,7 @@ pub enum UserVerb {
     Add {
         /// User name, as used in policies and `${aws:username}`.
         name: String,
-        /// Attach this policy. Can be repeated. A user without policies or groups has no permissions.
+        /// Attach this policy, such as readonly or readwrite. Can be repeated. A user without policies or groups has no permissions.
         #[arg(long = "policy", value_name = "NAME")]
         policies: Vec<String>,
         /// Add the user to this group. Can be repeated.

@@ -1,4 +1,4 @@
-//! `isthmus bucket`: creates, lists, configures and inspects buckets. S3 clients read and write their objects.
+//! `isthmus bucket`: creates, lists, configures and inspects buckets.
 mod settings;
 
 use super::client::{TIMEOUT, api, call};

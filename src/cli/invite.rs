@@ -58,7 +58,7 @@ pub async fn invite(args: &InviteArgs) -> u8 {
             let until = output::utc(until_millis);
             say!(
                 "INVITED  {site}, which will connect to {endpoint}. The token is valid once, until {until}. Run \
-                 this at {site}:\n\nisthmus peer join {token}"
+                 this at {site} (before release 0.2, without the word `peer`):\n\nisthmus peer join {token}"
             );
         }
         Err(e) => return e.report(),

@@ -21,7 +21,8 @@ pub struct Args {
     /// Name of the bucket.
     #[arg(value_name = "BUCKET")]
     bucket: String,
-    /// Preview the rules in this JSON or XML file, in the format of `aws s3api put-bucket-lifecycle-configuration`.
+    /// Preview the rules in this JSON or XML file, in the format of `aws s3api put-bucket-lifecycle-configuration`, such as
+    /// `{"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}}]}`.
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
     /// Apply the rules from --rules, unless they would expire every object at once.

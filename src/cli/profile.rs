@@ -66,6 +66,9 @@ pub fn run(verb: &ProfileVerb) -> u8 {
 pub(super) fn choose(name: Option<&str>) -> Result<u8, Error> {
     file::set_default(name).map_err(Error::refused)?;
     say!("DONE  commands without --site now use {}", name.unwrap_or("a site in the current directory"));
+    for name in ["ISTHMUS_SITE", "ISTHMUS_PROFILE"].into_iter().filter(|name| file::variable(name).is_some()) {
+        eprintln!("WARNING  {name} takes precedence while it is set");
+    }
     Ok(exit::OK)
 }
 

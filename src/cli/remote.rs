@@ -5,8 +5,9 @@ use super::profile::file::Profile;
 use super::socket::Error;
 use super::target;
 use crate::admin_api::PREFIX;
-use crate::https::signing::Keys;
+use crate::https::signing::{Keys, REGION};
 use crate::https::transport::Transport;
+use crate::store::s3;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -68,6 +69,23 @@ impl Remote {
              --site with a profile or a URL",
         );
         profile.and_then(Remote::new).map_err(Error::refused)
+    }
+
+    /// Describes the endpoint for a client of the AWS SDK.
+    pub fn endpoint(&self) -> std::io::Result<s3::Endpoint> {
+        let Keys { access_key, secret_key, session_token } = self.profile.keys.clone();
+        Ok(s3::Endpoint {
+            url: self.profile.endpoint.clone(),
+            region: REGION.into(),
+            path_style: true,
+            keys: Some(s3::Keys { access_key_id: access_key, secret_access_key: secret_key, session_token }),
+            ca: self.profile.ca_file.as_ref().map(std::fs::read).transpose()?,
+        })
+    }
+
+    /// Returns a URL with which anyone can read `path` for some time.
+    pub fn presign(&self, path: &str, lifetime: std::time::Duration) -> anyhow::Result<String> {
+        self.profile.keys.presign(&format!("{}{path}", self.profile.endpoint), lifetime)
     }
 
     /// Sends a signed request to the S3 endpoint, and returns the status and body of any response.

@@ -60,7 +60,10 @@ pub(super) async fn for_rule<T>(
         report.links.iter().filter(|link| link.bucket == name).map(|link| &*link.rule).collect();
     match &Vec::from_iter(rules)[..] {
         [] => Err(refusal),
-        [rule] => request(rule).await,
+        [rule] => {
+            eprintln!("Bucket {name} stands for rule {rule}.");
+            request(rule).await
+        }
         rules => Err(Error::Refused(format!("bucket {name} has several rules; name one of {}", rules.join(", ")))),
     }
 }

@@ -111,7 +111,8 @@ async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u
 
 async fn remove(request: &RequestArgs, name: &str) -> Result<u8, Error> {
     call(&request.socket, api::DELETE_RULE).query(&[("name", name)]).within(TIMEOUT).send().await?;
-    Ok(output::done(request.output, &format!("rule {name} removed at this site; no objects were deleted")))
+    let peers = "Peers keep their access, and keep sending until you remove their rules too";
+    Ok(output::done(request.output, &format!("rule {name} removed at this site; no objects were deleted. {peers}")))
 }
 
 async fn list(request: &RequestArgs) -> Result<u8, Error> {

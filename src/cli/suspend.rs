@@ -46,8 +46,11 @@ pub async fn suspend(args: &Args) -> u8 {
         (Some(rule), None) => format!("isthmus rule resume {rule}"),
         (None, peer) => format!("isthmus peer resume {}", peer.unwrap_or_default()),
     };
-    let headline =
-        format!("SUSPENDED  {}; this persists across restarts. Next: {resume}", output::count(links.len(), "link"));
+    let site = super::target::option_for(&args.request.socket);
+    let headline = format!(
+        "SUSPENDED  {}, also after a restart; peers still send to this site. Next: {resume}{site}",
+        output::count(links.len(), "link")
+    );
     print(args.request.output, &headline, &links);
     exit::OK
 }
@@ -89,7 +92,7 @@ fn print(format: Format, headline: &str, links: &[LinkReport]) {
     }
     let row = |l: &LinkReport| {
         let (by, since) = match &l.suspended {
-            Some(suspended) => (suspended.by.clone(), suspended.since.map_or("-".into(), output::utc)),
+            Some(suspended) => (suspended.cause(), suspended.since.map_or("-".into(), output::utc)),
             None => ("-".into(), "-".into()),
         };
         vec![l.rule.clone(), l.bucket.clone(), l.peer.clone(), output::lag(l), output::backlog(l), by, since]

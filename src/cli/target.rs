@@ -6,7 +6,7 @@ use super::profile::file::{self, Profile};
 use super::remote::Remote;
 use super::{RequestArgs, output::Format, socket};
 use crate::words::printable;
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches};
 use std::ops::Deref;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 const PROFILE_PREFIX: &str = "profile:";
 
 /// `--site`, and the options of earlier releases for a site on the network.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Debug, Default)]
 pub(super) struct SiteArgs {
     /// Use the site with this profile, directory or S3 endpoint. An endpoint needs ISTHMUS_ACCESS_KEY and ISTHMUS_SECRET_KEY.
     /// Default: ISTHMUS_SITE, then the default profile, then a site in or directly below the current directory.
@@ -49,7 +49,14 @@ impl SiteArgs {
         let endpoint = self.endpoint.as_deref().map(file::parse_endpoint).transpose()?;
         let typed = (self.selected.clone().or(endpoint).or(self.profile.clone().map(of_profile)))
             .or_else(|| file::variable("ISTHMUS_SITE"))
-            .or_else(|| file::variable("ISTHMUS_PROFILE").or_else(file::default).map(of_profile));
+            .or_else(|| file::variable("ISTHMUS_PROFILE").map(of_profile));
+        let default = typed.is_none().then(file::default).flatten().map(of_profile);
+        if let Some(profile) =
+            default.as_ref().filter(|_| Path::new("site.yaml").exists() || Path::new(socket::SOCKET).exists())
+        {
+            bail!("this is a site's directory, and there is a default profile; add `--site .` or `--site {profile}`");
+        }
+        let typed = typed.or(default);
         let mut site = typed.as_deref().map(interpret).transpose()?;
         if let Some(ca) = &self.endpoint_ca {
             let url = site.filter(|site| site.contains("://")).context("--endpoint-ca needs --site with a URL")?;
@@ -89,7 +96,7 @@ pub(super) fn find(typed: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// The options that select a site.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Debug, Default)]
 pub(super) struct TargetArgs {
     #[arg(long, hide = true, value_name = "PATH", value_parser = socket::find, conflicts_with_all = SiteArgs::IDS)]
     socket: Option<PathBuf>,
@@ -110,6 +117,14 @@ impl TargetArgs {
             None => socket::find(self.site.resolve()?.as_deref().unwrap_or(".")).map_err(anyhow::Error::msg),
         }
     }
+}
+
+/// Returns what a suggested command needs in order to address this site, which is nothing for the default one.
+pub(super) fn option_for(site: &Path) -> String {
+    let is_default = TargetArgs::default().resolve().is_ok_and(|default| default == site);
+    let text = site.to_string_lossy();
+    let text = if is_remote(site) { text.replacen('#', " --endpoint-ca ", 1) } else { text.into() };
+    if is_default { String::new() } else { format!(" --site {text}") }
 }
 
 /// Whether a site is reached over the network.

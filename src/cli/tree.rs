@@ -16,6 +16,9 @@ pub(super) enum Command {
     /// Create, list and configure buckets, and set their quotas and lifecycle rules.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// List, upload, download, share, restore and delete objects.
+    #[command(subcommand)]
+    Object(object::ObjectCommand),
     /// Check drives and nodes, and plan, add or remove capacity.
     #[command(subcommand)]
     Storage(StorageCommand),
@@ -130,6 +133,7 @@ impl Command {
             Self::Serve(args) => serve::run(args).await,
             Self::Status(args) => code(args.run().await),
             Self::Bucket(command) => code(command.run().await),
+            Self::Object(command) => code(command.run().await),
             Self::Storage(command) => match command {
                 StorageCommand::Status(args) => args.watch.run(async || heal::run(&args.request).await).await,
                 StorageCommand::Lost(args) => args.watch.run(async || lost::run(&args.request).await).await,

@@ -34,10 +34,49 @@ async fn one_option_selects_a_profile_a_directory_or_an_endpoint() {
     run(&site, "profile use fra", 0);
     assert_contains(&run(&site, "user list", 2), &["does not use TLS"]);
     assert_contains(&run(&site, "storage recover", 64), &["on a node"]);
+    let mut inside = process::command();
+    inside
+        .args(["user", "list"])
+        .current_dir(site.dir.path().join("fra"))
+        .env("ISTHMUS_PROFILES_FILE", "../profiles.yaml");
+    assert_contains(&process::ended(&inside.output().unwrap(), 64), &["--site ."]);
     run(&site, "user list --site ./fra", 0);
     run(&site, "profile rm fra", 0);
     run(&site, "user list", 0);
     assert_eq!(isthmus("user list", &[("ISTHMUS_SITE", site.dir.path().to_str().unwrap())]).0, 0);
+}
+
+#[tokio::test]
+async fn an_object_is_uploaded_restored_shared_locked_and_removed() {
+    let site = Site::start("").await;
+    let json = |line: &str| serde_json::from_str::<Json>(&run(&site, &format!("{line} -o json"), 0)).unwrap();
+    let object = "records/a/ü+%";
+    run(&site, "bucket add records --object-lock", 0);
+    for (index, data) in ["first".to_owned(), "0123456789".repeat(900_000)].into_iter().enumerate() {
+        fs::write(site.dir.path().join("ü+%"), &data).unwrap();
+        run(&site, "object upload ü+% records/a/", 0);
+        run(&site, &format!("object download {object} copy-{index}"), 0);
+        assert!(fs::read_to_string(site.dir.path().join(format!("copy-{index}"))).unwrap() == data);
+    }
+    run(&site, &format!("object download {object} copy-0"), 64);
+    assert_contains(&run(&site, "object ls records", 0), &["a/", "folder"]);
+    run(&site, &format!("object rm {object}"), 0);
+    assert_contains(&run(&site, &format!("object rm {object}"), 64), &["not found"]);
+
+    let versions = json("object list records/a/ --versions");
+    assert!(versions[0]["key"] == "a/ü+%" && versions[0]["size_bytes"].is_null(), "{versions}");
+    let first = format!("{object} --version-id {}", versions[2]["version_id"].as_str().unwrap());
+    run(&site, &format!("object restore {first}"), 0);
+    let link: hyper::Uri = run(&site, &format!("object share {object}"), 0).trim().parse().unwrap();
+    let client =
+        hyper_util::client::legacy::Client::builder(hyper_util::rt::TokioExecutor::new()).build_http::<String>();
+    assert_eq!(client.get(link).await.unwrap().headers()["content-length"], "5");
+
+    for option in ["--tags team=web", "--legal-hold on", "--retention governance:2099-01-31"] {
+        run(&site, &format!("object set {first} {option}"), 0);
+    }
+    assert_contains(&run(&site, &format!("object show {first}"), 0), &["web", " ON", "GOVERNANCE", "2099-01-31"]);
+    run(&site, &format!("object remove {first}"), 64);
 }
 
 #[tokio::test]

@@ -100,6 +100,12 @@ impl Joining {
                 )));
             }
         }
+        // A pending consent would let the peer bring the rule back.
+        if let Some(rule) = self.rules.borrow().rules.rules.get(name) {
+            for destination in &rule.destinations {
+                self.consents().remove(&destination.peer, Some(&rule.bucket), self.clock.now_millis())?;
+            }
+        }
         let removed = self.documents.remove_rule(name).await.map_err(Error::Resources)?;
         self.in_force(|now| !now.rules.rules.contains_key(name)).await?;
         Ok(vec![removed])

@@ -11,6 +11,13 @@ pub struct Suspended {
     pub since: Option<u64>,
 }
 
+impl Suspended {
+    /// Returns [`Suspended::by`] with the spelling of the manual.
+    pub(crate) fn cause(&self) -> String {
+        self.by.replace("suspend --rule", "rule suspend").replace("suspend --peer", "peer suspend")
+    }
+}
+
 /// A version that failed to replicate although its peer was reachable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RowReport {

@@ -35,7 +35,7 @@ pub fn why(link: &LinkReport) -> String {
         );
     }
     match (&link.suspended, link.braked_since, &link.last_error) {
-        (Some(held), ..) => held.since.map_or(held.by.clone(), |at| format!("{}, {}", held.by, utc(at))),
+        (Some(held), ..) => held.since.map_or(held.cause(), |at| format!("{}, {}", held.cause(), utc(at))),
         (None, Some(since), _) => {
             let (deletes, since) = (link.braked_versions, utc(since));
             format!(

@@ -52,13 +52,14 @@ impl Subject {
             Subject::Link(uid, name) => uid == rule && name == peer,
         }
     }
-    /// The command that suspended it, as it was typed.
+    /// The command that suspended it, in the spelling that the consoles of all releases parse.
     fn command(&self, rule: &str) -> String {
-        match self {
-            Subject::Rule(_) => format!("isthmus rule suspend {rule}"),
-            Subject::Peer(name) => format!("isthmus peer suspend {name}"),
-            Subject::Link(_, name) => format!("isthmus rule suspend {rule} --peer {name}"),
-        }
+        let words = match self {
+            Subject::Rule(_) => format!("suspend --rule {rule}"),
+            Subject::Peer(name) => format!("suspend --peer {name}"),
+            Subject::Link(_, name) => format!("suspend --rule {rule} --peer {name}"),
+        };
+        format!("isthmus {words}")
     }
     /// Whether resuming `self` also resumes `other`, which is a part of it.
     fn includes(&self, other: &Subject) -> bool {

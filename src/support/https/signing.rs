@@ -12,7 +12,7 @@ use storage_engine::clock::{Clock, SystemClock};
 use storage_engine::percent::encode_component;
 
 /// A store accepts this region in addition to its own.
-const REGION: &str = "us-east-1";
+pub const REGION: &str = "us-east-1";
 
 /// Permanent or temporary credentials.
 #[derive(Clone, Serialize, Deserialize)]

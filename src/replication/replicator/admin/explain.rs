@@ -242,7 +242,7 @@ fn state_on_link(
                 row.attempts, row.last_error, view.rule.name
             ),
         ),
-        (_, Some(suspended)) => (VersionState::Suspended, suspended.by.clone()),
+        (_, Some(suspended)) => (VersionState::Suspended, suspended.cause()),
         (Some(VersionStatus::Row(row)), _) if row.reason == Reason::ClockAhead => (
             VersionState::ClockAhead,
             "the version's timestamp is ahead of the peer's clock; it is retried when that clock catches up".into(),

@@ -72,7 +72,7 @@ impl LiveLinks {
         let is_this_link = |rule: &str, peer: &str| rule == view.rule.name && peer == view.peer.name();
         let link = reports.iter().find(|l| is_this_link(&l.rule, &l.peer)).context("has no running link")?;
         if let Some(suspended) = &link.suspended {
-            bail!("is suspended by {}", suspended.by);
+            bail!("is suspended by {}", suspended.cause());
         }
         ensure!(link.state() == LinkState::Live, "is in state {}, but must be live", link.state);
         match link.lag_seconds {
