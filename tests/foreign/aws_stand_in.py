@@ -1,7 +1,7 @@
 """Runs moto on a free port until standard input closes, with the documented habits of AWS that moto lacks.
 
-Every bucket encrypts with SSE-S3 unless it has another default, and version IDs are not UUIDs. Times are whole seconds in
-moto already. All writes of the key `stopped-clock` happen in the same second.
+Every bucket encrypts with SSE-S3 unless it has another default, and version IDs are not UUIDs.
+Times are whole seconds in moto already. All writes of the key `stopped-clock` happen in the same second.
 """
 
 import secrets
