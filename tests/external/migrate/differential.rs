@@ -28,7 +28,8 @@ enum Step {
 /// out of versioned buckets.
 fn is_documented(request: &Request, minio: &str, site: &str) -> bool {
     let may_list = request.identity == ROOT || request.identity == APP && request.bucket == "plain";
-    !may_list && minio.starts_with("404") && site.starts_with("403")
+    let deletes_absent_version = request.version.is_some() && minio == "204 null" && site.starts_with("204");
+    deletes_absent_version || !may_list && minio.starts_with("404") && site.starts_with("403")
 }
 
 struct Run {
