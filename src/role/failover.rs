@@ -34,7 +34,7 @@ const EARLIER_JOURNAL_WAIT: Duration = Duration::from_secs(300);
 /// The address at which the other replicators reach this one, if it is not that of the default route.
 const ADDRESS_VARIABLE: &str = "ISTHMUS_POD_IP";
 
-/// A reason not to take over that is no failure.
+/// An expected delay of the takeover, during which the standby stays ready.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Waiting(&'static str);

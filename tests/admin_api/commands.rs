@@ -54,7 +54,8 @@ async fn an_object_is_uploaded_restored_shared_locked_and_removed() {
     run(&site, "bucket add records --object-lock", 0);
     for (index, data) in ["first".to_owned(), "0123456789".repeat(900_000)].into_iter().enumerate() {
         fs::write(site.dir.path().join("ü+%"), &data).unwrap();
-        run(&site, "object upload ü+% records/a/", 0);
+        run(&site, "object upload ü+% records/a/ --content-type text/csv", 0);
+        assert_eq!(json(&format!("object show {object}"))["content_type"], "text/csv");
         run(&site, &format!("object download {object} copy-{index}"), 0);
         assert!(fs::read_to_string(site.dir.path().join(format!("copy-{index}"))).unwrap() == data);
     }
@@ -67,7 +68,8 @@ async fn an_object_is_uploaded_restored_shared_locked_and_removed() {
     assert!(versions[0]["key"] == "a/ü+%" && versions[0]["size_bytes"].is_null(), "{versions}");
     let first = format!("{object} --version-id {}", versions[2]["version_id"].as_str().unwrap());
     run(&site, &format!("object restore {first}"), 0);
-    let link: hyper::Uri = run(&site, &format!("object share {object}"), 0).trim().parse().unwrap();
+    let link: hyper::Uri = run(&site, &format!("object share {object} --expires 5m"), 0).trim().parse().unwrap();
+    assert_contains(link.query().unwrap(), &["X-Amz-Expires=300&"]);
     let client =
         hyper_util::client::legacy::Client::builder(hyper_util::rt::TokioExecutor::new()).build_http::<String>();
     assert_eq!(client.get(link).await.unwrap().headers()["content-length"], "5");

@@ -194,12 +194,12 @@ fn state(
     match peer_item {
         Some(theirs) if is_there(theirs) => return (VersionState::Replicated, String::new()),
         _ if is_too_old && report.is_some_and(LinkReport::is_of_remade_bucket) => {
-            let verb = format!("isthmus rule verify {} --repair --existing", view.rule.name);
+            let command = format!("isthmus rule verify {} --repair --existing", view.rule.name);
             return (
                 VersionState::Suspended,
                 format!(
                     "the bucket was recreated, and this version was written before that was detected; to replicate \
-                     it, run {verb}"
+                     it, run {command}"
                 ),
             );
         }
