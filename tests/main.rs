@@ -23,6 +23,7 @@ mod reconcile;
 mod released;
 mod roles;
 mod rules;
+mod sites;
 mod trend;
 mod verify;
 mod wait;

@@ -18,6 +18,14 @@ pub const CLOCK_OFF_MAX_MS: i64 = SKEW_MAX_MILLIS.cast_signed();
 /// The command that shows the state of each drive.
 const HEAL_STATUS: &str = "isthmus storage status";
 
+/// The reason codes of the conditions among a report's problems, and what each counts.
+const CONDITIONS: &[(&str, &str)] = &[
+    ("MemberNotReady", "peers with which site replication is not ready"),
+    ("BucketConflict", "peers with conflicting buckets"),
+    ("BucketsPending", "peers with pending buckets or settings"),
+    ("AccountsLate", "peers whose accounts may differ"),
+];
+
 /// One reason why a site is not healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthReason {
@@ -126,6 +134,7 @@ impl SiteReport {
             all.add("PeerDown", count, "peers down", status, message);
         }
         self.add_clocks(&mut all);
+        self.add_conditions(&mut all);
         self.add_links(&mut all);
         self.add_guarantees(&mut all);
         let problems: Vec<_> = self.migrations.iter().filter_map(|migration| migration.problems().next()).collect();
@@ -135,6 +144,17 @@ impl SiteReport {
         let message = format!("{} rejected", crate::words::count(rejected, "resource"));
         all.add("DocumentRejected", rejected, "rejected resources", status, message);
         all.0
+    }
+
+    fn add_conditions(&self, all: &mut Reasons) {
+        // A later release may report other conditions.
+        let other = ("ResourceDegraded", "resources with a failing condition");
+        let kind_of = |reason: &str| CONDITIONS.iter().copied().find(|(word, _)| *word == reason).unwrap_or(other);
+        for (word, what) in CONDITIONS.iter().copied().chain([other]) {
+            let found = self.problems.iter().filter(|it| it.is_condition() && kind_of(&it.reason).0 == word);
+            let messages = Vec::from_iter(found.map(|it| it.message.as_str()));
+            all.add(word, messages.len(), what, "isthmus status", some_of(&messages, "; "));
+        }
     }
 
     fn add_guarantees(&self, all: &mut Reasons) {
@@ -328,7 +348,8 @@ impl SiteReport {
 
     /// Returns the number of rejected resources. A resource with several problems counts once.
     pub fn rejected_documents(&self) -> usize {
-        self.problems.iter().map(|problem| problem.document.as_str()).collect::<BTreeSet<_>>().len()
+        let rejected = self.problems.iter().filter(|problem| !problem.is_condition());
+        rejected.map(|problem| problem.document.as_str()).collect::<BTreeSet<_>>().len()
     }
 
     /// Whether the site is healthy, which means that [`reasons`](Self::reasons) is empty.

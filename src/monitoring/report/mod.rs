@@ -21,6 +21,7 @@ pub(crate) mod requests;
 pub mod resources;
 pub mod scan;
 pub mod site;
+pub mod site_replication;
 pub(crate) mod software;
 pub(crate) mod summary;
 pub mod traffic;

@@ -45,7 +45,7 @@ pub struct PeerReport {
     pub lacks: Vec<String>,
 }
 
-/// A rejected resource, and the reason.
+/// A rejected resource and the reason or, if `place` is `status`, a condition of a valid resource that degrades the site.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ProblemReport {
     pub document: String,
@@ -53,6 +53,20 @@ pub struct ProblemReport {
     pub place: String,
     pub reason: String,
     pub message: String,
+}
+
+impl ProblemReport {
+    const CONDITION: &str = "status";
+
+    /// Describes a condition of a valid resource. `report/health.rs` lists the reasons.
+    pub(crate) fn condition(resource: &str, reason: &str, message: String) -> Self {
+        ProblemReport { document: resource.into(), place: Self::CONDITION.into(), reason: reason.into(), message }
+    }
+
+    /// Whether the resource is valid, and this is a condition of it.
+    pub fn is_condition(&self) -> bool {
+        self.place == Self::CONDITION
+    }
 }
 
 /// The last failover drill that this site has completed.

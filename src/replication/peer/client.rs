@@ -159,6 +159,8 @@ enum Waiter {
     Push { slot: OwnedSemaphorePermit, credit: Arc<Semaphore>, ack: oneshot::Sender<(Ack, OwnedSemaphorePermit)> },
     /// A request for link epochs.
     Hello(oneshot::Sender<Hello>),
+    /// A call on the site channel. Its permit is released with the answer.
+    Call(oneshot::Sender<Hello>, OwnedSemaphorePermit),
     /// A request that receives an [`Answer`] and the size of its frame in bytes. Its permit is released with the answer.
     Answer(oneshot::Sender<(Answer, u64)>, OwnedSemaphorePermit),
     /// A read of a version that is not here yet. Its permit is released with the answer, even if the caller has given
@@ -351,6 +353,7 @@ impl Shared {
             Message::Credit(bytes) => self.on_credit(frame.stream, bytes as usize)?,
             Message::Hello(hello) => match self.waiting.lock().streams.remove(&frame.stream) {
                 Some(Waiter::Hello(tell)) => drop(tell.send(hello)),
+                Some(Waiter::Call(tell, _turn)) => drop(tell.send(hello)),
                 _ => return Err(Ended::Protocol("unexpected Hello frame")),
             },
             // The send fails if the caller has given up, which is fine.

@@ -34,6 +34,8 @@ pub(super) const POOLED_OUTBOX_BYTES: usize = 2 * DATA_BYTES_MAX + 1024;
 pub(super) const POOLED_BODIES_PER_PRIORITY: usize = 6;
 /// The most reads that may wait or be answered in a pooled session.
 pub(super) const POOLED_READS_MAX: usize = 256;
+/// The most unanswered calls of the site channel on one connection.
+pub(super) const CALLS_MAX: usize = 128;
 /// The most credit that a receiver collects before it returns it. A sender may be using only a part of a large window.
 const OWED_BYTES_MAX: u64 = 1 << 20;
 /// Waiting frames are joined into one write of up to about this size: 16 TLS records.

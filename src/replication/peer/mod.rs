@@ -4,6 +4,7 @@
 //! `peer/client.rs` is the sender, `peer/server.rs` is the receiver and `peer/frame.rs` is the wire format. Links
 //! decide what to send, and the [`Receiver`] decides what to accept. On a long or slow link, bulk data uses a second session of
 //! the same protocol over many connections (`peer/pool.rs`).
+pub(crate) mod channel;
 pub mod client;
 pub mod connection;
 pub(crate) mod endpoints;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use storage_engine::object::Body;
 use storage_engine::object::coordination::{Outcome, Terms};
 use storage_engine::version::Version;
+use storage_engine::wire::Fields;
 
 /// Returns whether frames of a link may be sent right now.
 pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -145,6 +147,11 @@ pub trait Receiver: Send + Sync + 'static {
     /// Takes a peer's views on deciding sites, and returns this site's. The default implementation has none.
     async fn roles(&self, _site: &str, _peer: &str, news: Vec<RoleNews>) -> Answer {
         Answer::Roles(vec![None; news.len()])
+    }
+    /// Answers a call on the site channel. The default implementation knows no topic.
+    #[doc(hidden)]
+    async fn call(&self, _site: &str, _peer: &str, _request: Fields) -> Fields {
+        Fields::default()
     }
     /// Performs one step of a drill at this site, if the peer is authorized. The default implementation refuses.
     async fn drill(&self, _site: &str, _peer: &str, _ask: DrillAsk) -> Answer {

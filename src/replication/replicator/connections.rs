@@ -4,11 +4,13 @@ use super::send::any_node::AnyNode;
 use super::send::far_end::{Far, FarEnd};
 use super::send::line::{self, ConnectionState, Line};
 use crate::journal::Journal;
+use crate::peer::channel::{CallError, Peers};
 use crate::peer::client::{Connection, Dial, Target};
 use crate::report::PeerReport;
 use crate::report::cause::{Failure, PeerCause};
 use crate::rule::refs::Refs;
 use crate::rule::{PeerDoc, RuleSet, SiteDoc};
+use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,6 +85,8 @@ pub(super) struct Connections {
     tasks: TaskTracker,
     /// The handles by Peer name. No other lock is taken while this one is held.
     peers: Mutex<BTreeMap<String, Arc<PeerHandle>>>,
+    /// Notified after each change of the handles.
+    applied: watch::Sender<()>,
 }
 
 impl Connections {
@@ -95,7 +99,16 @@ impl Connections {
         tasks: TaskTracker,
     ) -> Self {
         let (site, site_id) = (site.name.clone(), site.site_id.clone());
-        Connections { site, site_id, refs, listener, journal, tasks, peers: Mutex::default() }
+        Connections {
+            site,
+            site_id,
+            refs,
+            listener,
+            journal,
+            tasks,
+            peers: Mutex::default(),
+            applied: watch::Sender::default(),
+        }
     }
 
     /// Returns why each disconnected peer is down, by Peer name.
@@ -132,6 +145,7 @@ impl Connections {
             }
             stays
         });
+        self.applied.send_replace(());
     }
 
     /// Closes every connection and stops reconnecting.
@@ -196,5 +210,32 @@ impl Connections {
     fn files_towards(&self, set: &RuleSet, peer: &PeerDoc) -> Result<IdentityFiles, String> {
         let site = set.sites.get(&self.site).ok_or("the Site resource no longer exists")?;
         self.refs.towards(site, peer).map_err(|e| e.to_string())
+    }
+}
+
+#[async_trait]
+impl Peers for Connections {
+    fn connection(&self, peer: &str) -> Result<Arc<Connection>, CallError> {
+        let handle = self.get(peer).ok_or_else(|| CallError::Unreachable(format!("Peer {peer} is not active")))?;
+        if handle.doc.suspend {
+            return Err(CallError::Unavailable(format!("Peer {peer} is suspended")));
+        }
+        let why = || handle.failure.borrow().clone().map_or("it has not responded yet".into(), String::from);
+        handle.connection().ok_or_else(|| CallError::Unreachable(why()))
+    }
+
+    async fn connected(&self, peer: &str) {
+        let mut applied = self.applied.subscribe();
+        loop {
+            let far_end = self.get(peer).filter(|handle| !handle.doc.suspend).map(|handle| handle.watch());
+            let is_up = async move {
+                let mut far_end = far_end?;
+                far_end.wait_for(Option::is_some).await.ok().map(drop)
+            };
+            tokio::select! {
+                Some(()) = is_up => return,
+                _ = applied.changed() => {}
+            }
+        }
     }
 }

@@ -54,6 +54,7 @@ mod transport;
 mod verifications;
 
 use crate::journal;
+use crate::peer::channel::SiteChannel;
 use crate::peer::client::{Dial, PeerClient};
 use crate::report::cause::Causes;
 use crate::report::job::JobRequest;
@@ -120,6 +121,7 @@ pub struct Replicator {
     destinations: watch::Sender<Option<Destinations>>,
     ready: AtomicBool,
     connections: Arc<Connections>,
+    pub(crate) channel: Arc<SiteChannel>,
     links: Arc<Links>,
     status: LinkStatus,
     elsewhere: elsewhere::Elsewhere,
@@ -159,6 +161,7 @@ impl Replicator {
         let comparer = Comparer { store: store.clone(), clock: clock.clone(), refill: refill.clone() };
         let connections =
             Arc::new(Connections::new(site, refs.clone(), listener.clone(), journal.clone(), tasks.tracker.clone()));
+        let channel = drills.grants.channel.get_or_init(|| Arc::new(SiteChannel::new(connections.clone()))).clone();
         let links = Links::new(
             name.clone(),
             shared.clone(),
@@ -263,6 +266,7 @@ impl Replicator {
             replan,
             destinations: watch::Sender::default(),
             ready: AtomicBool::new(false),
+            channel,
             connections,
             coordination,
             links,
@@ -316,6 +320,7 @@ impl Replicator {
     /// restart. Dropping this future aborts the links too.
     pub async fn run(&self, stop: CancellationToken) {
         let stopping = &self.tasks.stopping;
+        let _serving = self.channel.serving();
         // It has its own task, so that applying a large rule set delays no link's news.
         let (activity, shared, refill) = (self.links.activity.clone(), self.shared.clone(), self.refill.clone());
         let following = stopping.child_token();

@@ -13,6 +13,7 @@ use super::read::lend::{PeerReader, lend};
 use super::refill::Refill;
 use crate::journal::{Conflict, Journal};
 use crate::link::{Reason, Why};
+use crate::peer::channel::{self, CallError, Caller};
 use crate::peer::frame::bucket::{BucketAsk, ChangedBuckets};
 use crate::peer::frame::content::ContentAsk;
 use crate::peer::frame::drill::DrillAsk;
@@ -36,6 +37,7 @@ use storage_engine::object::coordination::Terms;
 use storage_engine::object::migration::{MigrationPhase, MigrationRequest};
 use storage_engine::version::guard::GuardRefusal;
 use storage_engine::version::{Birth, Guards, Stamp, Version, VersionId, VersionKind, merge};
+use storage_engine::wire::Fields;
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -127,6 +129,15 @@ impl Receiver for SiteReceiver {
 
     async fn roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
         self.exchange_roles(site, peer, news).await
+    }
+
+    async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
+        let is_suspended = self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend);
+        channel::response(match self.drills.grants.channel.get() {
+            _ if is_suspended => Err(CallError::Unavailable(Refusal::Suspended.to_string())),
+            Some(channel) => channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await,
+            None => Err(CallError::TooOld),
+        })
     }
 
     async fn drill(&self, _site: &str, peer: &str, ask: DrillAsk) -> Answer {

@@ -1,5 +1,5 @@
 //! The sender's flow control for one session: the receiver's windows, and the queues in which bulk transfers yield to urgent ones.
-use crate::peer::connection::{Ended, POOLED_BODIES_PER_PRIORITY, POOLED_READS_MAX};
+use crate::peer::connection::{CALLS_MAX, Ended, POOLED_BODIES_PER_PRIORITY, POOLED_READS_MAX};
 use crate::peer::frame::Windows;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -40,6 +40,7 @@ pub(super) struct Flow {
     /// Only one bulk frame at a time waits for the outbox, so an urgent one is never far from it.
     pub bulk_turn: Arc<Semaphore>,
     pub reads: Arc<Semaphore>,
+    pub calls: Arc<Semaphore>,
     pub requests: [Arc<Semaphore>; 3],
 }
 
@@ -64,6 +65,7 @@ impl Flow {
             open_bodies: [open_bodies; 2].map(permits),
             bulk_turn: permits(1),
             reads: permits(if is_pooled { POOLED_READS_MAX / 2 } else { READS_AT_ONCE }),
+            calls: permits(CALLS_MAX),
             requests: REQUESTS_AT_ONCE.map(permits),
         }
     }
@@ -96,7 +98,7 @@ impl Flow {
 
     /// Makes everything that waits fail.
     pub fn close(&self) {
-        let single = [&self.credit, &self.slots, &self.body_bytes, &self.bulk_turn, &self.reads];
+        let single = [&self.credit, &self.slots, &self.body_bytes, &self.bulk_turn, &self.reads, &self.calls];
         single
             .into_iter()
             .chain(&self.read_ahead)

@@ -11,6 +11,7 @@ use crate::peer::frame::reconcile::{Answer, Question};
 use crate::peer::frame::roles::RoleNews;
 use crate::peer::frame::{FRAME_BYTES_MAX, Frame, Hello, Message, on_stream};
 use std::sync::atomic::Ordering;
+use storage_engine::wire::Fields;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 impl Connection {
@@ -41,6 +42,18 @@ impl Connection {
         let message = Message::Hello(Hello { links, ..hello() });
         self.shared.outbox.control(&Frame { stream, message });
         answered.await.map_err(|_| self.shared.gone())
+    }
+
+    /// Sends the fields of a call on the site channel, and returns those of the response.
+    pub(in crate::peer) async fn call(&self, request: Fields) -> Result<Fields, Error> {
+        let turn = self.shared.flow.calls.clone().acquire_owned().await.map_err(|_| self.shared.gone())?;
+        let frame = Frame::connection(Message::Hello(Hello { unknown: request, ..hello() })).encode();
+        let frame = frame.map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
+        let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.gone())?;
+        let (tell, answered) = oneshot::channel();
+        let stream = self.shared.register(Waiter::Call(tell, turn))?;
+        self.shared.outbox.data(on_stream(frame, stream), room);
+        Ok(answered.await.map_err(|_| self.shared.gone())?.unknown)
     }
 
     /// Sends a comparison request for key ranges. Returns the response and the combined size of both frames in bytes.

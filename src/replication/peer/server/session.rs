@@ -9,12 +9,12 @@ use super::{KnownPeer, Refusal, Server};
 use crate::link::planted::{self, Planted};
 use crate::link::{Reason, Why};
 use crate::peer::connection::{
-    self, Ended, FrameReader, Outbox, Outgoing, PING_INTERVAL, POOLED_BODIES_PER_PRIORITY, POOLED_OUTBOX_BYTES,
-    POOLED_READS_MAX, Window,
+    self, CALLS_MAX, Ended, FrameReader, Outbox, Outgoing, PING_INTERVAL, POOLED_BODIES_PER_PRIORITY,
+    POOLED_OUTBOX_BYTES, POOLED_READS_MAX, Window,
 };
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
 use crate::peer::frame::reconcile::Answer;
-use crate::peer::frame::{Frame, Message, PADDING, Put, PutBody, Windows, compress};
+use crate::peer::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress};
 use crate::peer::pool::Pool;
 use crate::peer::{Ack, Incoming};
 use bytes::Bytes;
@@ -80,6 +80,7 @@ pub(super) struct Session {
     /// Reads for a resync wait here first, so that they do not queue ahead of proxied reads.
     resync_reads: Semaphore,
     reads_waiting: AtomicUsize,
+    calls: Arc<Semaphore>,
     lifetime: Duration,
     /// Cancelled when the connection has ended: the writer sends what is waiting and stops.
     over: CancellationToken,
@@ -125,6 +126,7 @@ impl Session {
             questions_waiting: AtomicUsize::new(0),
             reads: Semaphore::new(READS_AT_ONCE),
             reads_waiting: AtomicUsize::new(0),
+            calls: Arc::new(Semaphore::new(CALLS_MAX)),
             server,
             known,
             uri,
@@ -223,6 +225,9 @@ impl Session {
             Message::Put(put) => self.on_put(stream, *put, cost, leaving),
             Message::Data(bytes) => self.on_data(stream, bytes, cost),
             Message::End { aborted } => self.on_end(stream, aborted),
+            Message::Hello(hello) if hello.links.is_empty() && !hello.unknown.is_empty() => {
+                self.clone().on_call(stream, hello)
+            }
             Message::Hello(hello) => {
                 self.clone().answer_hello(stream, hello.links);
                 Ok(())
@@ -285,6 +290,23 @@ impl Session {
             let message = Message::Hello(self.server.hello(&self.known.site, &links).await);
             self.outbox.control(&Frame { stream, message });
         });
+    }
+
+    /// Answers a call on the site channel, on its own task, which ends with the connection.
+    fn on_call(self: Arc<Self>, stream: u32, call: Hello) -> Result<(), Ended> {
+        let turn = self.calls.clone().try_acquire_owned().map_err(|_| Ended::Protocol("too many concurrent calls"))?;
+        let Hello { versions, unknown: request, .. } = call;
+        self.tasks.clone().spawn(self.over.clone().run_until_cancelled_owned(async move {
+            let unknown = self.server.receiver.call(&self.known.site, &self.known.peer, request).await;
+            let message = Message::Hello(Hello { versions, unknown, ..Hello::default() });
+            let frame = Frame { stream, message }.encode().ok()?;
+            let room = self.outbox.room(&frame).await.ok()?;
+            // The peer may call again as soon as it has the response.
+            drop(turn);
+            self.outbox.data(frame, room);
+            Some(())
+        }));
+        Ok(())
     }
 
     /// Answers a request on its own task, which ends with the connection.
