@@ -109,7 +109,15 @@ impl Controller {
             now,
         };
         self.writer.retain(objects);
-        let mut pass = Pass { view, causes, objects, writer: &mut self.writer, due: Vec::new(), is_busy: has_changed };
+        let mut pass = Pass {
+            view,
+            causes,
+            snapshots: &self.rules,
+            objects,
+            writer: &mut self.writer,
+            due: Vec::new(),
+            is_busy: has_changed,
+        };
         for reconciler in &mut term.reconcilers {
             reconciler.reconcile(&mut pass).await;
         }

@@ -50,6 +50,13 @@ rules:
   - apiGroups: [replication.isthmus.dev]
     resources: [migrations]
     verbs: [patch]
+  # Optional kinds, which commands such as `isthmus replicate --all` also write.
+  - apiGroups: [replication.isthmus.dev]
+    resources: [sitereplications]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [replication.isthmus.dev]
+    resources: [sitereplications/status]
+    verbs: [get, patch]
 ---
 # Drills inject failures, so bind this Role only to users who may start them.
 apiVersion: rbac.authorization.k8s.io/v1

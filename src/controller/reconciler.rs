@@ -9,10 +9,13 @@ use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
 use crate::report::Kind;
 use crate::report::cause::Causes;
 use crate::rule::accept::parse_duration;
+use crate::rule::extension::{self, Extension};
 use crate::rule::resource::shared::Duration as Ttl;
+use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::{Object, Objects};
 use async_trait::async_trait;
 use serde::Serialize;
+use tokio::sync::watch;
 
 /// Acts on the resources of one kind, and computes their status.
 #[async_trait]
@@ -58,6 +61,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
 pub(super) struct Pass<'a> {
     pub view: View<'a>,
     pub causes: Causes,
+    pub snapshots: &'a watch::Receiver<Snapshot>,
     pub objects: &'a Objects,
     pub writer: &'a mut Writer,
     pub due: Vec<DueStatus>,
@@ -69,6 +73,11 @@ impl<'a> Pass<'a> {
     /// The resources of a kind that are not being deleted.
     fn resources(&self, kind: Kind) -> Vec<&'a Object> {
         self.objects.values().filter(|o| o.kind == kind.word() && !o.is_deleting).map(|o| &**o).collect()
+    }
+
+    /// The active resources of an extension kind.
+    fn accepted<E: Extension>(&self) -> Vec<E> {
+        extension::accepted(&self.snapshots.borrow(), self.view.site)
     }
 
     /// Sets the status of a resource. It stays in memory only if it is due to be written.

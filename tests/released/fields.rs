@@ -6,7 +6,7 @@ mod no_effect;
 mod settings;
 
 use isthmus::config::Role;
-use isthmus::rule::resource::{REQUEST_KINDS, RULE_SET_KINDS, spec_schema};
+use isthmus::rule::resource::{crd, spec_schema};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -35,7 +35,8 @@ fn add_leaves(schema: &Json, path: &str, leaves: &mut BTreeSet<String>) {
 /// is listed once.
 fn fields() -> BTreeSet<String> {
     let mut leaves = BTreeSet::new();
-    for kind in RULE_SET_KINDS.into_iter().chain(REQUEST_KINDS) {
+    for (_, definition) in crd::crds() {
+        let kind = definition["spec"]["names"]["kind"].as_str().expect("every CRD has a kind");
         add_leaves(spec_schema(kind).expect("every kind has a schema"), &format!("{kind} spec"), &mut leaves);
     }
     for role in [Role::Site, Role::Store, Role::Replicator] {

@@ -2,10 +2,10 @@
 //! stored in one ConfigMap, because the replicator has no permission to write Secrets.
 use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
-use super::stored::{Inventory, RULE, StoredResource, add_grant};
+use super::stored::{Inventory, RULE, StoredResource, add_grant, manifest, replacing};
 use crate::document;
+use crate::rule::extension::is_declared;
 use crate::rule::refs::Refs;
-use crate::rule::resource::RULE_SET_KINDS;
 use crate::rule::watch_kube::cluster::Cluster;
 use crate::rule::watch_kube::managers;
 use crate::rule::watch_kube::written::PEER_CAS;
@@ -17,6 +17,18 @@ use serde_json::{Value as Json, json};
 pub struct Objects {
     pub cluster: Cluster,
     pub refs: Refs,
+}
+
+impl Objects {
+    /// Checks that an optional kind was available when the replicator started.
+    fn check_watched(&self, kind: &'static str) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.cluster.kinds().contains(&kind),
+            "the CRD or the RBAC permissions for {kind} resources are missing; reapply the output of \
+             `isthmus install`, then restart the replicator"
+        );
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -81,21 +93,42 @@ impl Documents for Objects {
 
     async fn inventory(&self) -> Result<Inventory, String> {
         let mut kinds = self.cluster.kinds();
-        kinds.retain(|kind| RULE_SET_KINDS.contains(kind));
+        kinds.retain(|kind| is_declared(kind));
         let mut resources = Vec::new();
         for kind in kinds {
-            for (managed_by, object) in managers::list(&self.cluster, kind).await? {
-                resources.push(StoredResource {
-                    kind: kind.into(),
-                    name: object.name,
-                    namespace: Some(self.cluster.namespace.clone()),
-                    place: format!("namespace {}", self.cluster.namespace),
-                    managed_by,
-                    spec: object.spec,
-                });
-            }
+            resources.extend(self.resources_of(kind).await.map_err(|error| error.to_string())?.resources);
         }
         Ok(Inventory { resources, managed_by: None })
+    }
+
+    async fn resources_of(&self, kind: &'static str) -> anyhow::Result<Inventory> {
+        self.check_watched(kind)?;
+        let mut resources = Vec::new();
+        for (managed_by, object) in managers::list(&self.cluster, kind).await.map_err(anyhow::Error::msg)? {
+            resources.push(StoredResource {
+                kind: kind.into(),
+                name: object.name,
+                namespace: Some(self.cluster.namespace.clone()),
+                place: format!("namespace {}", self.cluster.namespace),
+                managed_by,
+                spec: object.spec,
+            });
+        }
+        Ok(Inventory { resources, managed_by: None })
+    }
+
+    async fn put_resource(&self, kind: &'static str, name: &str, spec: &Json) -> anyhow::Result<String> {
+        self.check_watched(kind)?;
+        let written = match self.cluster.spec(kind, name).await.map_err(anyhow::Error::msg)? {
+            Some(old) => self.cluster.merge(kind, name, &json!({"spec": replacing(&old, spec)})).await,
+            None => self.cluster.create(kind, &manifest(kind, name, spec)).await,
+        };
+        written.map(|()| format!("{kind}/{name}")).map_err(anyhow::Error::msg)
+    }
+
+    async fn remove_resource(&self, kind: &'static str, name: &str) -> anyhow::Result<String> {
+        self.cluster.delete(kind, name).await.map_err(anyhow::Error::msg)?;
+        Ok(format!("{kind}/{name}"))
     }
 
     async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
@@ -109,11 +142,7 @@ impl Documents for Objects {
     }
 
     async fn migration(&self, name: &str) -> Result<Option<Json>, String> {
-        if !self.cluster.kinds().contains(&"Migration") {
-            return Err("the CRD or the RBAC permissions for Migration resources are missing; reapply the output of \
-                        `isthmus install`, then restart the replicator"
-                .into());
-        }
+        self.check_watched("Migration").map_err(|error| error.to_string())?;
         Ok(self.cluster.specs("Migration").await?.into_iter().find(|(it, _)| it == name).map(|(_, spec)| spec))
     }
 

@@ -117,6 +117,20 @@ pub trait Documents: Send + Sync {
     async fn inventory(&self) -> Result<Inventory, String> {
         Err("cannot list the resources: this resource writer does not implement inventory".into())
     }
+    /// Reads the resources of one kind, which is much faster than [`Documents::inventory`] at a site with many rules.
+    async fn resources_of(&self, kind: &'static str) -> anyhow::Result<Inventory> {
+        let mut inventory = self.inventory().await.map_err(anyhow::Error::msg)?;
+        inventory.resources.retain(|resource| resource.kind == kind);
+        Ok(inventory)
+    }
+    /// Creates a resource, or replaces its spec. The caller checks who manages it.
+    async fn put_resource(&self, kind: &'static str, name: &str, _spec: &Json) -> anyhow::Result<String> {
+        anyhow::bail!("cannot write {kind} {name}: this resource writer does not implement put_resource")
+    }
+    /// Removes a resource. The caller checks who manages it.
+    async fn remove_resource(&self, kind: &'static str, name: &str) -> anyhow::Result<String> {
+        anyhow::bail!("cannot remove {kind} {name}: this resource writer does not implement remove_resource")
+    }
     /// Removes a rule. The caller checks who manages it.
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
         Err(format!("cannot remove rule {name}: this resource writer does not implement remove_rule"))

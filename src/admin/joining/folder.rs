@@ -5,6 +5,7 @@ mod grant;
 mod inventory;
 pub(crate) mod managers;
 mod patch;
+mod resource;
 
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
@@ -24,8 +25,8 @@ use tokio::sync::Notify;
 /// The size above which only those documents of a file are parsed that may hold the wanted resource.
 const LARGE_FILE_BYTES: usize = 64 << 10;
 
-/// The first line of a generated rule that a command has changed, by which isthmus still recognizes the file as its own.
-const PATCHED: &str = "# Managed by isthmus. Remove this line to manage the rule by hand.\n";
+/// The first line of a resource that a command has written or changed, by which isthmus still recognizes the file as its own.
+const PATCHED: &str = "# Managed by isthmus. Remove this line to manage the resource by hand.\n";
 
 /// Writes a site's resources as files.
 #[derive(Clone)]
@@ -49,7 +50,7 @@ struct Place {
 
 impl Place {
     fn is_patched(&self) -> bool {
-        read_text(&self.file).is_ok_and(|text| text.starts_with(PATCHED))
+        read_text(&self.file).is_ok_and(|text| text.starts_with("# Managed by isthmus. "))
     }
 
     /// Returns the text of the file with a merge patch applied to the spec.
@@ -100,7 +101,17 @@ impl Documents for Folder {
     }
     async fn inventory(&self) -> Result<Inventory, String> {
         let folder = self.clone();
-        tokio::task::spawn_blocking(move || inventory::read(&folder)).await.map_err(|e| e.to_string())?
+        tokio::task::spawn_blocking(move || inventory::read(&folder, None)).await.map_err(|e| e.to_string())?
+    }
+    async fn resources_of(&self, kind: &'static str) -> anyhow::Result<Inventory> {
+        let folder = self.clone();
+        tokio::task::spawn_blocking(move || inventory::read(&folder, Some(kind))).await?.map_err(anyhow::Error::msg)
+    }
+    async fn put_resource(&self, kind: &'static str, name: &str, spec: &Json) -> anyhow::Result<String> {
+        resource::put(self, kind, name, spec).inspect(|_| self.written.notify_one())
+    }
+    async fn remove_resource(&self, kind: &'static str, name: &str) -> anyhow::Result<String> {
+        resource::remove(self, kind, name).inspect(|_| self.written.notify_one())
     }
     async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
         let place = if kind == RULE { self.rule(name) } else { self.peer(name) }.map_err(anyhow::Error::msg)?;

@@ -60,7 +60,22 @@ impl StoredResource {
     }
 }
 
-fn to_yaml(value: &Json) -> String {
+/// Returns the manifest of a new resource.
+pub(super) fn manifest(kind: &str, name: &str, spec: &Json) -> Json {
+    json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec})
+}
+
+/// Returns the merge patch that turns `old` into `new`.
+pub(super) fn replacing(old: &Json, new: &Json) -> Json {
+    let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return new.clone() };
+    let mut patch = new.clone();
+    for (name, before) in old {
+        patch.insert(name.clone(), new.get(name).map_or(Json::Null, |after| replacing(before, after)));
+    }
+    patch.into()
+}
+
+pub(super) fn to_yaml(value: &Json) -> String {
     serde_saphyr::to_string(value).expect("every JSON value can be written as YAML")
 }
 

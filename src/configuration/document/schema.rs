@@ -123,9 +123,10 @@ fn check_text(schema: &Json, text: &str) -> Vec<String> {
 }
 
 /// A plain-language description of each pattern in the schemas, for error messages.
-const PATTERN_HINTS: [(&str, &str); 12] = [
+const PATTERN_HINTS: [(&str, &str); 13] = [
     ("^([0-9]{1,5}(h|m|s|ms)){1,4}$", "a duration such as 30s, 15m or 1h30m"),
     ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "a quantity such as 100Mi (quote it if it has no unit)"),
+    ("^[1-9][0-9]{0,4}d$", "a number of days such as 30d"),
     ("^[!-~]+$", "printable ASCII without spaces"),
     ("^[a-z0-9][a-z0-9.-]*[a-z0-9]$", "a bucket name: lower-case letters, digits, dots and hyphens"),
     ("^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", "lower-case letters, digits, dots and hyphens"),
@@ -277,7 +278,7 @@ mod tests {
             }
         }
         let mut untold = Vec::new();
-        for kind in ["Site", "Peer", "ReplicationRule", "ReplicationJob", "FailoverDrill", "Migration"] {
+        for kind in crate::rule::extension::declared_kinds().chain(crate::rule::resource::REQUEST_KINDS) {
             walk(crate::rule::resource::spec_schema(kind).expect("a kind"), &mut untold);
         }
         assert!(untold.is_empty(), "{untold:?}");

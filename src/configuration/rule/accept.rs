@@ -226,11 +226,7 @@ fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rule, Unusable
         read_from_peers: is_on(&spec.read_from_peers),
         is_bulk: spec.transfer_class == TransferClass::Bulk,
         commit_order: spec.ordering == Ordering::CommitOrder,
-        brake: Brake {
-            percent: u32::try_from(spec.brake.percent).unwrap_or(1),
-            window_millis: parse_millis("spec.brake.window", &spec.brake.window)?,
-            versions_min: u64::try_from(spec.brake.min_versions).unwrap_or(1),
-        },
+        brake: brake(&spec.brake)?,
         brake_release: u64::try_from(spec.brake_release).unwrap_or(0),
         bandwidth: parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit)?,
         rpo_millis: match &spec.recovery_point_objective {
@@ -241,6 +237,14 @@ fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rule, Unusable
         synchronous: spec.synchronous.as_ref().map(synchronous).transpose()?,
         suspend: spec.suspend,
         generation,
+    })
+}
+
+pub(super) fn brake(spec: &super::resource::replication_rule::Brake) -> Result<Brake, UnusableField> {
+    Ok(Brake {
+        percent: u32::try_from(spec.percent).unwrap_or(1),
+        window_millis: parse_millis("spec.brake.window", &spec.window)?,
+        versions_min: u64::try_from(spec.min_versions).unwrap_or(1),
     })
 }
 
@@ -274,7 +278,7 @@ pub fn parse_duration(duration: &Duration) -> Option<u64> {
     parse_millis("", duration).ok()
 }
 
-fn is_on(switch: &Switch) -> bool {
+pub(super) fn is_on(switch: &Switch) -> bool {
     *switch == Switch::Enabled
 }
 

@@ -8,6 +8,7 @@
 pub mod no_effect;
 
 use super::accept::Doc;
+use super::extension::{self, Entry, Objection};
 use super::index::Index;
 use super::judge::{Finding, judge, judge_request};
 use super::kms_key;
@@ -104,6 +105,7 @@ pub struct Skipped {
 #[derive(Default)]
 struct Candidates {
     drafts: Vec<(usize, Draft)>,
+    extensions: Vec<(usize, extension::Document)>,
     /// Jobs and drills with their namespaces.
     requests: Vec<(usize, Option<String>, Request)>,
 }
@@ -192,6 +194,13 @@ impl Checked {
                 candidates.requests.push((at, namespace, request));
                 summary
             })
+        } else if let Some(entry) = Entry::find(&kind) {
+            entry.judge(&node, place, None, None).map(|mut document| {
+                let summary = (entry.summary)(&document).unwrap_or_default();
+                document.json["metadata"]["namespace"] = namespace.into();
+                candidates.extensions.push((at, document));
+                summary
+            })
         } else {
             judge(&node, place, None, None).map(|document| {
                 let summary = summary(&document.value);
@@ -210,7 +219,7 @@ impl Checked {
     }
 
     /// Checks the documents against each other, then jobs and drills against the rules that would be in force.
-    fn check_together(&mut self, Candidates { drafts, requests }: Candidates, source: &Source) {
+    fn check_together(&mut self, Candidates { drafts, extensions, requests }: Candidates, source: &Source) {
         let (indices, drafts): (Vec<usize>, Vec<Draft>) = drafts.into_iter().unzip();
         let named = drafts.iter().map(|d| d.namespace.as_deref());
         let named = named.chain(requests.iter().map(|(_, namespace, _)| namespace.as_deref()));
@@ -219,6 +228,12 @@ impl Checked {
         for Mismatch { draft, field, reason, message } in mismatches {
             let index = drafts.partition_point(|other| std::ptr::from_ref(other) < std::ptr::from_ref(draft));
             self.report(indices[index], field, reason, message);
+        }
+        let documents = Vec::from_iter(extensions.iter().map(|(_, document)| document));
+        for (position, Objection { field, reason, message }) in
+            extension::check_together(&documents, &namespace, &rules)
+        {
+            self.report(extensions[position].0, field, reason, message);
         }
         let index = Index::of(&rules);
         for (at, draft) in indices.into_iter().zip(&drafts) {

@@ -4,7 +4,8 @@
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
 use super::accept;
-use super::resource::{API_VERSION, REQUEST_KINDS, RULE_SET_KINDS, Request, Resource, spec_schema};
+use super::extension::declared_kinds;
+use super::resource::{API_VERSION, REQUEST_KINDS, Request, Resource, spec_schema};
 use super::validate::Draft;
 use crate::document::{Node, Value, schema};
 use serde::{Deserialize, Serialize};
@@ -40,12 +41,12 @@ pub struct Finding {
 #[derive(Serialize, Deserialize)]
 pub struct StoredDocument {
     /// Empty for an object of an API server.
-    file: PathBuf,
-    place: String,
-    kind: String,
-    document: serde_json::Value,
+    pub(super) file: PathBuf,
+    pub(super) place: String,
+    pub(super) kind: String,
+    pub(super) document: serde_json::Value,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    input: Option<Input>,
+    pub(super) input: Option<Input>,
 }
 
 /// Identifies the text that a resource was read from, so that the same text is not parsed and validated again.
@@ -129,7 +130,7 @@ pub fn judge(
             format!("{kind} is supported only on Kubernetes, not in a rules directory"),
         ));
     }
-    let json = check_schema(node, kind, &RULE_SET_KINDS)?;
+    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds()))?;
     let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
     report_cel(node, resource.check_cel(last.map(|last| &last.resource)))?;
     let counted = || last.map_or(1, |last| last.generation + u64::from(last.resource != resource));
@@ -150,12 +151,12 @@ pub fn judge_request(node: &Node) -> Result<Request, Vec<Finding>> {
     Ok(request)
 }
 
-fn finding(node: &Node, field: &str, reason: &'static str, message: String) -> Vec<Finding> {
+pub(super) fn finding(node: &Node, field: &str, reason: &'static str, message: String) -> Vec<Finding> {
     vec![Finding { line: node.line_of(field), field: field.into(), reason, message }]
 }
 
 /// Checks a document against its schema and returns it as JSON, without its status.
-fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Finding>> {
+pub(super) fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Finding>> {
     let schema =
         document_schema(node, kind, kinds).map_err(|(field, message)| finding(node, field, "UnknownKind", message))?;
     let findings = schema::check(schema, node, "");
@@ -170,7 +171,7 @@ fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Fin
 }
 
 /// Turns broken CEL rules, as (field, message), into findings.
-fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Finding>> {
+pub(super) fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Finding>> {
     let to_findings = |(field, message): (String, String)| finding(node, &field, "InvalidSpec", message);
     let findings: Vec<Finding> = broken.into_iter().flat_map(to_findings).collect();
     if findings.is_empty() { Ok(()) } else { Err(findings) }
@@ -189,7 +190,7 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
     }
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
     let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
-    let schemas = SCHEMAS.get_or_init(|| RULE_SET_KINDS.into_iter().chain(REQUEST_KINDS).filter_map(schema).collect());
+    let schemas = SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
     known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
 }

@@ -9,6 +9,7 @@ mod active;
 pub mod allow;
 pub mod changes;
 pub mod check;
+pub(crate) mod extension;
 mod guarantees;
 mod import;
 pub(crate) mod index;
@@ -20,6 +21,7 @@ pub mod plan;
 pub mod refs;
 pub mod request;
 pub mod resource;
+pub(crate) mod site_replication;
 pub mod validate;
 pub mod watch_directory;
 /// The former name of [`watch_directory`].

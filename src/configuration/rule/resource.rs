@@ -22,6 +22,7 @@ pub mod peer;
 pub mod replication_rule;
 pub mod shared;
 pub mod site;
+pub(crate) mod site_replication;
 pub mod store_user;
 
 pub use drill::FailoverDrill;
@@ -34,7 +35,6 @@ pub use store_user::StoreUser;
 
 use super::kms_key;
 use crate::report::Kind;
-use kube::CustomResourceExt;
 use kube::core::cel::{CompiledSchema, ValidationErrors, Validator, compile_schema};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -68,37 +68,22 @@ pub enum Request {
 /// Returns the schema of a kind's `spec`, as in its CRD, or `None` for an unknown kind.
 pub fn spec_schema(kind: &str) -> Option<&'static Json> {
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
-    let spec_of = |(kind, mut schema): (Kind, Json)| {
-        let mut spec = schema["properties"]["spec"].take();
-        crd::without_nullable(&mut spec);
-        (kind.word(), spec)
-    };
-    SCHEMAS.get_or_init(|| schemas().map(spec_of).into()).get(kind)
+    let spec_of = |(kind, mut schema): (Kind, Json)| (kind.word(), schema["properties"]["spec"].take());
+    SCHEMAS.get_or_init(|| schemas().map(spec_of).collect()).get(kind)
 }
 
 /// Returns the complete schema of each kind.
-fn schemas() -> [(Kind, Json); 7] {
-    [
-        (Kind::Site, schema_of::<Site>()),
-        (Kind::Peer, schema_of::<Peer>()),
-        (Kind::Rule, schema_of::<ReplicationRule>()),
-        (Kind::User, schema_of::<StoreUser>()),
-        (Kind::Migration, schema_of::<Migration>()),
-        (Kind::Job, schema_of::<ReplicationJob>()),
-        (Kind::Drill, schema_of::<FailoverDrill>()),
-    ]
-}
-
-fn schema_of<K: CustomResourceExt>() -> Json {
-    let mut crd = serde_json::to_value(K::crd()).expect("a CRD is JSON");
-    kms_key::add_to(&mut crd);
-    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()
+fn schemas() -> impl Iterator<Item = (Kind, Json)> {
+    crd::crds().into_iter().filter_map(|(_, mut crd)| {
+        let kind = Kind::parse(crd["spec"]["names"]["kind"].as_str()?)?;
+        Some((kind, crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()))
+    })
 }
 
 /// Returns the CEL rules of a kind. They are compiled once, because a site can have a thousand resources.
 fn cel_rules(kind: &str) -> Option<&'static CompiledSchema> {
     static RULES: OnceLock<BTreeMap<&'static str, CompiledSchema>> = OnceLock::new();
-    RULES.get_or_init(|| schemas().map(|(kind, schema)| (kind.word(), compile_schema(&schema))).into()).get(kind)
+    RULES.get_or_init(|| schemas().map(|(kind, schema)| (kind.word(), compile_schema(&schema))).collect()).get(kind)
 }
 
 thread_local! {
@@ -107,7 +92,7 @@ thread_local! {
 }
 
 /// Returns the CEL rules that a resource violates, as (field, message). Its defaults must already be applied.
-fn check_cel(kind: &str, document: &Json, old: Option<&Json>) -> Vec<(String, String)> {
+pub(super) fn check_cel(kind: &str, document: &Json, old: Option<&Json>) -> Vec<(String, String)> {
     let rules = cel_rules(kind).expect("it is one of the kinds");
     let pairs = |e: ValidationErrors| e.into_vec().into_iter().map(|e| (e.field_path, e.message)).collect();
     VALIDATOR.with(|validator| validator.validate_compiled(rules, document, old)).err().map(pairs).unwrap_or_default()

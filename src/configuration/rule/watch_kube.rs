@@ -15,9 +15,9 @@ pub mod written;
 
 use super::Problem;
 use super::active::{self, Active, update_missing};
-use super::judge::{Finding, Input, judge};
+use super::extension::is_declared;
+use super::judge::{Finding, Input};
 use super::refs::Refs;
-use super::resource::RULE_SET_KINDS;
 use super::watch_directory::Snapshot;
 use crate::document::Node;
 use cluster::Cluster;
@@ -136,7 +136,7 @@ impl Judge {
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> Judge {
         let mut judge = Judge::default();
         for (_, document) in rows.into_iter().filter_map(Active::restore) {
-            let (kind, name) = document.draft.value.id();
+            let (kind, name) = document.id();
             let id = (kind, name.to_owned());
             judge
                 .verdicts
@@ -168,7 +168,7 @@ impl Judge {
     /// Validates each object that has changed by itself, and forgets those that are gone.
     fn update(&mut self, objects: &Objects, namespace: &str) {
         self.verdicts.retain(|id, _| objects.get(id).is_some_and(|o| !o.is_deleting));
-        for (id, object) in objects.iter().filter(|(id, o)| RULE_SET_KINDS.contains(&id.0) && !o.is_deleting) {
+        for (id, object) in objects.iter().filter(|(id, o)| is_declared(id.0) && !o.is_deleting) {
             let judged = self.verdicts.get(id).and_then(|verdict| verdict.judged.as_ref());
             if judged.is_none_or(|(uid, generation)| *uid != object.uid || *generation != object.generation) {
                 let last = self.verdicts.remove(id).and_then(|verdict| verdict.in_force);
@@ -190,13 +190,10 @@ impl Judge {
             return Verdict { judged, in_force: active, problems: Vec::new() };
         }
         // An object that was deleted and created again under the same name is a new one.
-        let last = active.as_deref().and_then(Active::document).filter(|last| last.resource.uid() == Some(&object.uid));
+        let last = active.filter(|last| last.has_uid(&object.uid));
         let node = Node::from_json(&object.document(namespace));
-        match judge(&node, String::new(), last.as_ref(), Some(object.generation)) {
-            Ok(document) => {
-                let in_force = Some(Box::new(Active::new(Path::new(""), &document, input)));
-                Verdict { judged, in_force, problems: Vec::new() }
-            }
+        match Active::judge(Path::new(""), &node, String::new(), last.as_deref(), Some(object.generation), input) {
+            Ok(document) => Verdict { judged, in_force: Some(Box::new(document)), problems: Vec::new() },
             Err(findings) => {
                 let document = format!("{}/{namespace}/{}", object.kind, object.name);
                 let stays =
@@ -207,7 +204,7 @@ impl Judge {
                     reason: f.reason,
                     message: format!("{}{stays}", f.message),
                 };
-                Verdict { judged, in_force: last.and(active), problems: findings.into_iter().map(problem).collect() }
+                Verdict { judged, in_force: last, problems: findings.into_iter().map(problem).collect() }
             }
         }
     }

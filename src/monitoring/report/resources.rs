@@ -38,6 +38,7 @@ word_enum! {
         Rule = "ReplicationRule",
         User = "StoreUser",
         Migration = "Migration",
+        SiteReplication = "SiteReplication",
         Job = "ReplicationJob",
         Drill = "FailoverDrill",
     }

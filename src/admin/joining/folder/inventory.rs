@@ -4,14 +4,15 @@ use super::{Folder, Place, name_of};
 use crate::document::Node;
 use crate::joining::documents::RuleChange;
 use crate::joining::stored::{Inventory, RULE, StoredResource};
-use crate::rule::resource::RULE_SET_KINDS;
+use crate::rule::extension::is_declared;
 use crate::rule::watch_directory::{read_text, shown};
 
-pub(super) fn read(folder: &Folder) -> Result<Inventory, String> {
+/// Reads all resources, or `only` those of one kind.
+pub(super) fn read(folder: &Folder, only: Option<&str>) -> Result<Inventory, String> {
     let (mut managers, on_nodes) = (Managers::default(), managers::on_nodes(&folder.rules));
     let mut resources = Vec::new();
-    for place in folder.places()? {
-        let kind = place.node.text("kind").filter(|kind| RULE_SET_KINDS.contains(kind));
+    for place in only.map_or_else(|| folder.places(), |kind| folder.places_with(&[kind]))? {
+        let kind = place.node.text("kind").filter(|kind| is_declared(kind) && only.is_none_or(|only| only == *kind));
         let (Some(kind), Some(name)) = (kind, name_of(&place.node)) else { continue };
         // The file may have been removed since it was read.
         let Ok(file) = place.file.canonicalize() else { continue };
@@ -55,6 +56,6 @@ fn is_generated(place: &Place, kind: &str, name: &str, spec: &serde_json::Value)
             let rule = RuleChange { existing: None, site, bucket, peer, active_active: false, version_deletes: false };
             is_named(name) && name.starts_with(&rule.free_name(|_| false)) && place.holds_only(name, &rule)
         }
-        _ => false,
+        _ => place.is_patched(),
     }
 }

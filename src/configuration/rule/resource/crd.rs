@@ -1,12 +1,13 @@
 //! Generates the CRDs from the types in `rule/resource`. `isthmus tools crds` writes them to `crds/`, and a test fails if
 //! those files are out of date.
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
+use crate::rule::extension;
 use kube::CustomResourceExt;
 use serde_json::Value as Json;
 
 /// Returns every CRD with its file name.
 pub fn crds() -> Vec<(String, Json)> {
-    vec![
+    let released = [
         definition::<Site>(),
         definition::<Peer>(),
         definition::<ReplicationRule>(),
@@ -14,7 +15,8 @@ pub fn crds() -> Vec<(String, Json)> {
         definition::<FailoverDrill>(),
         definition::<StoreUser>(),
         definition::<Migration>(),
-    ]
+    ];
+    released.into_iter().chain(extension::KINDS.iter().map(|entry| (entry.definition)())).collect()
 }
 
 /// Formats a CRD as YAML, with a header comment that marks it as generated.
@@ -23,7 +25,7 @@ pub fn yaml(definition: &Json) -> String {
     format!("# Written by `isthmus tools crds`; change src/configuration/rule/resource instead.\n{body}")
 }
 
-fn definition<K: CustomResourceExt>() -> (String, Json) {
+pub(in crate::rule) fn definition<K: CustomResourceExt>() -> (String, Json) {
     let mut crd = serde_json::to_value(K::crd()).expect("a definition is JSON");
     crate::rule::kms_key::add_to(&mut crd);
     without_nullable(&mut crd["spec"]["versions"]);
@@ -33,7 +35,7 @@ fn definition<K: CustomResourceExt>() -> (String, Json) {
 
 /// Removes `nullable` throughout a schema, so that an optional field can only be omitted. The derive would also allow
 /// null, which the API server would then store.
-pub(super) fn without_nullable(json: &mut Json) {
+fn without_nullable(json: &mut Json) {
     match json {
         Json::Object(map) => {
             if map.get("nullable") == Some(&Json::Bool(true)) {

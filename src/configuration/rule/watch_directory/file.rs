@@ -3,7 +3,7 @@ use super::{read_text, shown};
 use crate::document::{Malformed, Node, section};
 use crate::rule::Problem;
 use crate::rule::active::Active;
-use crate::rule::judge::{Finding, Input, judge};
+use crate::rule::judge::{Finding, Input};
 use crate::rule::validate::NAMESPACE;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -61,10 +61,7 @@ impl<'a> Reader<'a> {
             let digest = Input::digest_of(section.text);
             if let Some(&(line, document)) = known.get(digest.as_str()) {
                 let mut document = Arc::clone(document);
-                let place = place(path, section.lines_before + line);
-                if document.draft.place != place {
-                    Arc::make_mut(&mut document).draft.place = place;
-                }
+                Active::set_place(&mut document, place(path, section.lines_before + line));
                 file.documents.push(document);
                 continue;
             }
@@ -83,13 +80,11 @@ impl<'a> Reader<'a> {
         let meta = |field: &str| node.get("metadata").and_then(|metadata| metadata.text(field));
         let by_name: &BTreeMap<(&str, &str), &Active> = self.by_name();
         let active = meta("name").and_then(|name| by_name.get(&(kind, name)).copied());
-        let last = active.and_then(Active::document);
-        let findings = match judge(node, place(path, node.line), last.as_ref(), None) {
-            Ok(document) => return file.documents.push(Arc::new(Active::new(path, &document, input))),
+        let findings = match Active::judge(path, node, place(path, node.line), active, None, input) {
+            Ok(document) => return file.documents.push(Arc::new(document)),
             Err(findings) => findings,
         };
-        let last_input = active.and_then(|active| active.input.clone());
-        file.documents.extend(last.map(|last| Arc::new(Active::new(path, &last, last_input))));
+        file.documents.extend(active.and_then(|last| last.moved_to(path)).map(Arc::new));
         let document = match (kind, meta("name")) {
             ("", _) | (_, None) => shown(path),
             (kind, Some(name)) => format!("{kind}/{}/{name}", meta("namespace").unwrap_or(NAMESPACE)),
@@ -105,7 +100,7 @@ impl<'a> Reader<'a> {
         self.by_name.get_or_init(|| {
             let mut by_name = BTreeMap::new();
             for document in before.values().flat_map(|file| &file.documents) {
-                by_name.entry(document.draft.value.id()).or_insert(&**document);
+                by_name.entry(document.id()).or_insert(&**document);
             }
             by_name
         })

@@ -2,6 +2,7 @@
 //! present, and tracks whether the API server is reachable.
 //!
 //! The watcher, the leader election and the status writer share this client.
+use crate::rule::extension;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -254,6 +255,9 @@ impl Cluster {
         }
         for kind in OPTIONAL_KINDS {
             self.look_for(kind).await?;
+        }
+        for entry in extension::KINDS {
+            self.look_for([entry.kind.word(), entry.resources[0], entry.resources[1]]).await?;
         }
         Ok(())
     }

@@ -1,0 +1,294 @@
+//! SiteReplication resources as plain values: what each peer may do, and the rule and grant that a bucket gets. Pure.
+use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
+use super::extension::{self, Extension, Metadata, Objection};
+use super::resource::replication_rule::TransferClass;
+use super::resource::site_replication::{PeerDirection, SiteReplication, SiteReplicationSpec};
+use super::validate::derive_uid;
+use super::watch_directory::Snapshot;
+use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
+use crate::drill;
+use crate::report::Kind;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The beginning of the name of every generated rule. No resource can have a colon in its name.
+const RULE_PREFIX: &str = "site:";
+
+/// Returns the name of the generated rule for a bucket and a Peer.
+pub(crate) fn rule_name(bucket: &str, peer: &str) -> String {
+    format!("{RULE_PREFIX}{bucket}:{peer}")
+}
+
+/// Whether a rule was generated for a SiteReplication.
+pub(crate) fn is_generated(rule_name: &str) -> bool {
+    rule_name.starts_with(RULE_PREFIX)
+}
+
+/// Bucket names, and patterns that end in `*`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Selection {
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+}
+
+impl Selection {
+    /// Whether a bucket is included and not excluded. The bucket of a drill never is.
+    pub fn contains(&self, bucket: &str) -> bool {
+        let matches =
+            |entry: &String| entry.strip_suffix('*').map_or(entry == bucket, |start| bucket.starts_with(start));
+        let is_ordinary = !bucket.starts_with(drill::PREFIX) && !bucket.contains('*');
+        is_ordinary && self.include.iter().any(matches) && !self.exclude.iter().any(matches)
+    }
+}
+
+/// A SiteReplication.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct SiteGroup {
+    pub name: String,
+    pub spec: SiteReplicationSpec,
+    /// The template as a rule without a name, a bucket and a destination.
+    rule: Rule,
+}
+
+impl Extension for SiteGroup {
+    const KIND: Kind = Kind::SiteReplication;
+    const RESOURCES: [&'static str; 2] = ["sitereplications", "sitereplications/status"];
+    type Resource = SiteReplication;
+
+    fn accept(resource: SiteReplication, metadata: Metadata) -> Result<Self, UnusableField> {
+        let spec = resource.spec;
+        let template = &spec.template;
+        let rule = Rule {
+            uid: metadata.uid,
+            name: String::new(),
+            site: spec.site_ref.name.clone(),
+            bucket: String::new(),
+            active_active: false,
+            priority: 0,
+            filter: Filter::default(),
+            direction: Direction::Send,
+            destinations: Vec::new(),
+            replicate: Replicate {
+                delete_markers: is_on(&template.replicate.delete_markers),
+                version_deletes: is_on(&template.replicate.version_deletes),
+                tags: true,
+                object_lock: true,
+                existing_objects: true,
+                bucket_documents: false,
+            },
+            // A member may be unable to reach the site that wrote a version, and that site may be lost.
+            forward_all: true,
+            read_from_peers: is_on(&template.read_from_peers),
+            is_bulk: template.transfer_class == TransferClass::Bulk,
+            commit_order: false,
+            brake: brake(&template.brake)?,
+            brake_release: 0,
+            bandwidth: parse_rate("spec.template.bandwidthLimit", &template.bandwidth_limit)?,
+            rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
+            deciding_site: None,
+            synchronous: None,
+            suspend: spec.suspend,
+            generation: metadata.generation,
+        };
+        Ok(SiteGroup { name: metadata.name, spec, rule })
+    }
+
+    fn summary(&self) -> String {
+        let peers = self.spec.peers.iter().map(|peer| format!("{} {}", peer.direction.preposition(), peer.name));
+        format!("buckets {} {}", self.spec.buckets.include.join(", "), Vec::from_iter(peers).join(", "))
+    }
+
+    fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
+        let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
+        let of_peer = |(position, name): (usize, &String)| {
+            let (reason, message) = self.resolve(name, site, rules, earlier).err()?;
+            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+        };
+        self.spec.peers.iter().map(|peer| &peer.name).enumerate().filter_map(of_peer).collect()
+    }
+}
+
+impl SiteGroup {
+    /// Whether the resource lists a Peer.
+    pub fn has(&self, peer: &str) -> bool {
+        self.spec.peers.iter().any(|listed| listed.name == peer)
+    }
+
+    /// Returns a listed Peer, or the reason code and message that say why it is left out.
+    fn resolve<'a>(
+        &self,
+        name: &str,
+        site: &SiteDoc,
+        rules: &'a RuleSet,
+        earlier: &[SiteGroup],
+    ) -> Result<&'a PeerDoc, (&'static str, String)> {
+        if site.external.is_some() || rules.foreign.contains_key(name) {
+            let message = "site replication needs the bundled store at both sites; replicate each bucket with a rule";
+            return Err(("InvalidSpec", message.into()));
+        }
+        if let Some(other) = earlier.iter().find(|other| other.spec.site_ref == self.spec.site_ref && other.has(name)) {
+            let other = &other.name;
+            return Err((
+                "PeerInUse",
+                format!("SiteReplication {other} also lists Peer {name}; remove it from one of them"),
+            ));
+        }
+        match rules.peers.get(name) {
+            Some(peer) if peer.site_id != site.site_id => Ok(peer),
+            Some(_) => Err(("TargetIsSource", format!("Peer {name} is this site itself; remove it from the list"))),
+            None => Err((
+                "PeerNotFound",
+                format!("Peer {name} does not exist or is invalid; run: isthmus peer invite {name}"),
+            )),
+        }
+    }
+
+    /// Returns the options of `isthmus replicate --all` with which a peer agrees to the same, each after a space.
+    pub fn options_for_peer(&self, direction: PeerDirection) -> String {
+        let spec = &self.spec;
+        let mut options = Vec::new();
+        if spec.buckets.include != ["*"] {
+            options.push(format!("include '{}'", spec.buckets.include.join(",")));
+        }
+        if !spec.buckets.exclude.is_empty() {
+            options.push(format!("exclude '{}'", spec.buckets.exclude.join(",")));
+        }
+        options.extend(spec.history_window.iter().map(|window| format!("history-window {window}")));
+        let is_both = direction == PeerDirection::Both;
+        let switches = [
+            ("settings", is_on(&spec.settings), is_both),
+            ("accounts", is_on(&spec.accounts), is_both),
+            ("introductions", is_both && is_on(&spec.introductions), is_both),
+            ("version-deletes", self.rule.replicate.version_deletes, false),
+        ];
+        let changed = switches.into_iter().filter(|(_, is_on, default)| is_on != default);
+        options.extend(changed.map(|(name, is_on, _)| format!("{}{name}", if is_on { "" } else { "no-" })));
+        options.iter().flat_map(|option| [" --", option.as_str()]).collect()
+    }
+}
+
+impl PeerDirection {
+    /// The word of the option that selects this direction.
+    pub fn preposition(self) -> &'static str {
+        match self {
+            PeerDirection::Both => "with",
+            PeerDirection::Send => "to",
+            PeerDirection::Receive => "from",
+        }
+    }
+
+    /// The same direction as the peer sees it.
+    pub fn mirrored(self) -> PeerDirection {
+        match self {
+            PeerDirection::Both => PeerDirection::Both,
+            PeerDirection::Send => PeerDirection::Receive,
+            PeerDirection::Receive => PeerDirection::Send,
+        }
+    }
+}
+
+/// What this site agrees to share with one peer.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Member {
+    /// The name of the SiteReplication.
+    pub resource: String,
+    pub generation: u64,
+    /// The name of the Peer.
+    pub peer: String,
+    pub site_id: String,
+    pub direction: PeerDirection,
+    pub sends: bool,
+    pub receives: bool,
+    pub buckets: Selection,
+    pub settings: bool,
+    pub accounts: bool,
+    /// Whether the peer introduces other sites here, and is introduced to them.
+    pub introductions: bool,
+    pub history_days: Option<u32>,
+    pub version_deletes: bool,
+    /// Whether the SiteReplication, the Peer or the Site is suspended.
+    pub is_suspended: bool,
+    pub group: Arc<SiteGroup>,
+    own_site_id: String,
+}
+
+/// Returns the peers that the Site named `site` replicates with as a whole.
+pub(crate) fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
+    let rules = &snapshot.rules;
+    let Some(own) = rules.sites.get(site) else { return Vec::new() };
+    let groups = extension::accepted::<SiteGroup>(snapshot, site);
+    let mut members = Vec::new();
+    for (position, group) in groups.iter().enumerate() {
+        let shared = Arc::new(group.clone());
+        for listed in &group.spec.peers {
+            let peer = group.resolve(&listed.name, own, rules, &groups[..position]).ok();
+            members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer)));
+        }
+    }
+    members
+}
+
+impl Member {
+    fn new(group: &Arc<SiteGroup>, direction: PeerDirection, own: &SiteDoc, peer: &PeerDoc) -> Member {
+        let spec = &group.spec;
+        Member {
+            resource: group.name.clone(),
+            generation: group.rule.generation,
+            peer: peer.name.clone(),
+            site_id: peer.site_id.clone(),
+            direction,
+            sends: direction != PeerDirection::Receive,
+            receives: direction != PeerDirection::Send,
+            buckets: Selection { include: spec.buckets.include.clone(), exclude: spec.buckets.exclude.clone() },
+            settings: is_on(&spec.settings),
+            accounts: is_on(&spec.accounts),
+            introductions: is_on(&spec.introductions) && direction == PeerDirection::Both,
+            history_days: spec.history_window.as_ref().and_then(|window| window.strip_suffix('d')?.parse().ok()),
+            version_deletes: group.rule.replicate.version_deletes,
+            is_suspended: spec.suspend || peer.suspend || own.suspend,
+            group: group.clone(),
+            own_site_id: own.site_id.clone(),
+        }
+    }
+
+    /// Whether this site introduces the two members to each other.
+    pub fn is_introduced_to(&self, other: &Member) -> bool {
+        self.peer != other.peer && self.resource == other.resource && self.introductions && other.introductions
+    }
+
+    /// Returns the rule that sends a bucket to the peer, if this site agrees to that.
+    pub fn rule(&self, bucket: &str) -> Option<Rule> {
+        (self.sends && self.buckets.contains(bucket)).then(|| Rule {
+            // The link keeps its position when the peer moves to another resource.
+            uid: derive_uid(&self.own_site_id, SiteGroup::KIND.word(), &self.site_id, bucket),
+            name: rule_name(bucket, &self.peer),
+            bucket: bucket.into(),
+            active_active: self.receives,
+            destinations: vec![Destination {
+                peer: self.peer.clone(),
+                bucket: bucket.into(),
+                bandwidth: None,
+                suspend: false,
+            }],
+            ..self.group.rule.clone()
+        })
+    }
+
+    /// Returns the grant that lets the peer write to a bucket, if this site agrees to that. Any member may have to relay.
+    pub fn grant(&self, bucket: &str) -> Option<Grant> {
+        (self.receives && self.buckets.contains(bucket)).then(|| Grant {
+            bucket: bucket.into(),
+            prefix: String::new(),
+            origins: vec!["*".into()],
+            deletes: true,
+            version_deletes: self.version_deletes,
+            documents: false,
+        })
+    }
+
+    /// Returns the command with which the peer agrees. `known_as` is the name of its Peer resource for this site.
+    pub fn command_for_peer(&self, known_as: &str) -> String {
+        let options = self.group.options_for_peer(self.direction);
+        format!("isthmus replicate --all --{} {known_as}{options}", self.direction.mirrored().preposition())
+    }
+}
