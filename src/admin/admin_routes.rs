@@ -13,6 +13,7 @@ use crate::report::lost::LostReport;
 use crate::report::migration::MigrationReport;
 use crate::report::requests::RequestRate;
 use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome};
+use crate::report::site_replication::SiteReplicationReport;
 use crate::report::software::SoftwareReport;
 use crate::report::transport::TransportReport;
 use crate::report::{
@@ -85,6 +86,7 @@ operations! {
     REMOVE_POOL: POST "/pools/remove" => PoolList;
     GET_STATUS: GET "/status" => SiteReport;
     GET_SOFTWARE: GET "/software" => SoftwareReport;
+    GET_SITE_REPLICATION: GET "/site-replication" => SiteReplicationReport;
     GET_TRANSPORT: GET "/transport" => Vec<TransportReport>;
     GET_LAG_HISTORY: GET "/lag-history" => Vec<LagHistory>;
     LIST_RESOURCES: GET "/resources" => Vec<ResourceReport>;

@@ -2,6 +2,7 @@
 //!
 //! `report/health.rs` decides the verdict; this file only formats the report.
 pub(super) mod access;
+mod members;
 pub(super) mod pools;
 mod scans;
 
@@ -16,6 +17,7 @@ use crate::joining::access::PeerAccess;
 use crate::report::health::node_reasons;
 use crate::report::locations::{shared_disks, zones};
 use crate::report::requests::RequestRate;
+use crate::report::site_replication::SiteReplicationReport;
 use crate::report::software::SoftwareReport;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
@@ -65,6 +67,7 @@ struct Status<'a> {
     peer_access: Option<Vec<PeerAccess>>,
     /// `None` if the process does not say.
     software: Option<SoftwareReport>,
+    site_replication: SiteReplicationReport,
     locations: Locations,
     external_requests: Vec<RequestRate>,
 }
@@ -77,11 +80,15 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     };
     let peer_access = call(path, api::GET_PEER_ACCESS).read().await.ok();
     let software = call(path, api::GET_SOFTWARE).read().await.ok();
+    let site_replication = call(path, api::GET_SITE_REPLICATION).read().await.unwrap_or_default();
     let locations = locations(path).await;
     let external_requests = external_requests(path).await;
     let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
-        output::data(format, &Status { report: &report, peer_access, software, locations, external_requests });
+        output::data(
+            format,
+            &Status { report: &report, peer_access, software, site_replication, locations, external_requests },
+        );
     } else {
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
@@ -92,6 +99,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         let report = SiteReport { links, ..output::escaped(&report) };
         say_all!(
             render(&report, format)
+                + &members::text(&site_replication, format)
                 + &request_lines(&external_requests)
                 + &location_lines(&locations)
                 + &format!("\nRELEASE  {releases}\n{access}")
@@ -340,11 +348,12 @@ fn render(report: &SiteReport, format: Format) -> String {
             report.site
         );
     }
-    let problems = report.problems.iter().map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
+    let rejected = report.problems.iter().filter(|p| !p.is_condition());
+    let problems = rejected.map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
     for line in long_list::lines(format, problems.collect()) {
         out += &format!("\n{line}");
     }
-    if !report.problems.is_empty() {
+    if report.rejected_documents() > 0 {
         out.push('\n');
     }
     out

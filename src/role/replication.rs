@@ -19,6 +19,7 @@ use crate::replicator::read::remote_store;
 use crate::replicator::refill;
 use crate::replicator::resources::SiteResources;
 use crate::replicator::send::claim::{Claims, Terms};
+use crate::replicator::site_sync::SiteSync;
 use crate::replicator::store_users::UserStates;
 use crate::replicator::{Replicator, accepted_documents, admin, migration, store_users};
 use crate::report::OtherCertificates;
@@ -287,10 +288,11 @@ impl Bound {
             metrics: Arc::new(metrics),
             pace: Pace { pause: settings.proof_pause, ..Pace::default() },
         };
-        let (tell, rules) = match &source {
+        let (tell, mut as_written) = match &source {
             Source::Folder(loaded) => watch::channel(loaded.snapshot.clone()),
             Source::Kubernetes(watching) => (watching.tell.clone(), watching.rules()),
         };
+        let (with_derived, rules) = watch::channel(as_written.borrow_and_update().clone());
         if let Some(applied) = site.external.clone() {
             let journal = shared.journal.clone();
             let external =
@@ -303,6 +305,15 @@ impl Bound {
         if let Some(provisioning) = &provisioning {
             replicator.receiver().set_provisioning(provisioning.clone());
         }
+        let site_sync = SiteSync::new(
+            site.name.clone(),
+            as_written,
+            with_derived,
+            replicator.members.clone(),
+            replicator.channel.clone(),
+            provisioning.clone(),
+        );
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(site_sync.run())));
         if let Some(end) = store_end {
             replicator.store_ended_at(end);
         }

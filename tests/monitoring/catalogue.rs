@@ -7,6 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const ELSEWHERE: &[&str] = &[
     "site_degraded",
     "bucket_quota_used_ratio",
+    "member_ready",
+    "member_settings_lag_seconds",
+    "member_accounts_lag_seconds",
+    "member_buckets",
     "rule_conditional_writes_available",
     "rule_deciding",
     "rule_synchronous_available",

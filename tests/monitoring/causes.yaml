@@ -377,6 +377,22 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusNoDecidingSite", alertstate="firing"}) or vector(0)'
         eval_time: 8m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusSitesDiffer fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_site_degraded{site="fra", reason="BucketConflict"}', values: '1x9'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusSitesDiffer", alertstate="firing"}) or vector(0)'
+        eval_time: 8m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusSitesDiffer is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_site_degraded{site="fra", reason="Suspended"}', values: '1x9'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusSitesDiffer", alertstate="firing"}) or vector(0)'
+        eval_time: 8m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusNotSynchronous fires
     interval: 1m
     input_series:

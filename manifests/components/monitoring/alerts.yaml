@@ -138,6 +138,12 @@ spec:
           for: 2m
           labels: {severity: critical}
           annotations: {summary: "Conditional writes of rule {{ $labels.rule }} get 503 at site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNoDecidingSite.md}
+        - alert: IsthmusSitesDiffer
+          expr: >-
+            max by (site, reason) (isthmus_site_degraded{reason=~"MemberNotReady|BucketConflict|BucketsPending|AccountsLate"}) > 0
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Buckets, settings or accounts of site {{ $labels.site }} differ from a peer's: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusSitesDiffer.md}
         - alert: IsthmusNotSynchronous
           expr: >-
             max by (site, rule, bucket) (isthmus_rule_synchronous_available) == 0

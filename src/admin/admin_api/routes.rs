@@ -91,6 +91,9 @@ fn status() -> Vec<Route> {
             .hiding_keys::<SiteReport>(),
         Route::new(api::GET_SOFTWARE, "GetSoftware", INFO)
             .about("Get the version and commit that the site and each of its peers run."),
+        Route::new(api::GET_SITE_REPLICATION, "GetSiteReplication", INFO)
+            .about("Get what the site shares with each peer of its SiteReplications.")
+            .optional::<bool>("fresh", "Compare the buckets with each peer first."),
         Route::new(api::GET_TRANSPORT, "GetTransport", INFO)
             .about("Get the rate, round trip and limit of the network path to each connected peer."),
         Route::new(api::GET_LAG_HISTORY, "GetLagHistory", INFO)

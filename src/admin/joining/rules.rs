@@ -87,6 +87,13 @@ impl Joining {
 
     /// Removes a rule that isthmus wrote, and waits until it is inactive. Objects, grants and the peer's rule stay.
     pub(super) async fn remove_rule(&self, name: &str) -> Result<Vec<String>, Error> {
+        if let Some(rule) = self.rules.borrow().rules.rules.get(name).filter(|rule| rule.is_derived()) {
+            return Err(Error::Conflict(format!(
+                "rule {name} comes from a SiteReplication; add {} to its spec.buckets.exclude, or write a \
+                 ReplicationRule for that bucket, which replaces this one",
+                rule.bucket
+            )));
+        }
         let _turn = self.turn.lock().await;
         let mut rules = self.inventory().await?.resources;
         rules.retain(|rule| rule.kind == RULE && rule.name == name);

@@ -9,6 +9,7 @@ mod active;
 pub mod allow;
 pub mod changes;
 pub mod check;
+pub(crate) mod derived;
 pub(crate) mod extension;
 mod guarantees;
 mod import;

@@ -48,8 +48,10 @@ pub struct MemberReport {
     pub pending: Vec<BucketNote>,
     /// The buckets that need an operator's decision.
     pub conflicts: Vec<BucketNote>,
-    /// The local buckets that are left out on purpose, by either site.
+    /// The selected buckets that the store uses itself, that are being migrated, or that the peer does not select.
     pub skipped: Vec<BucketNote>,
+    /// The shared buckets with a setting that has another effect here than at the peer.
+    pub warnings: Vec<BucketNote>,
     /// The shared buckets that a ReplicationRule sends to the peer instead of the template.
     pub overridden: Vec<String>,
 }
@@ -66,9 +68,9 @@ pub enum MemberState {
     /// The peer has no SiteReplication that matches this site's.
     AwaitingConsent,
     Unreachable,
-    /// The Site or the Peer is suspended.
+    /// The SiteReplication, the Site or the Peer is suspended.
     Suspended,
-    /// One of the sites runs an older release or uses an external store.
+    /// One of the sites or stores runs an older release.
     Unsupported,
     /// A store could not take part in the last exchange.
     Failing,

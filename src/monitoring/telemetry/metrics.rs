@@ -13,6 +13,7 @@ use crate::link::{Op, Outcome, Reason};
 use crate::peer::client::meter::Totals;
 use crate::report::labels::{LIMITS, LinkLabels};
 use crate::report::lateness::IN_TIME_MS;
+use crate::report::site_replication::SiteReplicationReport;
 use crate::report::transport::TransportReport;
 use crate::report::{LinkReport, SiteReport};
 use prometheus_client::collector::Collector;
@@ -485,11 +486,16 @@ impl Metrics {
 
     /// Encodes all metrics as OpenMetrics text, including those computed from `report`.
     pub fn encode(&self, report: &SiteReport) -> String {
-        self.encode_with(report, &[])
+        self.encode_with(report, &[], &SiteReplicationReport::default())
     }
 
     /// Encodes all metrics like [`Metrics::encode`], and those of the connections to peers.
-    pub(crate) fn encode_with(&self, report: &SiteReport, transports: &[(TransportReport, Totals)]) -> String {
+    pub(crate) fn encode_with(
+        &self,
+        report: &SiteReport,
+        transports: &[(TransportReport, Totals)],
+        members: &SiteReplicationReport,
+    ) -> String {
         // A link does not know that its external bucket may have older, undetected changes. The report does.
         let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
         let peers: HashSet<&String> = report.scans.iter().filter_map(|scan| scan.peer.as_ref()).collect();
@@ -515,6 +521,7 @@ impl Metrics {
             report_gauges::build(report)
         };
         super::transport::register(&mut gauges, transports);
+        super::members::register(&mut gauges, members);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
             gauges.register_collector(Box::new(RedundancyGauges(store.clone())));
         }

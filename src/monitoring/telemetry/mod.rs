@@ -10,6 +10,7 @@ mod guarantees;
 pub(crate) mod link_records;
 mod link_series;
 mod log;
+mod members;
 pub mod metrics;
 mod nodes;
 pub mod peer_listener;

@@ -71,6 +71,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
         .serve(api::GET_STATUS, status)
         .serve(api::GET_SOFTWARE, software)
+        .serve(api::GET_SITE_REPLICATION, site_replication)
         .serve(api::GET_TRANSPORT, transports)
         .serve(api::MEASURE_TRANSPORT, measure_transport)
         .serve(api::LIST_MIGRATIONS, migrations)
@@ -127,6 +128,13 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
         LinkReport::complete_all(&mut report.links, &others);
     }
     Json(report)
+}
+
+async fn site_replication(
+    State(replicator): State<Arc<Replicator>>,
+    Query(query): Query<StatusQuery>,
+) -> impl IntoResponse {
+    Json(if query.fresh { replicator.members.compare_all(OTHERS_TIMEOUT).await } else { replicator.members.report() })
 }
 
 async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareReport> {

@@ -3,6 +3,7 @@
 //!
 //! The evidence comes from the journal, from the Kubernetes API server if the journal was lost too, and otherwise from the
 //! peers. If none of them remembers an earlier store, the site is new.
+use super::members::Members;
 use super::refill::Refill;
 use super::resources::SiteResources;
 use crate::journal::{self, Journal};
@@ -36,6 +37,7 @@ pub(super) struct CompletenessCheck {
     store: Arc<dyn Store>,
     journal: Arc<dyn Journal>,
     refill: Arc<Refill>,
+    members: Arc<Members>,
     rules: watch::Receiver<Snapshot>,
     /// Whether the site was connected to another site before this process started. An empty store then means data loss.
     pub had_peers: bool,
@@ -44,9 +46,22 @@ pub(super) struct CompletenessCheck {
 }
 
 impl CompletenessCheck {
-    pub fn new(shared: &SiteResources, refill: Arc<Refill>, rules: watch::Receiver<Snapshot>) -> Self {
+    pub fn new(
+        shared: &SiteResources,
+        refill: Arc<Refill>,
+        rules: watch::Receiver<Snapshot>,
+        members: Arc<Members>,
+    ) -> Self {
         let SiteResources { store, journal, .. } = shared.clone();
-        CompletenessCheck { store, journal, refill, rules, had_peers: false, is_awaited: AtomicBool::new(false) }
+        CompletenessCheck {
+            store,
+            journal,
+            refill,
+            members,
+            rules,
+            had_peers: false,
+            is_awaited: AtomicBool::new(false),
+        }
     }
 
     /// Runs until the future is dropped. Returns immediately if the store runs in this process.
@@ -110,6 +125,9 @@ impl CompletenessCheck {
 
     /// Returns a peer that shares a bucket with this site, but has not yet said what it remembers of the local store.
     fn silent_peer(&self) -> Option<String> {
+        if let Some(member) = self.members.unheard().pop() {
+            return Some(member);
+        }
         let set = &self.rules.borrow().rules;
         let is_destination =
             |name: &str| set.rules.values().flat_map(|rule| &rule.destinations).any(|d| d.peer == name);

@@ -1,5 +1,6 @@
 //! Looks up the grant and the rules of one bucket for each request, in indexes that are rebuilt when the resources change.
 //! It also keeps patterns away from the audit bucket and from buckets that are being migrated.
+use super::members::Members;
 use crate::peer::channel::SiteChannel;
 use crate::rule::index::Index;
 use crate::rule::watch_directory::Snapshot;
@@ -35,6 +36,8 @@ pub(crate) struct Grants {
     pub provisioning: OnceLock<Arc<dyn Provisioning>>,
     /// Takes the requests that concern no single bucket. Its handlers check their own permissions.
     pub channel: OnceLock<Arc<SiteChannel>>,
+    /// Knows which grants come from a SiteReplication.
+    pub members: OnceLock<Arc<Members>>,
     /// The audit bucket, and the session of the store in which it was read.
     audit: tokio::sync::RwLock<Option<(u64, AuditBucket)>>,
 }

@@ -8,6 +8,7 @@ use super::compare::verify::Comparison;
 use super::connections::Connections;
 use super::drill_registry::Drills;
 use super::import::{self, Import, Sources};
+use super::members::clearance::Clearance;
 use super::refill::Refill;
 use super::resources::SiteResources;
 use super::run::Command;
@@ -396,7 +397,9 @@ impl Links {
                 (far_end, failure, Some(gate), conditions)
             }
         };
-        let limits = self.limits.of(&view.rule.uid, view.peer.name());
+        let mut limits = self.limits.of(&view.rule.uid, view.peer.name());
+        limits.clearance =
+            self.drills.grants.members.get().map(|all| Arc::new(Clearance::new(all.clone(), &name.peer)));
         let last_loss = self.refill.last_loss();
         let path = LinkPath {
             source: self.source_of(importer.clone()),

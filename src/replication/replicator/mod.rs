@@ -33,6 +33,7 @@ pub(crate) mod jobs;
 mod link_status;
 mod links;
 mod measured_links;
+pub(crate) mod members;
 pub(crate) mod migration;
 mod observations;
 mod own_versions;
@@ -47,6 +48,7 @@ pub mod run;
 mod scans;
 pub mod send;
 mod signals;
+pub(crate) mod site_sync;
 pub mod store_users;
 mod suspensions;
 mod tasks;
@@ -77,6 +79,7 @@ use health::Health;
 use jobs::{JobRunner, Jobs};
 use link_status::LinkStatus;
 use links::Links;
+use members::Members;
 use own_versions::OwnVersions;
 use read::ReadSources;
 use read::neighbour::Neighbours;
@@ -122,6 +125,7 @@ pub struct Replicator {
     ready: AtomicBool,
     connections: Arc<Connections>,
     pub(crate) channel: Arc<SiteChannel>,
+    pub(crate) members: Arc<Members>,
     links: Arc<Links>,
     status: LinkStatus,
     elsewhere: elsewhere::Elsewhere,
@@ -162,6 +166,8 @@ impl Replicator {
         let connections =
             Arc::new(Connections::new(site, refs.clone(), listener.clone(), journal.clone(), tasks.tracker.clone()));
         let channel = drills.grants.channel.get_or_init(|| Arc::new(SiteChannel::new(connections.clone()))).clone();
+        let members =
+            drills.grants.members.get_or_init(|| Arc::new(Members::new(store.clone(), clock.clone()))).clone();
         let links = Links::new(
             name.clone(),
             shared.clone(),
@@ -211,6 +217,7 @@ impl Replicator {
                 tasks: tasks.clone(),
             })),
             own_versions: OwnVersions {
+                members: members.clone(),
                 site_id: site_id.clone(),
                 store: store.clone(),
                 refill: refill.clone(),
@@ -218,7 +225,7 @@ impl Replicator {
                 connections: connections.clone(),
                 comparer,
             },
-            completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone()),
+            completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone()),
             receive: Arc::new(SiteReceiver {
                 site_id: site_id.clone(),
                 rules: rules.clone(),
@@ -266,6 +273,7 @@ impl Replicator {
             replan,
             destinations: watch::Sender::default(),
             ready: AtomicBool::new(false),
+            members,
             channel,
             connections,
             coordination,
@@ -337,7 +345,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.own_versions.run()),
             stopping.run_until_cancelled(self.completeness.run()),
             stopping.run_until_cancelled(self.restorer.run(|| self.is_ready())),
-            stopping.run_until_cancelled(self.consumers.drop_orphans(|| self.is_ready()))
+            stopping.run_until_cancelled(self.consumers.drop_orphans(|| self.is_ready() && !self.members.is_loading()))
         );
     }
 
@@ -361,13 +369,21 @@ impl Replicator {
         stop.run_until_cancelled(reloader.first_suspensions()).await;
         self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
-            let Snapshot { rules: mut set, accepted, .. } = rules.borrow_and_update().clone();
+            let (Snapshot { rules: mut set, accepted, .. }, is_loading) = {
+                let snapshot = rules.borrow_and_update();
+                (snapshot.clone(), self.members.is_loading())
+            };
             self.links.kms_keys.send_replace(crate::rule::kms_key::of_rules(&accepted));
             self.migrations.lay_over(&mut set);
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
-            self.destinations.send_modify(|all| {
-                destinations::update(all.get_or_insert_default(), &self.links.applied(), &set, &self.site);
+            self.destinations.send_modify(|all| match all {
+                Some(all) => destinations::update(all, &self.links.applied(), &set, &self.site),
+                // The store keeps its list until the derived rules are known.
+                None if is_loading => {}
+                None => {
+                    destinations::update(all.insert(Destinations::default()), &Default::default(), &set, &self.site)
+                }
             });
             self.coordination.apply(&set);
             let apply = async {
@@ -441,6 +457,7 @@ impl Replicator {
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
         let guarantees = self.coordination.reports();
+        let of_members = self.members.report().conditions();
         let snapshot = self.rules.borrow();
         SiteReport {
             site: self.site_id.clone(),
@@ -449,7 +466,7 @@ impl Replicator {
             blocked_incoming: self.status.observations.blocked_incoming(now),
             migrations: self.migrations.reports(&snapshot.rules),
             guarantees,
-            problems: snapshot.problems.iter().map(ProblemReport::from).collect(),
+            problems: snapshot.problems.iter().map(ProblemReport::from).chain(of_members).collect(),
             conflicts: self.receive.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.refused.load(Ordering::Relaxed),
             store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),
@@ -483,7 +500,11 @@ impl Replicator {
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
         let report = self.report();
-        self.shared.metrics.encode_with(&report, &transport::reports(&self.connections, &self.links, &report.links))
+        self.shared.metrics.encode_with(
+            &report,
+            &transport::reports(&self.connections, &self.links, &report.links),
+            &self.members.report(),
+        )
     }
 
     /// Starts comparing a rule's bucket with its peers, and resends missing versions if `repair` is set. If a

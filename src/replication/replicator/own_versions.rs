@@ -8,6 +8,7 @@ use super::compare::reconcile::Sides;
 use super::compare::reconcile::lacking::VersionPlace;
 use super::connections::Connections;
 use super::links::{ActiveLink, Links};
+use super::members::Members;
 use super::read::neighbour::{body, while_answering};
 use super::receive::{deletes_data, well_formed};
 use super::refill::Refill;
@@ -64,6 +65,7 @@ pub(super) struct OwnVersions {
     pub store: Arc<dyn Store>,
     pub refill: Arc<Refill>,
     pub links: Arc<Links>,
+    pub members: Arc<Members>,
     pub connections: Arc<Connections>,
     pub comparer: Comparer,
 }
@@ -152,6 +154,7 @@ impl OwnVersions {
         let down =
             self.connections.all().into_iter().filter(|peer| sends_here(&peer.doc) && peer.connection().is_none());
         let mut behind: Vec<_> = down.map(|peer| format!("{} is down", peer.doc.name)).collect();
+        behind.extend(self.members.unheard().iter().map(|peer| format!("the buckets of {peer}")));
         let links = self.refill.incoming_behind(loss).len();
         if links > 0 {
             behind.push(format!(
@@ -169,6 +172,10 @@ impl OwnVersions {
     async fn fetch_over(&self, view: &LinkView, link: LinkWatch) -> anyhow::Result<()> {
         let FarDoc::Site(peer) = &view.peer else { return Ok(()) };
         let (bucket, name) = (view.rule.bucket.clone(), &peer.name);
+        // An archive sends nothing back, so the resync must not wait for it.
+        if view.rule.is_derived() && !view.rule.active_active {
+            return Ok(());
+        }
         if link.route.borrow().is_none() {
             let report = link.report.borrow();
             let blocked = report.last_error.clone().filter(|_| report.blocked_reason.is_some());

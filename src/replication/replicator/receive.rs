@@ -6,6 +6,7 @@ mod bucket;
 mod changed_buckets;
 mod deciding;
 mod drill;
+mod shared_bucket;
 pub mod stale_pieces;
 
 use super::drill_registry::Drills;
@@ -178,6 +179,14 @@ impl SiteReceiver {
     /// Checks a version and applies it.
     async fn receive_version(&self, incoming: Incoming) -> Ack {
         let Incoming { site, peer, link, epoch, bucket, version, body, portion, traceparent, relayed } = incoming;
+        let mut exact_name = None;
+        if self.may_be_shared(&peer, &link, &bucket) {
+            match Box::pin(self.admit(&peer, &link, &bucket)).await {
+                Ok(name) => exact_name = name,
+                Err(ack) => return ack,
+            }
+        }
+        let target = exact_name.as_deref().unwrap_or(&bucket);
         let mut checked = match self.check(&peer, &link, &bucket, &version, relayed).await {
             Ok(Permission::IfMarker) => self.check_is_marker(&bucket, &version).await,
             checked => checked.map(drop),
@@ -212,13 +221,18 @@ impl SiteReceiver {
             return Ack::Refused(Why::new(Reason::Rejected, reason));
         }
         let applied = match portion {
-            Portion::Whole => self.take_whole(&bucket, version, body, traceparent).await,
+            Portion::Whole => self.take_whole(&bucket, target, version, body, traceparent).await,
             Portion::Piece { piece_bytes, number, crc64nvme } => {
                 self.take_chunk(&bucket, &version, piece_bytes, (number, crc64nvme), body).await
             }
-            Portion::Assemble { piece_bytes } => self.assemble(&bucket, version, piece_bytes, traceparent).await,
+            Portion::Assemble { piece_bytes } => {
+                self.assemble(&bucket, target, version, piece_bytes, traceparent).await
+            }
         };
         applied.unwrap_or_else(|e| {
+            if exact_name.is_some() && matches!(e, Error::NoSuchBucket(_)) {
+                return shared_bucket::postponed();
+            }
             if let Error::BadDigest(_) = e {
                 self.count_refused(&peer, &bucket, "digest", &e.to_string());
             }
@@ -229,12 +243,13 @@ impl SiteReceiver {
     async fn take_whole(
         &self,
         bucket: &str,
+        target: &str,
         version: Version,
         body: Option<Body>,
         traceparent: Option<String>,
     ) -> Result<Ack, Error> {
         let born = version.clone();
-        let applied = self.store.apply_version(bucket, version, body, traceparent).await?;
+        let applied = self.store.apply_version(target, version, body, traceparent).await?;
         Ok(self.ack_applied(bucket, &born, applied).await)
     }
 
@@ -257,13 +272,14 @@ impl SiteReceiver {
     async fn assemble(
         &self,
         bucket: &str,
+        target: &str,
         version: Version,
         piece_bytes: u64,
         traceparent: Option<String>,
     ) -> Result<Ack, Error> {
         let (chunks, layout) = self.layout(&version, piece_bytes)?;
         let born = version.clone();
-        match chunks.apply_pieces(bucket, version, layout, traceparent).await? {
+        match chunks.apply_pieces(target, version, layout, traceparent).await? {
             Applied::NeedsBody => Ok(Ack::NeedsPieces { held: chunks.held_pieces(bucket, born.id, layout).await? }),
             applied => Ok(self.ack_applied(bucket, &born, applied).await),
         }

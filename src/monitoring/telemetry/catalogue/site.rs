@@ -24,6 +24,21 @@ pub(super) const SITE: Section = Section {
              delete marker (`concurrent_delete`). If both writes were conditional, the kind is `conditional_write`",
         ),
         gauge(
+            &["member_ready"],
+            &["peer"],
+            "For a peer in a SiteReplication: 1 if both sites consent and exchange their buckets",
+        ),
+        gauge(
+            &["member_settings_lag_seconds", "member_accounts_lag_seconds"],
+            &["peer"],
+            "How long a bucket or its settings, and the accounts, may have differed from the peer's. Absent if unknown",
+        ),
+        gauge(
+            &["member_buckets"],
+            &["peer", "state"],
+            "Selected buckets that are `shared`, `pending`, in `conflict` or `skipped`",
+        ),
+        gauge(
             &["rule_conditional_writes_available", "rule_deciding"],
             &["rule", "bucket"],
             "For a rule with `conditionalWrites`: 1 if any site decides its conditional writes, and 1 if this site does",

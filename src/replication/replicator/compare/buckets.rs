@@ -16,6 +16,7 @@ use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::push::{Route, consumer_name, link_name};
 use crate::report::ConditionReport;
 use crate::report::link::PEER_LOST_DATA;
+use crate::rule::derived::is_derived;
 use crate::store::BucketInfo;
 use crate::words::utc;
 use anyhow::{anyhow, bail};
@@ -212,6 +213,10 @@ impl BucketWatcher {
         }
         self.refill.hear(link.settings.peer_origin.as_str(), &link.bucket, news).await;
         let there = news.own.as_ref().map_or(0, |own| own.loss);
+        // A member that lost its buckets gets new links, and its resync must not end before they have sent everything.
+        if news.is_refilled && is_derived(&route.id.rule) {
+            route.losses.take_is_new();
+        }
         if let Err(e) = self.refill.follow(route, there).await {
             tracing::debug!(bucket = link.bucket, error = %e, "Cannot start the link's resync after data loss; will retry.");
         }

@@ -1,18 +1,25 @@
 //! Returns a local bucket's settings to a peer, and applies the bucket configuration that the peer sends if the `inbound`
 //! list of its Peer resource allows that. `replicator/compare/buckets.rs` is the requesting side.
 use super::SiteReceiver;
+use super::shared_bucket::NOT_SHARED;
 use crate::drill::is_canary;
 use crate::peer::Ack;
 use crate::peer::frame::bucket::{BucketAsk, BucketState};
 use crate::peer::frame::reconcile::Answer;
 use crate::peer::frame::store::StoreNews;
 use crate::rule::allow::{Refusal, may_document};
+use crate::rule::derived::is_derived;
 use crate::store::Error;
 use storage_engine::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_engine::s3::check_document;
 
 /// Merges any bucket configuration that `peer` sent, and returns the bucket's settings.
 pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: BucketAsk) -> Answer {
+    if receive.may_be_shared(peer, &ask.link, &ask.bucket)
+        && !receive.becomes_granted(peer, &ask.link, &ask.bucket).await
+    {
+        return Answer::Unavailable(NOT_SHARED.into());
+    }
     let doc = match receive.peer_for(peer, &ask.bucket).await {
         Ok(Some(doc)) => doc,
         Ok(None) => return Answer::Refused(format!("Peer {peer} no longer exists at the receiving site")),
@@ -43,6 +50,7 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
     };
     let info = match receive.store.bucket(&ask.bucket).await {
         Ok(info) => info,
+        Err(Error::NoSuchBucket(_)) if is_derived(&ask.link) => return Answer::Unavailable(NOT_SHARED.into()),
         Err(Error::NoSuchBucket(_)) => {
             note(Some("the bucket does not exist, so create it with versioning enabled"));
             return Answer::Bucket(None);

@@ -3,6 +3,7 @@
 //! long. `replicator/links.rs` sets the limits from the resources.
 use super::open_reads::OpenReads;
 use crate::link::token_bucket::{Class, TokenBucket};
+use crate::replicator::members::clearance::Clearance;
 use crate::report::transport::TransportLimit;
 use crate::rule::RuleSet;
 use futures::StreamExt;
@@ -147,6 +148,8 @@ pub struct LinkLimits {
     /// Microseconds that versions of the link have waited, per limit in the order of [`LIMITS`].
     waited: Arc<[AtomicU64; 4]>,
     pub(super) open_reads: Arc<OpenReads>,
+    /// Holds versions back until the peer has the settings of their bucket.
+    pub(in crate::replicator) clearance: Option<Arc<Clearance>>,
     /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
     advance_turn: Arc<tokio::sync::Mutex<()>>,
     /// One version of the link waits for a transfer slot at a time, so that its backlog does not delay other links.
@@ -197,6 +200,7 @@ impl SiteLimits {
             flights: self.flights.clone(),
             waited: Arc::default(),
             open_reads: Arc::default(),
+            clearance: None,
             advance_turn: Arc::default(),
             transfer_turn: Arc::default(),
         }

@@ -1,6 +1,7 @@
 //! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
 //! response into a result for the link. Normal replication and repairs both use it.
 mod chunks;
+mod shared_bucket;
 
 use super::claim::LinkClaim;
 use super::limits::LinkLimits;
@@ -175,6 +176,12 @@ impl Route {
             let message =
                 "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
             return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
+        }
+        if let Some(clearance) = &self.limits.clearance
+            && clearance.applies(&self.id, &self.bucket)
+            && let Some(pushed) = Box::pin(self.offer(clearance, connection, settings, &version, priority)).await
+        {
+            return pushed;
         }
         let has_bytes = version.is_live()
             && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);

@@ -1,0 +1,49 @@
+//! The MEMBER section of `isthmus status`: what the site shares with each peer of a SiteReplication.
+use crate::cli::long_list;
+use crate::cli::output::{self, Format};
+use crate::report::site_replication::{MemberReport, SiteReplicationReport};
+use crate::words::printable;
+
+/// Formats the section, which is empty without members.
+pub(super) fn text(report: &SiteReplicationReport, format: Format) -> String {
+    if report.members.is_empty() {
+        return String::new();
+    }
+    let head = ["MEMBER", "STATE", "DIRECTION", "BUCKETS", "PENDING", "CONFLICTS", "SETTINGS LAG", "ACCOUNTS LAG"];
+    let mut out = format!("\n{}\n", output::table(&head, report.members.iter().map(row).collect()));
+    for member in &report.members {
+        for (heading, notes) in [
+            ("CONFLICT", &member.conflicts),
+            ("PENDING", &member.pending),
+            ("WARNING", &member.warnings),
+            ("SKIPPED", &member.skipped),
+        ] {
+            let lines = notes.iter().map(|it| format!("{heading}  {} with {}: {}", it.bucket, member.peer, it.message));
+            out.extend(long_list::lines(format, lines.collect()).iter().map(|line| printable(line) + "\n"));
+        }
+    }
+    out
+}
+
+fn row(member: &MemberReport) -> Vec<String> {
+    let flows = if member.there.is_some() { member.agreed() } else { member.here };
+    let direction = match (flows.sends, flows.receives) {
+        (true, true) => "both",
+        (true, false) => "send",
+        (false, true) => "receive",
+        (false, false) => "none",
+    };
+    let lag = |is_shared: bool, lag: Option<f64>| {
+        if is_shared { lag.map_or("unknown".into(), output::seconds) } else { "not shared".into() }
+    };
+    vec![
+        member.peer.clone(),
+        format!("{:?}", member.state),
+        direction.into(),
+        member.shared.len().to_string(),
+        member.pending.len().to_string(),
+        member.conflicts.len().to_string(),
+        lag(flows.settings, member.settings_lag_seconds),
+        lag(flows.accounts, member.accounts_lag_seconds),
+    ]
+}

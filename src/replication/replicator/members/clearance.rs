@@ -1,0 +1,111 @@
+//! Decides when the objects of a shared bucket may travel.
+//!
+//! A sender waits until the peer has every setting that was written before the object was read. A receiver accepts an
+//! object only from the bucket that its own is bound to, and never into a later bucket of the same name.
+use super::Members;
+use crate::journal::LinkId;
+use crate::report::site_replication::MemberState;
+use crate::rule::derived::is_derived;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use storage_engine::shared_buckets::{Binding, Request, Response};
+use tokio::time::{Instant, timeout_at};
+
+/// How long a version waits for its bucket before it goes back to the link's queue.
+pub const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Makes the versions of one link wait for the settings of their bucket. Concurrent versions share one request to the store.
+pub struct Clearance {
+    members: Arc<Members>,
+    peer: String,
+    /// The number of checks that have begun.
+    begun: AtomicU64,
+    /// The number and the result of the last check that has ended.
+    last: tokio::sync::Mutex<(u64, bool)>,
+}
+
+impl Clearance {
+    pub fn new(members: Arc<Members>, peer: &str) -> Self {
+        Clearance { members, peer: peer.into(), begun: AtomicU64::new(0), last: Default::default() }
+    }
+
+    /// Whether the link carries a shared bucket. A written rule does not depend on a membership that has ended or is paused.
+    pub fn applies(&self, link: &LinkId, bucket: &str) -> bool {
+        use MemberState::{AwaitingConsent, Suspended, Unsupported};
+        is_derived(&link.rule)
+            || Some(true)
+                == self.members.with(&self.peer, |_, known| {
+                    known.derivation.overridden.contains(bucket)
+                        && !matches!(known.contact.state, AwaitingConsent | Suspended | Unsupported)
+                })
+    }
+
+    /// Whether the peer has, or soon gets, all settings that the bucket had at the time of this call.
+    pub async fn wait(&self, link: &LinkId, bucket: &str) -> bool {
+        let earlier = self.begun.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if last.0 <= earlier {
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let binding = self.members.cleared(&self.peer, bucket, true).await;
+            *last = (number, binding.is_some_and(|binding| binding.local_id == link.bucket));
+        }
+        last.1
+    }
+
+    /// Whether the peer last said that it receives objects directly from the site with this ID.
+    pub fn peer_hears(&self, site: &str) -> bool {
+        self.members.with(&self.peer, |_, known| known.contact.sources.iter().any(|it| it == site)) == Some(true)
+    }
+
+    pub fn now_millis(&self) -> u64 {
+        self.members.clock.now_millis()
+    }
+}
+
+impl Members {
+    /// Waits for the store to let a bucket's objects travel. Thousands of links may wait, so none keeps a request open.
+    async fn cleared(&self, peer: &str, bucket: &str, is_sending: bool) -> Option<Binding> {
+        let (mut progress, deadline) = (self.progress.subscribe(), Instant::now() + WAIT_MAX);
+        loop {
+            let request =
+                Request::Clear { peer: peer.into(), buckets: vec![bucket.into()], is_sending, wait_millis: 0 };
+            if let Ok(Response::Cleared(mut cleared)) = self.send(request).await
+                && let Some(binding) = cleared.remove(bucket)
+            {
+                return Some(binding);
+            }
+            if Instant::now() >= deadline {
+                return None;
+            }
+            timeout_at(deadline, progress.changed()).await.ok()?.ok()?;
+        }
+    }
+
+    /// Whether a peer gets a grant for a bucket once the two stores agree that it is shared.
+    pub(in crate::replicator) fn expects(&self, peer: &str, bucket: &str) -> bool {
+        self.with(peer, |member, _| member.receives && member.buckets.contains(bucket)) == Some(true)
+    }
+
+    /// Whether a peer may write to a bucket only because it is shared.
+    pub(crate) fn has_granted(&self, peer: &str, bucket: &str) -> bool {
+        self.with(peer, |_, known| known.derivation.granted.contains(bucket)) == Some(true)
+    }
+
+    /// Returns the name under which the store takes a version from a peer's link, or `None` if the link must wait.
+    pub(in crate::replicator) async fn admit(&self, peer: &str, link: &str, bucket: &str) -> Option<String> {
+        let (session, source) = (self.store.session(), link.rsplit_once('/')?.1);
+        let name_for = |binding: &Binding| (binding.peer_id == source).then(|| binding.exact_name(bucket));
+        let cached = self.with(peer, |member, known| {
+            let current = known.admitted.get(bucket).filter(|(admitted_in, _)| *admitted_in == session);
+            (member.receives && !member.is_suspended).then(|| current.and_then(|(_, binding)| name_for(binding)))
+        })??;
+        if cached.is_some() {
+            return cached;
+        }
+        let binding = self.cleared(peer, bucket, false).await?;
+        let name = name_for(&binding);
+        self.with(peer, |_, known| known.admitted.insert(bucket.into(), (session, binding)));
+        name
+    }
+}

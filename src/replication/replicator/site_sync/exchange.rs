@@ -1,0 +1,207 @@
+//! Carries the stores' messages about shared buckets between two members, together with what each site allows.
+use crate::peer::channel::{CallError, Caller, SiteChannel};
+use crate::replicator::members::{Contact, Members, StoreError, allowed};
+use crate::report::site_replication::{Allowed, MemberState};
+use crate::rule::site_replication::Member;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_engine::shared_buckets::{Message, Request, Response};
+use storage_engine::worker::{self, Worker};
+use tokio::time::sleep;
+
+const TOPIC: &str = "buckets";
+/// How often idle members confirm that they agree.
+const IDLE_MILLIS: u64 = 5_000;
+/// How long a peer may take to apply a message, which can create hundreds of buckets.
+const CALL_MAX: Duration = Duration::from_secs(60);
+/// The pauses after an exchange that did not succeed. A peer that returns or consents ends them.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The most sources of a peer that are remembered.
+const SOURCES_MAX: usize = 64;
+
+#[derive(Serialize, Deserialize)]
+struct Offer {
+    allowed: Allowed,
+    message: Message,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Reply {
+    /// No SiteReplication lists the caller, whose Peer resource has this name.
+    NoMember {
+        known_as: String,
+    },
+    Suspended,
+    Answer {
+        allowed: Allowed,
+        message: Message,
+        /// Whether the answering site has its own connection to the caller, which its links need.
+        is_connected: bool,
+        /// The IDs of the sites from which it receives objects.
+        sources: Vec<String>,
+    },
+}
+
+/// Why an exchange did not succeed.
+struct Setback(MemberState, String);
+
+impl From<StoreError> for Setback {
+    fn from(error: StoreError) -> Self {
+        let state = if matches!(error, StoreError::TooOld) { MemberState::Unsupported } else { MemberState::Failing };
+        Setback(state, format!("local store: {error}"))
+    }
+}
+
+impl From<CallError> for Setback {
+    fn from(error: CallError) -> Self {
+        let state = match error {
+            CallError::Unreachable(_) => MemberState::Unreachable,
+            CallError::TooOld => MemberState::Unsupported,
+            CallError::Refused(_) | CallError::Unavailable(_) => MemberState::Failing,
+        };
+        Setback(state, error.to_string())
+    }
+}
+
+pub(super) struct Exchange {
+    members: Arc<Members>,
+    channel: Arc<SiteChannel>,
+}
+
+impl Exchange {
+    /// Begins to answer the members' messages.
+    pub fn serving(members: Arc<Members>, channel: Arc<SiteChannel>) -> Arc<Self> {
+        let exchange = Arc::new(Exchange { members, channel });
+        let answering = exchange.clone();
+        exchange.channel.serve(TOPIC, move |caller, offer: Offer| answering.clone().answer(caller, offer));
+        exchange
+    }
+
+    /// Exchanges messages with one peer for as long as it is a member.
+    pub async fn run(self: Arc<Self>, peer: String) {
+        let Some(passes) = self.members.with(&peer, |_, known| known.exchanges.clone()) else { return };
+        let worker = Worker::start_temporary(format!("site-replication/{peer}"));
+        let (mut wait_millis, mut pause) = (0, PAUSE_MIN);
+        loop {
+            let mut begun = passes.begin();
+            let next = |wait_millis| Request::Next { peer: peer.clone(), wait_millis };
+            let message = tokio::select! {
+                biased;
+                () = passes.wanted() => {
+                    begun = passes.begin();
+                    self.message(next(0)).await
+                }
+                message = self.message(next(wait_millis)) => message,
+            };
+            let has_answered = worker.pass(self.pass(&peer, message)).await;
+            passes.end(begun);
+            if has_answered {
+                (wait_millis, pause) = (IDLE_MILLIS, PAUSE_MIN);
+                continue;
+            }
+            let is_down = !self.channel.is_connected(&peer);
+            sleep(PAUSE_MIN).await;
+            tokio::select! {
+                () = sleep(pause - PAUSE_MIN) => {}
+                () = passes.wanted() => {}
+                () = self.channel.connected(&peer), if is_down => {}
+            }
+            (wait_millis, pause) = (0, (pause * 2).min(PAUSE_MAX));
+        }
+    }
+
+    async fn message(&self, request: Request) -> Result<Message, StoreError> {
+        match self.members.ask(request).await? {
+            Response::Message(message) => Ok(message),
+            _ => Err(StoreError::Unexpected),
+        }
+    }
+
+    /// Delivers one message and records the outcome. Returns whether the store has taken the peer's answer.
+    async fn pass(&self, peer: &str, message: Result<Message, StoreError>) -> bool {
+        let Some((member, last)) = self.members.with(peer, |member, known| (member.clone(), known.contact.clone()))
+        else {
+            return false;
+        };
+        let result = self.deliver(&member, message).await;
+        let has_answered = result.is_ok();
+        let contact = result.unwrap_or_else(|Setback(state, why)| {
+            match state {
+                MemberState::Failing => worker::fail("Cannot exchange buckets with a member; will retry.", &why),
+                _ => worker::postpone(&why),
+            }
+            let there = last.there.filter(|_| state != MemberState::AwaitingConsent);
+            Contact { state, message: Some(why), there, ..last }
+        });
+        self.members.with(peer, |_, known| known.contact = contact);
+        has_answered
+    }
+
+    async fn deliver(&self, member: &Member, message: Result<Message, StoreError>) -> Result<Contact, Setback> {
+        let (peer, began) = (&member.peer, self.members.clock.now_millis());
+        if member.is_suspended {
+            return Err(Setback(
+                MemberState::Suspended,
+                "the SiteReplication, the Peer or the Site is suspended".into(),
+            ));
+        }
+        let offer = Offer { allowed: allowed(member), message: message? };
+        match self.channel.call::<Offer, Reply>(peer, TOPIC, &offer, CALL_MAX).await? {
+            Reply::NoMember { known_as } => {
+                // An operator will paste this name into a shell.
+                let is_plain = |c: &char| c.is_ascii_alphanumeric() || ['-', '.'].contains(c);
+                let command = member.command_for_peer(&String::from_iter(known_as.chars().take(253).filter(is_plain)));
+                Err(Setback(MemberState::AwaitingConsent, format!("{peer} has not agreed; run at {peer}: {command}")))
+            }
+            Reply::Suspended => Err(Setback(MemberState::Suspended, format!("it is suspended at {peer}"))),
+            Reply::Answer { allowed: there, message, is_connected, mut sources } => {
+                self.members.ask(Request::Take { peer: peer.clone(), message }).await?;
+                self.members.progress.send_replace(());
+                sources.truncate(SOURCES_MAX);
+                let (state, message) = judge(peer, offer.allowed, there, is_connected);
+                Ok(Contact { state, message, there: Some(there), compared_at: Some(began), sources })
+            }
+        }
+    }
+
+    async fn answer(self: Arc<Self>, caller: Caller, offer: Offer) -> Result<Reply, CallError> {
+        let peer = caller.peer;
+        let member = self.members.with(&peer, |member, known| {
+            let is_news = known.contact.there != Some(offer.allowed) || known.contact.state == MemberState::Unreachable;
+            (member.clone(), is_news.then(|| known.exchanges.clone()))
+        });
+        let Some((member, outdated)) = member else { return Ok(Reply::NoMember { known_as: peer }) };
+        if member.is_suspended {
+            return Ok(Reply::Suspended);
+        }
+        let message = self.message(Request::Answer { peer: peer.clone(), message: offer.message }).await;
+        let message = message.map_err(|error| match error {
+            StoreError::TooOld => CallError::TooOld,
+            other => CallError::Unavailable(format!("the peer's store: {other}")),
+        })?;
+        outdated.iter().for_each(|exchanges| exchanges.wake());
+        self.members.progress.send_replace(());
+        let senders = self.members.select(|other, known| {
+            let sends_here = other.receives && known.contact.there.is_some_and(|there| there.sends);
+            (sends_here && known.contact.state == MemberState::Ready).then(|| other.site_id.clone())
+        });
+        let is_connected = self.channel.is_connected(&peer);
+        Ok(Reply::Answer { allowed: allowed(&member), message, is_connected, sources: senders })
+    }
+}
+
+/// Returns the state of a member that has answered.
+fn judge(peer: &str, here: Allowed, there: Allowed, is_connected: bool) -> (MemberState, Option<String>) {
+    let (sends, receives) = (here.sends && there.receives, here.receives && there.sends);
+    if !sends && !receives {
+        let verb = if here.sends { "send" } else { "receive" };
+        (MemberState::AwaitingConsent, Some(format!("both sites only {verb}; change the direction at one of them")))
+    } else if receives && !is_connected {
+        (MemberState::Unreachable, Some(format!("{peer} cannot connect to this site; run isthmus status there")))
+    } else {
+        (MemberState::Ready, None)
+    }
+}
