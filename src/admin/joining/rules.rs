@@ -10,6 +10,7 @@ use super::side::{Remote, Side};
 use super::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::terms::Terms;
 use crate::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
+use crate::rule::Rule;
 use crate::words::printable;
 
 impl Joining {
@@ -17,12 +18,15 @@ impl Joining {
         self.documents.inventory().await.map_err(Error::Unavailable)
     }
 
-    /// Lists the site's resources by kind and name.
+    /// Lists the site's resources and derived rules by kind and name.
     pub(super) async fn resources(&self) -> Result<Vec<ResourceReport>, Error> {
-        let mut resources = self.inventory().await?.resources;
-        resources.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+        let resources = self.inventory().await?.resources;
+        let mut all = Vec::from_iter(self.rules.borrow().rules.rules.values().filter_map(report_if_derived));
         // Rendering a thousand resources would block the async threads.
-        let render = move || resources.into_iter().map(StoredResource::report).collect();
+        let render = move || {
+all.extend(resources.into_iter().map(StoredResource::report));
+all.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+all };
         tokio::task::spawn_blocking(render).await.map_err(Error::unavailable)
     }
 
@@ -85,15 +89,16 @@ impl Joining {
         Ok(Answer::Manager { managed_by, known_as: peer.into() })
     }
 
+    /// Refuses to change a rule that has no resource of its own.
+    pub(super) fn check_not_derived(&self, name: &str) -> Result<(), Error> {
+        let snapshot = self.rules.borrow();
+        let derived = snapshot.rules.rules.get(name).filter(|rule| rule.is_derived());
+        derived.map_or(Ok(()), |rule| Err(Error::Conflict(how_to_change(rule))))
+    }
+
     /// Removes a rule that isthmus wrote, and waits until it is inactive. Objects, grants and the peer's rule stay.
     pub(super) async fn remove_rule(&self, name: &str) -> Result<Vec<String>, Error> {
-        if let Some(rule) = self.rules.borrow().rules.rules.get(name).filter(|rule| rule.is_derived()) {
-            return Err(Error::Conflict(format!(
-                "rule {name} comes from a SiteReplication; add {} to its spec.buckets.exclude, or write a \
-                 ReplicationRule for that bucket, which replaces this one",
-                rule.bucket
-            )));
-        }
+        self.check_not_derived(name)?;
         let _turn = self.turn.lock().await;
         let mut rules = self.inventory().await?.resources;
         rules.retain(|rule| rule.kind == RULE && rule.name == name);
@@ -117,6 +122,23 @@ impl Joining {
         self.in_force(|now| !now.rules.rules.contains_key(name)).await?;
         Ok(vec![removed])
     }
+}
+
+fn how_to_change(Rule { name, bucket, .. }: &Rule) -> String {
+    format!(
+        "rule {name} comes from a SiteReplication; change its spec.template, add {bucket} to its spec.buckets.exclude, or \
+         write a ReplicationRule for the bucket, which replaces this one"
+    )
+}
+
+fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
+    rule.is_derived().then(|| ResourceReport {
+        kind: RULE.into(),
+        name: rule.name.clone(),
+        place: "derived".into(),
+        managed_by: Some("SiteReplication".into()),
+        yaml: format!("# The {}.\n", how_to_change(rule)),
+    })
 }
 
 /// Returns the manager of a resource that would change at the peer, and the peer's name for this site. An earlier release

@@ -52,6 +52,7 @@ impl PeerSettings {
 impl RuleSettings {
     /// Returns the changed file or object, once the change is active.
     pub async fn apply(self, joining: &Joining) -> Result<String, Error> {
+        joining.check_not_derived(&self.name)?;
         let text = |text: String| if text.is_empty() { Json::Null } else { text.into() };
         let patch = given([
             ("recoveryPointObjective", self.rpo.map(text)),

@@ -8,7 +8,7 @@ use super::retry::RowId;
 use super::{Change, Millis};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use storage_engine::version::{Version, VersionKind};
+use storage_engine::version::{Origin, Version, VersionKind};
 
 /// A window is counted in this many slots: it slides in steps of 1/64 of its length.
 const SLOTS: u64 = 64;
@@ -87,6 +87,8 @@ struct Waiting {
 #[derive(Debug)]
 pub(super) struct Brake {
     state: Option<BrakeState>,
+    /// If set, only the deletes made at this site count.
+    pub(super) only_from: Option<Origin>,
     /// Deletes that the peer took.
     sent: Slots,
     waiting: Waiting,
@@ -173,6 +175,7 @@ impl Brake {
     pub(super) fn load(state: Option<BrakeState>) -> Self {
         Brake {
             state,
+            only_from: None,
             sent: Slots::default(),
             waiting: Waiting::default(),
             peak: (0, 0),
@@ -239,7 +242,7 @@ impl Brake {
     /// Counts a delete that the link has read, and decides whether it may be sent or must be held.
     fn judge(&mut self, terms: &Terms, change: &Change) -> Verdict {
         let since = deleted_at(change);
-        if self.is_released(since) {
+        if self.is_released(since) || self.is_exempt(&change.version) {
             return Verdict::Goes;
         }
         if self.engaged_at().is_some() {
@@ -256,7 +259,7 @@ impl Brake {
 
     /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.
     pub(super) fn land(&mut self, terms: &Terms, change: &Change, counts: bool) {
-        if self.is_released(deleted_at(change)) {
+        if self.is_released(deleted_at(change)) || self.is_exempt(&change.version) {
             return;
         }
         self.waiting.remove(&change.version);
@@ -318,6 +321,12 @@ impl Brake {
         let ask = self.count_asked_at.is_none();
         self.count_asked_at.get_or_insert(self.peak);
         Decision::Count { ask, wait }
+    }
+
+    fn is_exempt(&self, delete: &Version) -> bool {
+        let marker = delete.birth.as_ref().map(|birth| &birth.order.origin);
+        let origin = delete.purged().map(|purge| &purge.origin).or(marker);
+        self.only_from.is_some() && self.only_from.as_ref() != origin
     }
 
     fn is_released(&self, since: Millis) -> bool {

@@ -65,6 +65,11 @@ impl Link {
         }
     }
 
+    /// Lets relayed deletes bypass the mass-delete brake, because they have passed the one at their origin.
+    pub(crate) fn trust_relayed_deletes(&mut self) {
+        self.brake.only_from = Some(self.settings.own_origin.clone());
+    }
+
     /// Handles an event and returns the actions that the caller must perform, in order.
     ///
     /// Results of transfers started before a `PeerDown`, and of old journal writes, are ignored, so late or duplicate

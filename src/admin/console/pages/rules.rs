@@ -37,11 +37,12 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
         Pager::select(&visit.params, ("/rules", "incoming"), PAGE_ROWS, grants, |(_, grant), text| {
             grant.bucket.contains(text)
         })?;
+    let rejected = Vec::from_iter(report.problems.iter().filter(|problem| !problem.is_condition()));
     let stores = report.store.iter().filter(|store| store.buckets.len() <= CHOICES_MAX);
     let values = json!({
         "peers": report.peers,
-        "problems": report.problems.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
-        "more_problems": report.problems.len().saturating_sub(PROBLEMS_MAX),
+        "problems": rejected.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
+        "more_problems": rejected.len().saturating_sub(PROBLEMS_MAX),
         "rules": rules, "links": rules.iter().map(links_of).collect::<Vec<_>>(), "pager": pager,
         "access": access, "grants": grants, "grant_pager": grant_pager,
         "buckets": stores.flat_map(|store| &store.buckets).map(|it| &it.bucket).collect::<Vec<_>>(),

@@ -325,11 +325,14 @@ async fn start<'a>(
         losses: LinkLosses::new(path.last_loss.clone(), is_new),
     };
     let (covered, losses) = (route.covered.subscribe(), route.losses.heard.subscribe());
+    let mut link = Link::new(settings.clone(), checkpoint, rows, seed.finish());
+    if view.rule.is_derived() {
+        link.trust_relayed_deletes();
+    }
     Ok(Start::Run(Box::new(RunningLink {
         labels: labels.clone(),
         route: Arc::new(route),
-        settings: Arc::new(settings.clone()),
-        link: Link::new(settings, checkpoint, rows, seed.finish()),
+settings: Arc::new(settings), link,
         journal: shared.journal.clone(),
         clock: shared.clock.clone(),
         far_end: path.far_end.clone(),
