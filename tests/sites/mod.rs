@@ -1,6 +1,8 @@
 //! Tests of whole-site replication and failover. [`Sites`] are real processes, connected through one proxy per direction.
 //!
 //! The proxies run on the test's runtime, so give it worker threads.
+mod following;
+mod outages;
 mod site;
 
 use crate::process::files::{self, Scratch};

@@ -10,11 +10,17 @@ from wan.objects import noise
 from wan.options import program, size
 from wan.systems import set_environment
 
-from . import buckets, replication, slow_clients, teams
+from . import buckets, replication, slow_clients, teams, whole_site
 from .lab import create_bridge
 from .runs import run_all
 
-SCENARIOS = {"buckets": buckets, "slow-clients": slow_clients, "teams": teams, "replication": replication}
+SCENARIOS = {
+    "buckets": buckets,
+    "slow-clients": slow_clients,
+    "teams": teams,
+    "replication": replication,
+    "whole-site": whole_site,
+}
 
 
 def parse_options() -> Namespace:

@@ -113,6 +113,11 @@ class Isthmus(Site):
         spec = {"siteRef": {"name": self.name}, "mode": "ActiveActive", "destinations": destinations}
         self._apply(buckets[0], (resource("ReplicationRule", bucket, bucket=bucket, **spec) for bucket in buckets))
 
+    def share_everything(self) -> None:
+        peers = [{"name": peer.name} for peer in self.peers]
+        spec = {"siteRef": {"name": self.name}, "peers": peers, "settings": "Enabled", "accounts": "Enabled"}
+        self._apply("all", [resource("SiteReplication", "all", **spec)])
+
     def _apply(self, name: str, resources: Iterable[Document]) -> None:
         draft = self.first.data / "draft"
         draft.write_text("\n---\n".join(map(json.dumps, resources)))

@@ -24,9 +24,10 @@ impl Joining {
         let mut all = Vec::from_iter(self.rules.borrow().rules.rules.values().filter_map(report_if_derived));
         // Rendering a thousand resources would block the async threads.
         let render = move || {
-all.extend(resources.into_iter().map(StoredResource::report));
-all.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
-all };
+            all.extend(resources.into_iter().map(StoredResource::report));
+            all.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+            all
+        };
         tokio::task::spawn_blocking(render).await.map_err(Error::unavailable)
     }
 

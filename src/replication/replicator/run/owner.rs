@@ -332,7 +332,8 @@ async fn start<'a>(
     Ok(Start::Run(Box::new(RunningLink {
         labels: labels.clone(),
         route: Arc::new(route),
-settings: Arc::new(settings), link,
+        settings: Arc::new(settings),
+        link,
         journal: shared.journal.clone(),
         clock: shared.clock.clone(),
         far_end: path.far_end.clone(),
