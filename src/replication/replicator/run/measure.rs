@@ -76,9 +76,10 @@ impl Measures {
         }
     }
 
-    /// Makes the link ask the store for its backlog now.
+    /// Makes the link ask the store for its backlog. The measurement waits for the next millisecond, because only then
+    /// can the caller tell that it is newer than the request, and an idle link publishes no second one.
     pub fn request(&mut self) {
-        (self.next_at, self.is_requested) = (Instant::now(), true);
+        (self.next_at, self.is_requested) = (Instant::now() + Duration::from_millis(1), true);
     }
 
     pub fn acked(&mut self, waited_ms: u64) {
