@@ -27,6 +27,7 @@ WAITING_BINARY = "system"
 SEPARATE_GROUPS = (("cluster",), ("clients", "console"))
 SEPARATE_JOBS_MAX = 3
 SLOWEST_SHOWN = 20
+CAUSE_CHARACTERS_MAX = 1500
 OUTPUT_LINES_MAX = 200
 
 
@@ -51,6 +52,8 @@ class Result:
     test: Test
     passed: bool
     seconds: float
+    # The start of the first panic message, because a log viewer may show only the end of the log.
+    cause: str
 
     def __str__(self) -> str:
         return f"{'ok' if self.passed else 'FAILED':6} {self.seconds:6.1f} s  {self.test}"
@@ -96,7 +99,8 @@ class Running:
             return None
         self.kill()
         output = self._log.read_text(errors="replace")
-        result = Result(self.test, code == 0 and "test result: ok. 1 passed" in output, seconds)
+        cause = "".join(output.partition("panicked at")[1:]).partition("stack backtrace:")[0][:CAUSE_CHARACTERS_MAX]
+        result = Result(self.test, code == 0 and "test result: ok. 1 passed" in output, seconds, cause)
         print(result, flush=True)
         if not result.passed:
             ending = "The test timed out." if code is None else f"The test exited with {code}."
@@ -142,7 +146,7 @@ def run(tests: list[Test], jobs: int, timeout_seconds: float) -> list[Result]:
 
 def summarize(results: list[Result]) -> str:
     slowest = sorted(results, key=lambda result: -result.seconds)[:SLOWEST_SHOWN]
-    failed = [result for result in results if not result.passed]
+    failed = [f"{result}\n{result.cause}" for result in results if not result.passed]
     counts = f"{len(results) - len(failed)} passed, {len(failed)} failed"
     return "".join(f"{line}\n" for line in ("The slowest tests:", *slowest, "", counts, *failed))
 
