@@ -49,6 +49,8 @@ pub use metadata::damage::{LostPage, LostVersion};
 pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
 pub use metadata::packed::stretch::Stretch;
 pub use metadata::redundancy::Redundancy;
+#[doc(hidden)]
+pub use metadata::site_roles;
 pub(crate) use metadata::system;
 pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};

@@ -18,6 +18,7 @@ use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination::{Reply, Request};
 use storage_engine::object::locations::Locations;
 use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
+use storage_engine::object::site_roles;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
 use storage_engine::version::{Hlc, Version, VersionId};
@@ -165,6 +166,9 @@ impl Store for BundledStore {
     }
     async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
         self.0.forwarding(request).await.map(Some)
+    }
+    async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
+        self.0.failover(request).await.map(Some)
     }
     async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
         self.0.migrations().await

@@ -28,6 +28,7 @@ use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
 use storage_engine::object::locations::Locations;
 use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
+use storage_engine::object::site_roles;
 pub use storage_engine::object::{
     Applied, Body, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout,
     Stretch,
@@ -191,6 +192,11 @@ pub trait Store: Send + Sync + 'static {
     }
     /// Executes a request about the forwarding of a migration. Returns `None` if the store does not know such requests.
     async fn forwarding(&self, _request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        Ok(None)
+    }
+    /// Executes a request about the roles in failover groups. Returns `None` if the store does not know such requests.
+    #[doc(hidden)]
+    async fn failover(&self, _request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
         Ok(None)
     }
     /// Executes a request about conditional or synchronous writes. `body` and the returned body are the data of a forwarded

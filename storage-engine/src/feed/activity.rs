@@ -124,6 +124,14 @@ impl ActivityLog {
         self.urgent.notify_waiters();
     }
 
+    /// Ends the readers' wait without a change.
+    pub(crate) fn wake(&self) {
+        let state = &mut *self.state.lock();
+        state.last += 1;
+        state.last_urgent = state.last;
+        self.urgent.notify_waiters();
+    }
+
     /// Waits for an urgent change after the one with this number.
     pub(crate) async fn wait(&self, after: u64) {
         let notified = self.urgent.notified();

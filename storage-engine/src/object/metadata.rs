@@ -14,6 +14,8 @@ pub(crate) mod packed;
 pub(crate) mod problems;
 pub(crate) mod quotas;
 pub(crate) mod redundancy;
+#[doc(hidden)]
+pub mod site_roles;
 pub(crate) mod system;
 pub(crate) mod tier;
 pub(crate) mod upload;

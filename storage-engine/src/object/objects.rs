@@ -36,6 +36,7 @@ macro_rules! forward {
 
 mod buckets;
 mod replication;
+mod site_roles;
 mod store;
 mod tasks;
 pub(super) mod term;

@@ -9,3 +9,4 @@ pub(super) mod pace;
 mod preflight;
 pub(super) mod proxy;
 pub(super) mod rates;
+mod standby;

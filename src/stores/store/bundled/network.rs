@@ -45,6 +45,7 @@ use storage_engine::object::locations::{self, Locations};
 use storage_engine::object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
+use storage_engine::object::site_roles;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};
@@ -545,6 +546,10 @@ impl Store for NetworkStore {
 
     async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
         self.ask_json(FORWARDING_OPERATION, request, BRIEF).await
+    }
+
+    async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
+        self.ask_json(site_roles::OPERATION, request, BRIEF).await
     }
 
     async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {

@@ -6,15 +6,16 @@ use crate::api::framing::MessageReader;
 use crate::api::message::{ApiAnswer, UNKNOWN_OPERATION, status_of};
 use crate::feed::activity;
 use crate::object::migration::FORWARDING_OPERATION;
-use crate::object::{Error, journal, locations};
+use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
 use hyper::body::Incoming;
 use std::time::Duration;
 
-pub(super) const OPERATIONS: [&str; 6] = [
+pub(super) const OPERATIONS: [&str; 7] = [
     sharing::OPERATION,
     activity::OPERATION,
     journal::OPERATION,
+    site_roles::OPERATION,
     locations::OPERATION,
     SEND_OPERATION,
     FORWARDING_OPERATION,
@@ -42,6 +43,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (site_roles::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.failover(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (FORWARDING_OPERATION, _) => {
             serde_json::to_vec(&server.objects.forwarding(serde_json::from_slice(&message).map_err(invalid)?).await?)

@@ -35,6 +35,7 @@ use crate::object::metadata::bucket::Buckets;
 use crate::object::metadata::encryption::Encryptor;
 use crate::object::metadata::feed::Feed;
 use crate::object::metadata::packed::Packs;
+use crate::object::metadata::site_roles::SiteRoles;
 use crate::object::metadata::system::SystemObjects;
 use crate::object::pool::Sets;
 use crate::object::{Body, Error};
@@ -68,6 +69,7 @@ pub(crate) struct Coordinator {
     waiters: synchronous::Waiters,
     roles: roles::Roles,
     queue: queue::Queue,
+    pub(crate) site_roles: SiteRoles,
 }
 
 impl Coordinator {
@@ -82,7 +84,22 @@ impl Coordinator {
         replicas: Arc<Replicas>,
     ) -> Self {
         let (links, waiters, roles, queue) = Default::default();
-        Coordinator { sets, system, buckets, feed, encryptor, packs, reader, replicas, links, waiters, roles, queue }
+        let site_roles = SiteRoles::new(sets.clone(), system.clone(), feed.clone());
+        Coordinator {
+            site_roles,
+            sets,
+            system,
+            buckets,
+            feed,
+            encryptor,
+            packs,
+            reader,
+            replicas,
+            links,
+            waiters,
+            roles,
+            queue,
+        }
     }
 
     /// Executes a replicator's request. `body` is the data of [`Request::Decide`], and the returned body is that of
@@ -131,7 +148,13 @@ impl Coordinator {
     /// Returns the options of a bucket's destinations, or `None` if no destination has one.
     pub(crate) async fn policy(&self, bucket: &str) -> Result<Option<Policy>, Error> {
         let policy = self.feed.destinations(bucket).await?.and_then(|destinations| Policy::of(bucket, destinations));
-        Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()))
+        Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()).map(|policy| self.excusing(policy)))
+    }
+
+    /// Lets the synchronous rules continue without the sites that a failover has excused.
+    fn excusing(&self, mut policy: Policy) -> Policy {
+        policy.excused = self.site_roles.excused(&policy.bucket);
+        policy
     }
 
     /// Acts on the reported state of the links, and describes the options of all buckets.
@@ -142,7 +165,7 @@ impl Coordinator {
             for scope in policy.scopes() {
                 roles.push(self.advance_role(&scope).await?);
             }
-            synchronous.extend(self.synchronous_status(&policy));
+            synchronous.extend(self.synchronous_status(&self.excusing(policy)));
         }
         Ok(Status { barrier: self.links.issue(self.sets.clock.now_millis()), roles, synchronous })
     }

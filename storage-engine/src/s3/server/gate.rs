@@ -7,6 +7,7 @@ use super::pace::{PACE_LIMIT, PacedBody};
 use super::preflight;
 use super::proxy::TrustedProxies;
 use super::rates::RateLimiter;
+use super::standby;
 use crate::entropy;
 use crate::metrics::Metrics;
 use crate::object::bucket::name;
@@ -117,6 +118,9 @@ impl RequestGate {
             Account::begin_write();
             self.objects.fences().write(&bucket_of(&path))
         });
+        let may_change_bucket = is_write(&parts.method) && !is_admin;
+        let unchecked = if may_change_bucket { self.objects.site_roles().unchecked_write() } else { None };
+        let is_guarded = may_change_bucket && unchecked.is_none();
         let mut audited = self.audit.as_deref().map(|log| {
             let request = AuditedRequest::new(from, &access_key, &path, &parts.uri);
             let request = request.with_console_event(&parts.uri, &self.minio.accounts, self.objects.now_millis());
@@ -135,7 +139,8 @@ impl RequestGate {
         let mut response = match admitted {
             Ok(()) if is_admin => Box::pin(self.answer_admin(parts, body, &operation)).await?,
             Ok(()) if is_form(&parts.method, &parts.headers) => {
-                Box::pin(self.forms.upload(parts, &path, body)).await.or_else(refused)?
+                let upload = Box::pin(async { self.forms.upload(parts, &path, body).await.or_else(refused) });
+                Box::pin(standby::guarded(&self.objects, &bucket_of(&path), upload)).await?
             }
             Ok(()) => {
                 if carries_document(&parts.method, &parts.uri) {
@@ -143,7 +148,12 @@ impl RequestGate {
                 }
                 let body = withhold(&mut parts, &path, body);
                 let body = copy_while_read(&mut parts, &path, body);
-                self.codec.call(Request::from_parts(parts, body)).await?
+                if is_guarded {
+                    let call = Box::pin(self.codec.call(Request::from_parts(parts, body)));
+                    Box::pin(standby::guarded(&self.objects, &bucket_of(&path), call)).await?
+                } else {
+                    self.codec.call(Request::from_parts(parts, body)).await?
+                }
             }
             Err(error) => refused(error)?,
         };

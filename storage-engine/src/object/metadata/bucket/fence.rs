@@ -78,6 +78,11 @@ impl Fences {
         WriteInProgress(state.writing.entry(bucket.into()).or_default().clone())
     }
 
+    /// Whether a write to one of the selected buckets is in flight.
+    pub(crate) fn has_writes(&self, selects: impl Fn(&str) -> bool) -> bool {
+        self.state().writing.iter().any(|(bucket, mark)| Arc::strong_count(mark) > 1 && selects(bucket))
+    }
+
     /// Waits for all writes that were registered before this call to finish. Returns `false` on timeout.
     pub async fn drain_writes(&self, bucket: &str) -> bool {
         let Some(begun) = self.state().writing.insert(bucket.into(), Arc::default()) else { return true };

@@ -9,6 +9,8 @@ use std::sync::Arc;
 pub(crate) struct Policy {
     pub(super) bucket: String,
     destinations: Arc<[Destination]>,
+    /// The sites that a failover has excused.
+    pub(super) excused: BTreeSet<String>,
 }
 
 /// The kind of a client's write.
@@ -52,6 +54,8 @@ pub(super) struct Requirement {
     pub(super) rule: String,
     pub(super) targets: Vec<Target>,
     pub(super) settings: Synchronous,
+    /// Whether the rule needs an excused site. It then continues at once while too few links are up.
+    pub(super) is_excused: bool,
 }
 
 impl Requirement {
@@ -63,7 +67,11 @@ impl Requirement {
 
 impl Policy {
     pub(super) fn of(bucket: &str, destinations: Arc<[Destination]>) -> Option<Policy> {
-        destinations.iter().any(|it| it.guarantees.is_some()).then(|| Policy { bucket: bucket.into(), destinations })
+        destinations.iter().any(|it| it.guarantees.is_some()).then(|| Policy {
+            bucket: bucket.into(),
+            destinations,
+            excused: BTreeSet::new(),
+        })
     }
 
     fn with_options(&self) -> impl Iterator<Item = (&Destination, &Guarantees)> {
@@ -118,8 +126,13 @@ impl Policy {
         let mut by_rule: BTreeMap<&str, Requirement> = BTreeMap::new();
         for (destination, guarantees) in self.with_options() {
             let Some(settings) = guarantees.synchronous.filter(|_| applies(destination, guarantees)) else { continue };
-            let new = || Requirement { rule: guarantees.rule.clone(), targets: Vec::new(), settings };
+            let new =
+                || Requirement { rule: guarantees.rule.clone(), targets: Vec::new(), settings, is_excused: false };
             by_rule.entry(&guarantees.rule).or_insert_with(new).targets.push(target(destination, guarantees));
+        }
+        for requirement in by_rule.values_mut() {
+            requirement.is_excused = !requirement.is_met(|target| !self.excused.contains(&target.site));
+            requirement.settings.continues |= requirement.is_excused;
         }
         by_rule.into_values().collect()
     }

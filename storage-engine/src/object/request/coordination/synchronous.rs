@@ -152,7 +152,8 @@ impl Coordinator {
         let is_reachable = |target: &Target| links.is_up(&target.id) || Some(&*target.site) == holder;
         for requirement in &requirements {
             while !requirement.is_met(is_reachable) && !self.skips(&policy.bucket, requirement) {
-                if timeout_at(deadline(began, requirement), changes.changed()).await.is_err() {
+                if requirement.is_excused || timeout_at(deadline(began, requirement), changes.changed()).await.is_err()
+                {
                     self.give_up(&policy.bucket, requirement, None)?;
                 }
             }
@@ -225,9 +226,11 @@ impl Coordinator {
             if requirement.is_met(|target| links.passed(&target.id).is_some()) {
                 confirmed_past.insert(name.clone());
             }
+            let has_enough_links = requirement.is_met(|target| links.is_up(&target.id));
             SynchronousStatus {
-                has_enough_links: requirement.is_met(|target| links.is_up(&target.id)),
-                is_degraded: degraded.get(&name).is_some_and(|state| state.last.is_some()),
+                has_enough_links,
+                is_degraded: requirement.is_excused && !has_enough_links
+                    || degraded.get(&name).is_some_and(|state| state.last.is_some()),
                 has_timed_out: timed_out.contains_key(&name),
                 has_unconfirmed_past: requirement.settings.continues && !confirmed_past.contains(&name),
                 bucket: name.0,

@@ -24,6 +24,7 @@ use crate::object::metadata::condition::conditions_hold;
 use crate::object::metadata::encryption::{Owner, Sealing};
 use crate::object::metadata::leftovers::Leftover;
 use crate::object::metadata::quotas::QuotaWrite;
+use crate::object::metadata::site_roles::SiteRoles;
 use crate::object::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::metadata::upload::assemble::{self, AssembledObject};
 use crate::object::metadata::upload::state::{UploadDocument, UploadState};
@@ -154,6 +155,8 @@ impl Operations {
             None => self.encryptor.sealing(open.upload.encryption.as_ref(), Owner::Key(bucket.id, key)).await?,
         };
         let set = self.sets.place(bucket.id, key, expect.size_bytes).await?;
+        // A part is invisible until its upload is completed, so a switch of roles need not wait for it.
+        SiteRoles::begin_transfer();
         let (stored, seal) = self.encryptor.store_sealed(&set, body, expect, sealing).await?;
         let sealed = seal.map(|seal| Part {
             number,
