@@ -80,6 +80,7 @@ operations! {
     CHECK_ACCESS: POST "/access-check" => Decision;
     GET_QUOTA: GET "/quota" => BucketQuota;
     SET_QUOTA: PUT "/quota" => BucketQuota;
+    RESOLVE_BUCKET: POST "/buckets/resolve" => ResolvedBucket;
     LIST_POOLS: GET "/pools" => PoolList;
     DRAIN_POOL: POST "/pools/drain" => PoolList;
     CANCEL_DRAIN: POST "/pools/cancel" => PoolList;
@@ -120,6 +121,15 @@ operations! {
     GET_DRILL: GET "/drill" => Report;
     START_DRILL: POST "/drill" => Report;
     ABORT_DRILL: POST "/drill/abort" => String;
+}
+
+/// A bucket whose conflict with another site was resolved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ResolvedBucket {
+    pub bucket: String,
+    /// The peer with whose bucket it was merged. It is absent if the bucket's deletion was undone.
+    pub merged_with: Option<String>,
 }
 
 /// The quota of a bucket. An absent limit means no limit.

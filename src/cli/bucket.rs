@@ -40,8 +40,20 @@ pub(super) enum BucketCommand {
         #[command(flatten)]
         settings: settings::Settings,
     },
-    /// Remove an empty bucket at this site.
+    /// Remove an empty bucket. With site replication, peers remove their copies if those are empty too.
     Remove(OneBucket),
+    /// Resolve a bucket's conflict in site replication. No object is deleted.
+    Resolve {
+        #[command(flatten)]
+        bucket: OneBucket,
+        /// Keep a bucket that was deleted at another site, and replicate it there again.
+        #[arg(long, required_unless_present = "merge_with", conflicts_with = "merge_with")]
+        keep: bool,
+        /// Merge the bucket with this peer's bucket of the same name, whose owner and settings then apply to the objects of
+        /// both. This cannot be undone.
+        #[arg(long, value_name = "PEER")]
+        merge_with: Option<String>,
+    },
     /// Show or change a bucket's quota.
     Quota {
         #[command(flatten)]
@@ -125,6 +137,9 @@ impl BucketCommand {
                 bucket.write("", None).await?;
                 bucket.done("removed")
             }
+            Self::Resolve { bucket, keep, merge_with } => {
+                Bucket::at(bucket)?.resolve(merge_with.filter(|_| !keep)).await?
+            }
             Self::Quota { bucket, size, objects } => Bucket::at(bucket)?.quota(size, objects).await?,
             Self::Lifecycle(args) => lifecycle::run(&args).await,
             Self::Locks(args) => locks::run(&args).await,
@@ -207,6 +222,14 @@ impl Bucket {
             enabled.inspect_err(|_| eprintln!("WARNING  the bucket was created, but without versioning"))?;
         }
         Ok(self.done("created"))
+    }
+
+    async fn resolve(&self, merge_with: Option<String>) -> Result<u8, Error> {
+        let mut query = vec![("bucket", self.name.as_str())];
+        query.extend(merge_with.as_deref().map(|peer| ("merge_with", peer)));
+        let resolved =
+            call(&self.request.socket, api::RESOLVE_BUCKET).through(&self.remote).query(&query).send().await?;
+        Ok(self.done(&resolved.merged_with.map_or("kept".into(), |peer| format!("merged with the one at {peer}"))))
     }
 
     async fn quota(&self, bytes: Option<Limit>, objects: Option<Limit>) -> Result<u8, Error> {

@@ -52,7 +52,7 @@ pub use managed::{
     ManagedPolicy, ManagedUser, Secret,
 };
 pub(crate) use principal::{Credentials, Principal};
-pub(crate) use recreated::RecreatedUsers;
+pub(crate) use recreated::{RecreatedUsers, mark_grantees};
 pub use roster::{Declaration, Roster};
 pub(crate) use source::unqualified;
 pub use source::{MIGRATION_SOURCE, RESOURCE_SOURCE};

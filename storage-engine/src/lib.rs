@@ -39,5 +39,7 @@ pub mod percent;
 #[doc(hidden)]
 pub mod release;
 pub mod seal;
+#[doc(hidden)]
+pub mod shared_buckets;
 pub mod trace;
 pub mod worker;

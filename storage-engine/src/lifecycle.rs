@@ -17,6 +17,9 @@ pub use minimum::TransitionMinimum;
 use crate::version::{Hlc, Version, VersionKind};
 use std::collections::BTreeMap;
 
+/// The ID of the rule that implements a history window.
+pub(crate) const HISTORY_RULE: &str = "isthmus-history-window";
+
 /// The enabled lifecycle rules of a bucket, in the order in which they were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
@@ -73,6 +76,24 @@ pub struct Noncurrent {
 }
 
 impl Lifecycle {
+    /// Adds the rule of a history window, unless other rules expire noncurrent versions: it could cut their periods short.
+    pub(crate) fn add_history_window(&mut self, days: u32) {
+        if self.rules.iter().all(|rule| rule.noncurrent.is_none()) {
+            let noncurrent = Some(Noncurrent { days, kept: 0 });
+            self.rules.push(LifecycleRule {
+                id: HISTORY_RULE.into(),
+                noncurrent,
+                removes_markers: true,
+                ..LifecycleRule::default()
+            });
+        }
+    }
+
+    /// Whether some rule expires the noncurrent versions of all keys.
+    pub(crate) fn bounds_history(&self) -> bool {
+        self.rules.iter().any(|rule| rule.noncurrent.is_some() && rule.covers == Covered::default())
+    }
+
     /// Returns when this version expires if it stays current, and the index of the rule. Returns `None` if it never expires.
     pub fn expiry(&self, version: &Version) -> Option<(Hlc, usize)> {
         let born = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::Object)?.order.hlc.millis();

@@ -111,7 +111,8 @@ pub(crate) fn limited_gate(
         takes_keys_over_http: settings.customer_keys_over_http,
     };
     let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
-    let provisioner = Arc::new(provision::Provisioner { handler: handler.clone(), audit_bucket });
+    let sharing = bucket::sharing::BucketSharing::new(handler.clone(), audit_bucket.clone());
+    let provisioner = Arc::new(provision::Provisioner { handler: handler.clone(), audit_bucket, sharing });
     let admin = Arc::new(admin::AdminGate::new(authorizer.clone(), provisioner.clone()));
     let mut second = builder(handler.clone(), &domains);
     second.set_auth(auth::Secrets::new(None, objects.clone()));

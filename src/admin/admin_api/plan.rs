@@ -33,6 +33,7 @@ pub enum Work {
     CheckAccess { user: Option<String>, question: AccessQuestion },
     GetQuota { bucket: String },
     SetQuota { bucket: String, quota: BucketQuota },
+    ResolveBucket { bucket: String, merge_with: Option<String> },
     OpenApi,
 }
 
@@ -101,6 +102,15 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         }
         Handler::GetQuota => Work::GetQuota { bucket },
         Handler::SetQuota => Work::SetQuota { bucket, quota: parse_body(&body, unknown)? },
+        Handler::ResolveBucket => {
+            let merge_with = query.get("merge_with").map(str::to_owned);
+            s3_access = merge_with.is_some().then(|| AccessQuestion {
+                action: "s3:PutBucketPolicy".into(),
+                resource: bucket.clone(),
+                ..AccessQuestion::default()
+            });
+            Work::ResolveBucket { bucket, merge_with }
+        }
         Handler::OpenApi => Work::OpenApi,
     };
     Ok(Plan { intent, s3_access, work })

@@ -64,6 +64,7 @@ pub enum Handler {
     CheckAccess,
     GetQuota,
     SetQuota,
+    ResolveBucket,
     OpenApi,
 }
 

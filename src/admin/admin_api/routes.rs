@@ -59,6 +59,11 @@ fn store() -> Vec<Route> {
             .about("Replace a bucket's quota.")
             .required::<String>("bucket", "The bucket.")
             .body::<BucketQuota>(Handler::SetQuota),
+        Route::new(api::RESOLVE_BUCKET, "ResolveBucket", CONFIGURE)
+            .about("Resolve a bucket's conflict with another site. Merging also needs s3:PutBucketPolicy.")
+            .required::<String>("bucket", "The bucket.")
+            .optional::<String>("merge_with", "The peer to merge with. Default: undo the bucket's deletion elsewhere.")
+            .handler(Handler::ResolveBucket),
     ]
 }
 

@@ -6,12 +6,14 @@ use super::redact::INSPECT_OBJECTS;
 use super::route::Route;
 use super::routes::ROUTES;
 use super::{ApiError, ErrorCode, PREFIX, accounts, escalation, openapi, quota, relayed};
+use crate::admin_routes::ResolvedBucket;
 use crate::report::StoreReport;
 use crate::store::audit::TARGET_CHARS_MAX;
 use bytes::Bytes;
 use serde::Serialize;
 use storage_engine::account::AccountRequest;
 use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
+use storage_engine::shared_buckets;
 
 /// Returns the JSON response to a request.
 pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError> {
@@ -103,6 +105,17 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         }
         Work::GetQuota { bucket } => to_json(&quota::get(call, &bucket).await?),
         Work::SetQuota { bucket, quota } => to_json(&quota::set(call, &bucket, quota).await?),
+        Work::ResolveBucket { bucket, merge_with } => {
+            call.objects.bucket(&bucket).await?;
+            let request = shared_buckets::Request::Resolve { bucket: bucket.clone(), merge_with: merge_with.clone() };
+            match call.provisioner.share_buckets(request).await? {
+                shared_buckets::Response::Done => to_json(&ResolvedBucket { bucket, merged_with: merge_with }),
+                _ => Err(ApiError::new(
+                    ErrorCode::ReplicatorUnavailable,
+                    "the replicator has not started site replication",
+                )),
+            }
+        }
         Work::OpenApi => Ok(openapi::DOCUMENT.clone()),
     }
 }

@@ -21,6 +21,7 @@ use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, Mig
 use storage_engine::object::site_roles;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
+use storage_engine::shared_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -40,6 +41,10 @@ impl Administration for Accounts {
 
 #[async_trait]
 impl Provisioning for Provisioner {
+    async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
+        Provisioner::share_buckets(self, request).await.map(Some)
+    }
+
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
         self.answer(request).await.map(Some)
     }

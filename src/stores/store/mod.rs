@@ -34,6 +34,7 @@ pub use storage_engine::object::{
     Stretch,
 };
 pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
+use storage_engine::shared_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -249,6 +250,14 @@ pub trait Administration: Send + Sync {
 pub trait Provisioning: Send + Sync {
     /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
+    /// Passes on a request about the buckets that are shared with peers. Returns `None` if the store cannot share them.
+    #[doc(hidden)]
+    async fn share_buckets(
+        &self,
+        _request: shared_buckets::Request,
+    ) -> Result<Option<shared_buckets::Response>, Error> {
+        Ok(None)
+    }
 }
 
 /// Chunked transfer of large versions, so that an interrupted transfer can resume.

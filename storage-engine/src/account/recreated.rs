@@ -39,7 +39,7 @@ pub struct RecreatedUsers {
 
 impl RecreatedUsers {
     /// Whether `name`, stored at time `written`, refers to an earlier user who had the same name.
-    pub(super) fn meant_earlier_user(&self, name: &str, written: Hlc) -> bool {
+    pub(crate) fn meant_earlier_user(&self, name: &str, written: Hlc) -> bool {
         self.since.get(name).is_some_and(|since| written.bits() < since.hlc)
     }
 
@@ -121,6 +121,35 @@ pub fn grantees_of_policy(text: &str) -> BTreeSet<String> {
     let mut policy: Value = serde_json::from_str(text).unwrap_or_default();
     visit_grantees(&mut policy, &mut |text| _ = names.insert(user_name(text).to_owned()));
     names
+}
+
+/// Returns a bucket configuration in which each user who gains from it has the suffix that `suffix_of` gives for the name.
+pub(crate) fn mark_grantees(
+    kind: DocumentKind,
+    text: &str,
+    suffix_of: &mut dyn FnMut(&str) -> Option<&'static str>,
+) -> String {
+    let mut is_marked = false;
+    let mut mark = |user: &mut String| {
+        if let Some(suffix) = suffix_of(user_name(user)) {
+            user.push_str(suffix);
+            is_marked = true;
+        }
+    };
+    let marked = match kind {
+        DocumentKind::Acl => {
+            let mut acl = Acl::of_text(text);
+            users_of(&mut acl).for_each(&mut mark);
+            acl.to_text()
+        }
+        DocumentKind::Policy => {
+            let mut policy: Value = serde_json::from_str(text).unwrap_or_default();
+            visit_grantees(&mut policy, &mut mark);
+            policy.to_string()
+        }
+        _ => String::new(),
+    };
+    if is_marked { marked } else { text.to_owned() }
 }
 
 fn user_name(name_or_arn: &str) -> &str {

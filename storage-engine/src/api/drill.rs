@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 /// The name prefix of the temporary buckets that drills create.
-pub const PREFIX: &str = "isthmus-drill-";
+pub const PREFIX: &str = crate::object::bucket::name::DRILL_PREFIX;
 /// In a user's bucket the keys of a drill contain this and its id.
 const PLACE: &str = "isthmus-drill/";
 /// The maximum size of an object that a drill writes or reads.

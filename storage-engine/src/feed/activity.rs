@@ -132,6 +132,18 @@ impl ActivityLog {
         self.urgent.notify_waiters();
     }
 
+    /// Returns the number of the last change.
+    pub(crate) fn last(&self) -> u64 {
+        self.state.lock().last
+    }
+
+    /// Returns the numbered changes of settings after this number, or `None` if some are missing.
+    pub(crate) fn settings_after(&self, after: u64) -> Option<Vec<(u64, Arc<str>)>> {
+        let state = self.state.lock();
+        let changes = state.settings.range(after + 1..).map(|(number, name)| (*number, name.clone()));
+        (after >= state.dropped).then(|| changes.collect())
+    }
+
     /// Waits for an urgent change after the one with this number.
     pub(crate) async fn wait(&self, after: u64) {
         let notified = self.urgent.notified();

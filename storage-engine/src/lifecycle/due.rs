@@ -145,6 +145,8 @@ impl<'r> History<'r> {
         let (at, rule) = self.rules.earliest(|rule| {
             let days = match rule.expires {
                 _ if !rule.covers.has(&marker) => None,
+                // Within the window, a version that the marker hides may still arrive from a peer.
+                _ if rule.removes_markers && rule.id == super::HISTORY_RULE => rule.noncurrent.map(|it| it.days),
                 _ if rule.removes_markers => Some(0),
                 Some(super::Expires::AfterDays(days)) => Some(days),
                 _ => None,

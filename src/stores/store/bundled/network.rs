@@ -46,6 +46,7 @@ use storage_engine::object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
 use storage_engine::object::site_roles;
+use storage_engine::shared_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};
@@ -271,6 +272,10 @@ fn lacks(operation: &str, error: &Error) -> bool {
 #[async_trait]
 #[isthmus_macros::outline]
 impl Provisioning for NetworkStore {
+    async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
+        self.ask_json(shared_buckets::OPERATION, request, CONNECT_TIMEOUT).await
+    }
+
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
         // Sent only once: a repeated request would find the bucket that the first one created.
         match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {

@@ -8,12 +8,14 @@ use crate::feed::activity;
 use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
+use crate::shared_buckets;
 use hyper::body::Incoming;
 use std::time::Duration;
 
-pub(super) const OPERATIONS: [&str; 7] = [
+pub(super) const OPERATIONS: [&str; 8] = [
     sharing::OPERATION,
     activity::OPERATION,
+    shared_buckets::OPERATION,
     journal::OPERATION,
     site_roles::OPERATION,
     locations::OPERATION,
@@ -40,6 +42,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (sharing::OPERATION, Some(accounts)) => {
             serde_json::to_vec(&accounts.share(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (shared_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.share_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)

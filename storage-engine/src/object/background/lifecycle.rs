@@ -30,7 +30,7 @@ use crate::object::request::operation::Operations;
 use crate::object::request::writer::VersionWriter;
 use crate::object::{Bucket, DocumentKind, Error};
 use crate::sync::Mutex;
-use crate::version::Stamp;
+use crate::version::{Hlc, Origin, Stamp};
 use crate::worker::{self, Worker};
 use futures::StreamExt;
 use removal::Remover;
@@ -81,16 +81,20 @@ struct SetRules {
 }
 
 impl SetRules {
-    /// Reads a bucket's lifecycle rules, or returns `None` if it has none.
+    /// Reads a bucket's lifecycle rules with that of its history window, or returns `None` if it has none.
     ///
     /// # Errors
     /// [`Error::Unavailable`], or [`Error::Corrupt`] if the rules cannot be parsed, in which case none is applied.
     async fn read(buckets: &Buckets, tiers: &Tiers, bucket: &Bucket) -> Result<Option<SetRules>, Error> {
         let document = buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
-        let Some((text, stamp)) = document.and_then(|document| Some((document.text?, document.stamp))) else {
-            return Ok(None);
-        };
-        let mut rules = Lifecycle::parse(&text).map_err(Error::Corrupt)?;
+        let (text, stamp) = document.map_or((None, None), |document| (document.text, Some(document.stamp)));
+        let window = buckets.history_window(bucket).await?;
+        let stamp = stamp.max(window.map(|window| Stamp::new(Hlc::from_bits(window.hlc), Origin::lifecycle())));
+        let Some(stamp) = stamp.filter(|_| text.is_some() || window.is_some()) else { return Ok(None) };
+        let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
+        if let Some(window) = window {
+            rules.add_history_window(window.days);
+        }
         // Rules from another site may name tiers that only that site has.
         rules.retain_classes(|class| tiers.has(class));
         Ok(Some(SetRules { rules, stamp }))
@@ -152,7 +156,7 @@ impl Expirer {
     /// Starts a scan of the bucket if one is due, or resumes the current one. Returns whether the scan is unfinished.
     async fn tend(&self, bucket: &Bucket, turn: Duration) -> Result<bool, Error> {
         // The old store applies the rules until the cutover.
-        if bucket.is_migrating() {
+        if bucket.is_migrating() || self.has_only_idle_window(bucket).await? {
             return Ok(false);
         }
         let Some(set) = SetRules::read(&self.buckets, &self.tiers, bucket).await? else { return Ok(false) };
@@ -170,13 +174,24 @@ impl Expirer {
         let mut pass = match held.begins_at() {
             None => held,
             Some(at) if at <= now => LifecyclePass::begin(bucket.id, &set.stamp, now),
-            Some(_) => return Ok(false),
+            Some(_) => {
+                self.remember(&bucket.name, held);
+                return Ok(false);
+            }
         };
         let worked = self.go_on(bucket, &set, &mut pass, turn).await;
         let is_left = pass.ended_millis.is_none();
         pass.save(&self.system).await?;
         self.remember(&bucket.name, pass);
         worked.map(|()| is_left)
+    }
+
+    /// Whether the bucket's only rule is a history window that is not due. Such a bucket needs no read from the drives.
+    async fn has_only_idle_window(&self, bucket: &Bucket) -> Result<bool, Error> {
+        let Some(window) = self.buckets.history_window(bucket).await? else { return Ok(false) };
+        let now = self.sets.clock.now_millis();
+        let is_idle = |pass: &LifecyclePass| pass.rules_set.bits() == window.hlc && pass.begins_at() > Some(now);
+        Ok(self.buckets.is_unconfigured(bucket.id) && self.passes.lock().get(&bucket.name).is_some_and(is_idle))
     }
 
     fn remember(&self, bucket: &str, pass: LifecyclePass) {

@@ -15,6 +15,7 @@ pub mod lock;
 pub(crate) mod migration;
 pub mod name;
 pub mod quota;
+pub(crate) mod sharing;
 pub mod state;
 #[cfg(test)]
 mod tests;
@@ -33,7 +34,7 @@ use configured::Unconfigured;
 use lifecycles::KnownLifecycles;
 use lock::{DAYS_MAX, YEARS_MAX};
 use quota::Quota;
-use state::{DefaultEncryption, StoredBucket};
+use state::{DefaultEncryption, Sharing, StoredBucket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -84,7 +85,7 @@ impl Buckets {
     ) -> Result<Bucket, Error> {
         name::check(name)?;
         let bucket = Bucket { lock, owner, encryption, ..self.new_bucket(name, versioning) };
-        match self.swap_bucket(name, None, Some(&to_content(&bucket, false))).await {
+        match self.swap_bucket(name, None, Some(&to_content(&bucket, None, false))).await {
             Err(err) if is_race(&err) => Err(Error::BucketExists),
             written => written.map(|_| bucket),
         }
@@ -216,7 +217,7 @@ impl Buckets {
             if !held.is_marked {
                 return Ok(());
             }
-            match self.swap_bucket(&bucket.name, Some(&held.order), Some(&to_content(&held.bucket, false))).await {
+            match self.swap_bucket(&bucket.name, Some(&held.order), Some(&held.content(false))).await {
                 Err(err) if is_race(&err) => {}
                 lifted => return lifted.map(|_| ()),
             }
@@ -302,8 +303,10 @@ impl Buckets {
     ) -> Result<(), Error> {
         for _ in 0..RACES_MAX {
             let mut held = self.stored_bucket(name).await?;
+            let before = held.bucket.clone();
             change(&mut held.bucket)?;
-            match self.swap_bucket(name, Some(&held.order), Some(&to_content(&held.bucket, false))).await {
+            self.stamp_changes(&before, &mut held);
+            match self.swap_bucket(name, Some(&held.order), Some(&held.content(false))).await {
                 Err(err) if is_race(&err) => {}
                 swapped => return swapped.map(|_| ()),
             }
@@ -328,13 +331,21 @@ const ONLY_HERE: &str = "only_here";
 const OWNER: &str = "owner";
 const PACKED_THROUGH: &str = "packed_through";
 const QUOTA_MANAGED: &str = "quota_managed";
+const SHARING: &str = "sharing";
 const USES_TIERS: &str = "uses_tiers";
 
 fn document_key(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-pub(crate) fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
+impl StoredBucket {
+    /// Encodes the bucket as its system object, with or without the mark of a deletion in progress.
+    pub(crate) fn content(&self, is_marked: bool) -> DocumentContent {
+        to_content(&self.bucket, self.sharing.as_deref(), is_marked)
+    }
+}
+
+pub(crate) fn to_content(bucket: &Bucket, sharing: Option<&Sharing>, is_marked: bool) -> DocumentContent {
     let versioning = match bucket.versioning {
         Versioning::Unversioned => "unversioned",
         Versioning::Enabled => "enabled",
@@ -361,6 +372,7 @@ pub(crate) fn to_content(bucket: &Bucket, is_marked: bool) -> DocumentContent {
     fields.extend(bucket.owner.clone().map(|owner| (OWNER.to_owned(), owner)));
     fields
         .extend(bucket.migration.as_deref().map(|state| (MIGRATION.to_owned(), serde_json::json!(state).to_string())));
+    fields.extend(sharing.map(|sharing| (SHARING.to_owned(), serde_json::json!(sharing).to_string())));
     lock::put_fields(bucket.lock, &mut fields);
     quota::put_fields(bucket.quota, &mut fields);
     let default = bucket.encryption.as_ref();
@@ -408,5 +420,7 @@ fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
             .transpose()
             .map_err(|_| broken(MIGRATION))?,
     };
-    Ok(StoredBucket { bucket, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
+    let sharing = fields.get(SHARING).map(|json| serde_json::from_str::<Sharing>(json).map(Arc::new));
+    let sharing = sharing.transpose().map_err(|_| broken(SHARING))?;
+    Ok(StoredBucket { bucket, sharing, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
 }

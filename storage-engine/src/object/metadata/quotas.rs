@@ -97,7 +97,7 @@ impl Quotas {
     }
 
     /// Discards a bucket's quota accounting state, which becomes stale while the bucket has no quota.
-    fn forget(&self, bucket: BucketId) {
+    pub(crate) fn forget(&self, bucket: BucketId) {
         self.ledgers.lock().remove(&bucket);
     }
 

@@ -2,7 +2,8 @@
 use crate::lifecycle::Lifecycle;
 use crate::object::lifecycle::{Forecast, LifecycleState, Place};
 use crate::object::metadata::bucket::document::EditText;
-use crate::object::metadata::bucket::state::DefaultEncryption;
+use crate::object::metadata::bucket::sharing::StoredName;
+use crate::object::metadata::bucket::state::{DefaultEncryption, Sharing, StoredBucket};
 use crate::object::migration::{
     ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus, OldConnector, Upstream,
 };
@@ -11,8 +12,11 @@ use crate::object::{
     Bucket, BucketDocument, BucketLock, BucketUsage, DocumentKind, Error, LifecycleAnswer, LifecycleQuestion, Objects,
     Quota, Versioning,
 };
-use crate::version::Version;
+use crate::record::BucketId;
+use crate::shared_buckets::entry::{Generations, Register};
+use crate::version::{Order, Version};
 use futures::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Objects {
@@ -73,6 +77,14 @@ impl Objects {
         pub async fn join_bucket_document(bucket: &str, document: BucketDocument) -> Result<bool, Error>;
         pub(crate) async fn make_bucket(name: &str, versioning: Versioning, lock: Option<BucketLock>,
             owner: Option<String>, encryption: Option<DefaultEncryption>) -> Result<Bucket, Error>;
+        pub(crate) fn new_bucket(name: &str, versioning: Versioning) -> Bucket;
+        pub(crate) async fn names_to_share(only_windows: bool) -> Result<BTreeSet<String>, Error>;
+        pub(crate) async fn stored_name(name: &str) -> Result<StoredName, Error>;
+        pub(crate) async fn set_tombstones(name: &str, tombstones: &Generations) -> Result<(), Error>;
+        pub(crate) async fn swap_shared_bucket(bucket: &Bucket, sharing: &Sharing, seen: Option<&Order>)
+            -> Result<(), Error>;
+        pub(crate) async fn swap_shared_document(bucket: &Bucket, document: &BucketDocument, as_sent: Option<&Register>,
+            seen: Option<&Order>) -> Result<(), Error>;
         pub(crate) async fn has_bucket(name: &str) -> bool;
         pub(crate) async fn listed_buckets() -> Result<Vec<Bucket>, Error>;
         pub(crate) async fn buckets_that_may_have(kind: DocumentKind) -> Result<Vec<Bucket>, Error>;
@@ -89,6 +101,7 @@ impl Objects {
         /// - [`Error::BucketNotEmpty`] if any version or delete marker exists.
         /// - [`Error::Conflict`] if the bucket was written to or modified concurrently; retry.
         pub async fn delete_bucket(name: &str) -> Result<(), Error>;
+        pub(crate) async fn delete_stored_bucket(held: &StoredBucket) -> Result<(), Error>;
         /// Enables or suspends versioning.
         ///
         /// # Errors
@@ -123,6 +136,7 @@ impl Objects {
         pub fn is_quota_declared(bucket: &str) -> bool;
         pub(crate) async fn last_usage() -> Result<Vec<BucketUsage>, Error>;
         pub(crate) async fn configure_quota(bucket: &str, quota: Quota) -> Result<bool, Error>;
+        pub(crate) fn forget_usage(bucket: BucketId) = forget;
         pub(crate) fn declare_quotas(buckets: Vec<String>);
     }
 
@@ -146,6 +160,7 @@ impl Objects {
         /// Returns when the latest version of a key expires, in Unix milliseconds, and the ID of the rule. Returns `None`
         /// if it never expires or the rules are unavailable.
         pub async fn expiry(bucket: &str, version: &Version) -> Option<(u64, String)>;
+        pub(crate) async fn unbounded_histories() -> Result<Vec<String>, Error>;
     }
 
     forward! { migrations:

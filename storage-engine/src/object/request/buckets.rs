@@ -1,12 +1,12 @@
 //! Changes to a bucket that depend on its objects, its consumers or the master keys, such as deleting it or starting its migration.
 use super::read::list::list_versions;
 use crate::object::metadata::bucket::migration::Migration;
-use crate::object::metadata::bucket::state::DefaultEncryption;
+use crate::object::metadata::bucket::state::{DefaultEncryption, StoredBucket};
 use crate::object::metadata::bucket::{Buckets, name, to_content};
 use crate::object::metadata::encryption::Encryptor;
 use crate::object::metadata::feed::Feed;
 use crate::object::metadata::system::SystemObjects;
-use crate::object::metadata::system::document::{DocumentContent, is_race};
+use crate::object::metadata::system::document::{DocumentContent, RACES_MAX, is_race};
 use crate::object::pool::Sets;
 use crate::object::{Bucket, BucketLock, Error, Fences, ListQuery, Versioning};
 use crate::record::BucketId;
@@ -34,11 +34,12 @@ impl BucketAdmin {
         let buckets = &self.buckets;
         let changed = || Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request"));
         let busy = |error: Error| if is_race(&error) { changed() } else { error };
-        let (bucket, seen) = match buckets.stored_bucket(name).await {
+        let (bucket, sharing, seen) = match buckets.stored_bucket(name).await {
             Err(Error::NoSuchBucket(_)) => {
                 let versioning = if object_lock { Versioning::Enabled } else { Versioning::Unversioned };
                 (
                     Bucket { lock: object_lock.then(BucketLock::default), ..self.buckets.new_bucket(name, versioning) },
+                    None,
                     None,
                 )
             }
@@ -47,16 +48,16 @@ impl BucketAdmin {
             Ok(held) => {
                 self.check_empty(&held.bucket).await?;
                 // As when a bucket is deleted, a write clears this mark before it is acknowledged.
-                let marked = to_content(&held.bucket, true);
+                let marked = held.content(true);
                 let mark = buckets.swap_bucket(name, Some(&held.order), Some(&marked)).await.map_err(busy)?;
                 if !self.fences.drain_writes(name).await {
                     return Err(changed());
                 }
                 self.check_empty(&held.bucket).await?;
-                (held.bucket, Some(mark))
+                (held.bucket, held.sharing, Some(mark))
             }
         };
-        let content = to_content(&Bucket { migration: Some(Arc::new(migration)), ..bucket }, false);
+        let content = to_content(&Bucket { migration: Some(Arc::new(migration)), ..bucket }, sharing.as_deref(), false);
         buckets.swap_bucket(name, seen.as_ref(), Some(&content)).await.map(drop).map_err(busy)
     }
 
@@ -73,25 +74,36 @@ impl BucketAdmin {
 
     /// Deletes an empty bucket, along with its incomplete multipart uploads.
     pub async fn delete_bucket(&self, name: &str) -> Result<(), Error> {
-        let held = self.buckets.stored_bucket(name).await?;
-        let busy = |err: Error| match err {
-            err if is_race(&err) => {
-                Error::Conflict(format!("bucket {name} is being modified concurrently; retry the request"))
+        let mut held = self.buckets.stored_bucket(name).await?;
+        for _ in 0..RACES_MAX {
+            match self.delete_stored_bucket(&held).await {
+                Err(err) if is_race(&err) => {}
+                deleted => return deleted,
             }
-            err => err,
-        };
-        let marked = to_content(&held.bucket, true);
-        let mark = self.buckets.swap_bucket(name, Some(&held.order), Some(&marked)).await.map_err(busy)?;
+            // Site replication changes a bucket just after its creation, which the client cannot know.
+            match self.buckets.stored_bucket(name).await {
+                Ok(now) if now.bucket.id == held.bucket.id && now.sharing.is_some() => held = now,
+                _ => break,
+            }
+        }
+        Err(Error::Conflict(format!("bucket {name} is being modified concurrently; retry the request")))
+    }
+
+    /// Deletes an empty bucket. It fails as a lost race if the bucket has changed since it was read.
+    pub(crate) async fn delete_stored_bucket(&self, held: &StoredBucket) -> Result<(), Error> {
+        let name = &held.bucket.name;
+        let mark = self.buckets.swap_bucket(name, Some(&held.order), Some(&held.content(true))).await?;
         let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
         if !list_versions(&self.sets, held.bucket.id, any).await?.entries.is_empty() {
             // Somebody may have removed the mark already.
-            match self.buckets.swap_bucket(name, Some(&mark), Some(&to_content(&held.bucket, false))).await {
+            match self.buckets.swap_bucket(name, Some(&mark), Some(&held.content(false))).await {
                 Err(err) if !is_race(&err) => return Err(err),
                 _ => return Err(Error::BucketNotEmpty),
             }
         }
         note_former(&self.system, held.bucket.id).await?;
-        self.buckets.swap_bucket(name, Some(&mark), None).await.map(|_| ()).map_err(busy)
+        Box::pin(self.buckets.note_deletion(held)).await?;
+        self.buckets.swap_bucket(name, Some(&mark), None).await.map(drop)
     }
 
     /// Enables or suspends versioning.

@@ -3,11 +3,12 @@
 //!
 //! It is part of the `s3` module because it validates settings as the S3 API does, and because a policy change must go
 //! through the cache that authorizes requests.
-mod digest;
+pub(super) mod digest;
 mod mirror;
 pub mod settings;
 
 use super::form::check_document;
+use super::sharing::BucketSharing;
 use super::{inventory, lifecycle, policy};
 use crate::account::AccountRequest;
 use crate::lifecycle::TransitionMinimum;
@@ -16,6 +17,7 @@ use crate::object::bucket::state::DefaultEncryption;
 use crate::object::{Bucket, BucketLock, DocumentKind, Error, Quota, Versioning};
 use crate::s3::handler::S3Handler;
 use crate::s3::request::text::from_xml;
+use crate::shared_buckets;
 use crate::version::guard::RetentionMode;
 use crate::version::{Encryption, EncryptionMethod};
 use s3s::S3Error;
@@ -34,6 +36,7 @@ pub struct Provisioner {
     pub(in crate::s3) handler: S3Handler,
     /// The configured bucket of the audit log.
     pub(in crate::s3) audit_bucket: Option<String>,
+    pub(in crate::s3) sharing: BucketSharing,
 }
 
 impl Provisioner {
@@ -64,6 +67,19 @@ impl Provisioner {
             ProvisionRequest::Fingerprints { salt } => answer.fingerprints = self.fingerprints(&salt).await?,
         }
         Ok(answer)
+    }
+
+    /// Answers a request about the buckets that this store shares with other sites.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a malformed message, [`Error::Conflict`] for a resolution that does not apply, and
+    /// [`Error::Unavailable`].
+    #[doc(hidden)]
+    pub fn share_buckets(
+        &self,
+        request: shared_buckets::Request,
+    ) -> futures::future::BoxFuture<'_, Result<shared_buckets::Response, Error>> {
+        Box::pin(self.sharing.answer(request))
     }
 
     async fn describe(&self, name: &str) -> Result<Option<BucketSettings>, Error> {

@@ -116,6 +116,8 @@ impl KnownRules {
             }
             known.generation
         };
+        // Site replication can change the owner, so it must be read after the generation too.
+        let owner = roster.recreated.owner(&Box::pin(objects.bucket(name)).await?);
         let text = |kind| Box::pin(roster.recreated.read(objects, name, kind));
         let block = text(DocumentKind::PublicAccess).await?.and_then(|text| from_xml(&text).ok());
         let policy = match text(DocumentKind::Policy).await?.map(|text| read_policy(&text, name)) {
@@ -129,7 +131,7 @@ impl KnownRules {
         self.log_warnings(bucket.id, name, &policy);
         let rules = Arc::new(BucketRules {
             policy,
-            owner: roster.recreated.owner(&bucket),
+            owner,
             recreated: roster.recreated.clone(),
             upstream: objects.upstream(&bucket),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {
@@ -163,8 +165,16 @@ impl KnownRules {
         edit: EditText<'_>,
     ) -> Result<(), Error> {
         let id = objects.bucket(name).await?.id;
+        self.changing(id, objects.edit_bucket_document(name, kind, edit)).await
+    }
+
+    /// Runs a write to a bucket's access settings, and invalidates the cached copy.
+    ///
+    /// # Errors
+    /// Those of `write`.
+    pub async fn changing(&self, id: BucketId, write: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
         self.0.lock().forget(id, true);
-        objects.edit_bucket_document(name, kind, edit).await?;
+        write.await?;
         self.0.lock().forget(id, false);
         Ok(())
     }

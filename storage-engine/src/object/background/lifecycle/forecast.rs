@@ -8,7 +8,7 @@ use crate::object::metadata::system::SystemObjects;
 use crate::object::metadata::tier::Tiers;
 use crate::object::pool::Sets;
 use crate::object::request::operation::Operations;
-use crate::object::{DocumentKind, Error};
+use crate::object::{DocumentKind, Error, Versioning};
 use crate::version::Version;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -179,6 +179,20 @@ impl Lifecycles {
         let rules = self.known_lifecycle(bucket).await.ok()?;
         let (at, rule) = rules.expiry(version)?;
         Some((at.millis(), rules.rules[rule].id.clone()))
+    }
+
+    /// Lists the versioned buckets in which some noncurrent versions never expire.
+    pub(crate) async fn unbounded_histories(&self) -> Result<Vec<String>, Error> {
+        let mut names = Vec::new();
+        for bucket in self.buckets.list().await? {
+            if bucket.versioning == Versioning::Enabled {
+                match self.known_lifecycle(&bucket.name).await {
+                    Err(Error::NoSuchBucket(_)) => {}
+                    rules => names.extend((!rules?.bounds_history()).then_some(bucket.name)),
+                }
+            }
+        }
+        Ok(names)
     }
 
     async fn known_lifecycle(&self, bucket: &str) -> Result<Arc<Lifecycle>, Error> {

@@ -194,6 +194,7 @@ mod tests {
             },
             order: Order { hlc: Hlc::from_millis(millis), origin: Origin::new("a"), version_id: VersionId::NULL },
             is_marked: false,
+            sharing: None,
         }
     }
 

@@ -33,7 +33,13 @@ impl Unconfigured {
 }
 
 impl Buckets {
-    /// Lists at least those buckets that have this type of configuration.
+    /// Whether the bucket is known never to have had tags, CORS or lifecycle rules.
+    pub(crate) fn is_unconfigured(&self, bucket: BucketId) -> bool {
+        self.unconfigured.contains(bucket)
+    }
+
+    /// Lists at least those buckets that have this type of configuration. A history window counts as a lifecycle
+    /// configuration.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the buckets cannot be listed.
@@ -43,7 +49,10 @@ impl Buckets {
         if buckets.len() > FEW_BUCKETS
             && let Ok(found) = configured(&self.system, kind).await
         {
-            buckets.retain(|bucket| found.contains(&bucket.id));
+            let may_have_window = |bucket: &Bucket| {
+                self.cache.get(&bucket.name).ok().is_none_or(|held| held.sharing.is_some_and(|it| it.window.is_some()))
+            };
+            buckets.retain(|it| found.contains(&it.id) || kind == DocumentKind::Lifecycle && may_have_window(it));
         }
         Ok(buckets)
     }

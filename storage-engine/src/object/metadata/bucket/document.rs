@@ -8,6 +8,7 @@ use super::configured::PREFIX;
 use crate::object::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::{Bucket, Error};
 use crate::record::BucketId;
+use crate::shared_buckets::entry::Register;
 use crate::version::{Hlc, Order, Origin, Stamp};
 use std::collections::BTreeMap;
 
@@ -66,7 +67,7 @@ impl DocumentKind {
     pub fn named(name: &str) -> Option<DocumentKind> {
         DocumentKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
-    /// Whether this configuration may be replicated to another site. Access settings never are, because a peer with
+    /// Whether this configuration may travel over a rule's link. Access settings may not, because a peer with
     /// access to one prefix could otherwise rewrite them. Notification targets are specific to a site.
     pub fn is_replicated(self) -> bool {
         matches!(self, DocumentKind::Tags | DocumentKind::Cors | DocumentKind::Lifecycle)
@@ -90,7 +91,17 @@ impl BucketDocument {
     }
 }
 
+/// A bucket configuration as it was read from its system object.
+pub(crate) struct StoredDocument {
+    pub(crate) document: BucketDocument,
+    /// The value as a peer sent it, if it names users. A local write removes it.
+    pub(crate) as_sent: Option<Register>,
+    /// Identifies this state of the system object, for compare-and-set.
+    pub(crate) order: Order,
+}
+
 /// Fields of a document.
+const AS_SENT: &str = "as_sent";
 const TEXT: &str = "text";
 const HLC: &str = "hlc";
 const ORIGIN: &str = "origin";
@@ -215,6 +226,44 @@ impl Buckets {
         kind: DocumentKind,
     ) -> Result<Option<BucketDocument>, Error> {
         Ok(self.stored_document(bucket, kind).await?.map(|(document, _)| document))
+    }
+
+    /// Reads all configurations of a bucket in one scan.
+    pub(super) async fn stored_documents(
+        &self,
+        bucket: BucketId,
+    ) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error> {
+        let prefix = format!("{PREFIX}{}/", bucket.0.as_simple());
+        let mut all = BTreeMap::new();
+        for held in self.system.documents(&prefix).await? {
+            let Some(kind) = DocumentKind::named(&held.key[prefix.len()..]) else { continue };
+            let as_sent =
+                held.content.fields.get(AS_SENT).map(|json| serde_json::from_str::<Register>(json)).transpose();
+            let as_sent = as_sent.map_err(|_| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
+            all.insert(kind, StoredDocument { document: read(kind, &held)?, as_sent, order: held.order });
+        }
+        Ok(all)
+    }
+
+    /// Writes a peer's configuration, if the stored one is still in the state `seen`. The bucket need not exist yet.
+    pub(crate) async fn swap_shared_document(
+        &self,
+        bucket: &Bucket,
+        document: &BucketDocument,
+        as_sent: Option<&Register>,
+        seen: Option<&Order>,
+    ) -> Result<(), Error> {
+        if document.kind.is_replicated() {
+            self.unconfigured.set(bucket.id, false);
+        }
+        let mut content = write(document);
+        content.fields.extend(as_sent.map(|value| (AS_SENT.to_owned(), serde_json::json!(value).to_string())));
+        let _changing = self.system.sets.activity.changing(&bucket.name);
+        let swapped = self.system.swap_document(&key(bucket.id, document.kind), seen, Some(&content)).await;
+        if document.kind == DocumentKind::Lifecycle {
+            self.lifecycles.forget(bucket.id);
+        }
+        swapped.map(drop)
     }
 
     async fn stored_document(

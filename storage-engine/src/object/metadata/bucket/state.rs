@@ -4,8 +4,11 @@ use super::migration::Migration;
 use super::quota::Quota;
 use crate::object::{BucketLock, Error, Protection};
 use crate::record::BucketId;
+use crate::shared_buckets::entry::{Generations, Register, Setting};
 use crate::version::guard::Retention;
 use crate::version::{Encryption, Guards, Hlc, Order, Stamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Versioning state of a bucket.
@@ -59,6 +62,28 @@ pub(crate) struct StoredBucket {
     pub(crate) order: Order,
     /// Whether the bucket is marked as being deleted.
     pub(crate) is_marked: bool,
+    /// Set once the bucket has been offered to another site, or was created for one.
+    pub(crate) sharing: Option<Arc<Sharing>>,
+}
+
+/// The part of a bucket's system object that site replication needs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Sharing {
+    /// The identity that all copies of the bucket have.
+    pub(crate) ids: Generations,
+    /// The HLC and the site of the last write to each setting in this system object.
+    pub(crate) stamps: BTreeMap<Setting, (u64, String)>,
+    /// The owner as a peer sent it.
+    pub(crate) owner: Option<Register>,
+    pub(crate) window: Option<HistoryWindow>,
+}
+
+/// How long this site keeps a bucket's noncurrent versions, and when that was set.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct HistoryWindow {
+    pub(crate) days: u32,
+    pub(crate) hlc: u64,
 }
 
 impl Bucket {

@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The prefixes of the system objects that are copied. Each comes after those that it refers to.
-const ESSENTIAL: [&str; 7] = [
+const ESSENTIAL: [&str; 8] = [
     "master-key/",
     "account-pages/",
     "accounts",
     "deciding-site/",
     "minio-compatibility",
+    "deleted-bucket/",
     "bucket-document/",
     "bucket/",
 ];

@@ -78,7 +78,7 @@ impl Replicas {
         source: BytesSource,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        let bucket = self.buckets.bucket_by_name(bucket).await?;
+        let bucket = self.buckets.bucket_of_replica(bucket).await?;
         self.buckets.open_to_others(&bucket).await?;
         // Ballots rise above its date, so that a later write here sorts above it.
         let latest = Hlc::from_millis(self.sets.clock.now_millis().saturating_add(DATE_AHEAD_MAX_MILLIS));

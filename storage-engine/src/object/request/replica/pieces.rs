@@ -41,7 +41,7 @@ impl Replicas {
     ) -> Result<(), Error> {
         let range =
             layout.range(number).ok_or_else(|| Error::Invalid(format!("transfer chunk {number} is out of range")))?;
-        let bucket = self.buckets.bucket_by_name(bucket).await?;
+        let bucket = self.buckets.bucket_of_replica(bucket).await?;
         let said = BASE64.encode(crc64nvme.to_be_bytes());
         let expect = BodyClaims {
             size_bytes: Some(range.end - range.start),
@@ -66,7 +66,7 @@ impl Replicas {
 
     /// Returns the numbers of the version's transfer chunks that are stored durably.
     pub async fn pieces(&self, bucket: &str, version: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
-        let bucket = self.buckets.bucket_by_name(bucket).await?;
+        let bucket = self.buckets.bucket_of_replica(bucket).await?;
         Ok(held_pieces(&self.system, bucket.id, version, stored_in(&bucket, layout)).await?.into_keys().collect())
     }
 
@@ -84,7 +84,7 @@ impl Replicas {
         let id = transfer_id(&version);
         let applied = self.apply_from(bucket, version, BytesSource::Pieces(layout), traceparent).await?;
         if applied != Applied::NeedsBody {
-            self.leftovers.push(Leftover::Pieces(self.buckets.bucket_by_name(bucket).await?.id, id));
+            self.leftovers.push(Leftover::Pieces(self.buckets.bucket_of_replica(bucket).await?.id, id));
         }
         Ok(applied)
     }
@@ -92,7 +92,7 @@ impl Replicas {
     /// Deletes the chunks of unfinished transfers whose newest chunk was written before `before_millis`, and returns
     /// how many.
     pub async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
-        let bucket = self.buckets.bucket_by_name(bucket).await?;
+        let bucket = self.buckets.bucket_of_replica(bucket).await?;
         let is_old = |d: &SystemDocument| d.order.hlc.millis() < before_millis && !is_applied(d);
         forget_where(&self.system, &format!("{PREFIX}{}/", bucket.id.0.as_simple()), &|pieces| {
             pieces.iter().all(is_old)

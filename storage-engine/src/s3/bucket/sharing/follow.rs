@@ -1,0 +1,201 @@
+//! Brings one bucket name up to date with all peers, and resolves its conflicts for an operator.
+use super::local::{self, Local};
+use super::write::Change;
+use crate::object::bucket::state::Sharing;
+use crate::object::system::document::{RACES_MAX, is_race};
+use crate::object::{Error, ListQuery};
+use crate::s3::handler::S3Handler;
+use crate::shared_buckets::Scope;
+use crate::shared_buckets::entry::SharedBucket;
+use crate::shared_buckets::merge::{self, Step, Usage};
+use crate::shared_buckets::notice::{Notice, Obstacle};
+use anyhow::{Context, ensure};
+use std::sync::Arc;
+
+/// The steps that one peer can cause: tombstones, a deletion and a creation.
+const STEPS_PER_PEER: usize = 3;
+
+/// What a round knows about one bucket name.
+pub struct Case {
+    pub local: Arc<Local>,
+    pub peers: Vec<PeerCase>,
+    /// What the store itself uses the bucket for.
+    pub purpose: Option<&'static str>,
+    pub receives_reports: bool,
+    /// The local IDs in the name's bindings.
+    pub bound_ids: Vec<String>,
+}
+
+/// What a round knows about one bucket name at one peer.
+pub struct PeerCase {
+    pub name: String,
+    /// The scope that selects the bucket.
+    pub scope: Option<Arc<Scope>>,
+    pub theirs: Option<Arc<Notice>>,
+    pub obstacle: Option<Obstacle>,
+}
+
+impl Case {
+    /// Returns this store's notice for a peer.
+    pub fn notice(&self, peer: &PeerCase) -> Notice {
+        let Some(scope) = &peer.scope else { return Notice::default() };
+        let skipped = self.skipped(scope).map(str::to_owned);
+        Notice { consent: scope.consent(), skipped, obstacle: peer.obstacle.clone(), ..self.local.notice.clone() }
+    }
+
+    fn skipped(&self, scope: &Scope) -> Option<&'static str> {
+        let Some(held) = &self.local.stored.held else { return self.purpose };
+        // A bucket that is shared stays so, or a tenant could end its replication by sending a report there.
+        let is_for_reports =
+            self.receives_reports && held.sharing.is_none() && !scope.include.contains(&self.local.name);
+        self.purpose
+            .or(held.bucket.is_migrating().then_some("it is being migrated, and follows after its cutover"))
+            .or(is_for_reports.then_some("it receives inventory reports; include it by name to replicate it"))
+    }
+
+    fn scopes(&self) -> Vec<&Scope> {
+        self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skipped(it).is_none()).collect()
+    }
+
+    fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
+        let days = self.scopes().iter().filter_map(|scope| scope.history_days).max();
+        Change::new(handler, &self.local, wanted, days)
+    }
+
+    /// Makes changes until no peer calls for another.
+    pub async fn follow(&mut self, handler: &S3Handler) -> Result<(), Error> {
+        for _ in 0..RACES_MAX + STEPS_PER_PEER * self.peers.len() {
+            match Box::pin(self.step(handler)).await {
+                Ok(false) => return Ok(()),
+                Ok(true) | Err(Error::BucketNotEmpty | Error::NoSuchBucket(_)) => {}
+                Err(error) if is_race(&error) => {}
+                Err(error) => return Err(error),
+            }
+            self.local = Local::read(handler, &self.local.name).await?;
+        }
+        Err(Error::Unavailable(format!("bucket {} is being modified concurrently", self.local.name)))
+    }
+
+    /// Makes one change, and returns whether there was any.
+    async fn step(&mut self, handler: &S3Handler) -> Result<bool, Error> {
+        let local = self.local.clone();
+        for index in 0..self.peers.len() {
+            self.peers[index].obstacle = None;
+            let peer = &self.peers[index];
+            let Some(theirs) = &peer.theirs else { continue };
+            let (ours, theirs) = (self.notice(peer), local::translated(handler, theirs));
+            let usage = Usage { is_empty: false, is_bound: self.bound_ids.contains(&ours.local_id) };
+            let mut step = merge::next_step(&ours, &theirs, usage);
+            if matches!(step, Some(Step::Refuse(_))) && is_empty(handler, &local.name).await? {
+                step = merge::next_step(&ours, &theirs, Usage { is_empty: true, ..usage });
+            }
+            let obstacle = match step {
+                None => None,
+                Some(Step::Refuse(obstacle)) => Some(obstacle),
+                Some(Step::Remember(all)) => {
+                    return handler.objects.set_tombstones(&local.name, &all).await.map(|()| true);
+                }
+                Some(Step::Delete) => {
+                    let Some(held) = &local.stored.held else { continue };
+                    Box::pin(handler.objects.delete_stored_bucket(held)).await?;
+                    handler.metrics.filters.forget(&local.name, None);
+                    record(handler, &peer.name, format!("deleted the empty bucket {}", local.name));
+                    return Ok(true);
+                }
+                Some(Step::Write(wanted)) => {
+                    let change = self.change(handler, &wanted);
+                    // One refused setting must not keep a revocation from a bucket that is already shared.
+                    let is_shared = ours.bucket.zip(theirs.bucket).is_some_and(|(own, other)| own.is_same(&other));
+                    if (is_shared || change.refused.is_none()) && !change.is_empty(&local) {
+                        change.commit(handler, &local).await?;
+                        if local.stored.held.is_none() {
+                            record(handler, &peer.name, format!("created bucket {}", local.name));
+                        } else if !is_shared {
+                            record(handler, &peer.name, format!("merged bucket {} with the peer's", local.name));
+                        } else if !change.changed.is_empty() {
+                            let settings = change.changed.join(", ");
+                            record(handler, &peer.name, format!("changed the {settings} of bucket {}", local.name));
+                        }
+                        return Ok(true);
+                    }
+                    change.refused.map(Obstacle::CannotApply)
+                }
+            };
+            self.peers[index].obstacle = obstacle;
+        }
+        self.apply_scopes(handler).await
+    }
+
+    /// Gives a selected bucket its identity, versioning and history window, and takes the window from any other.
+    async fn apply_scopes(&self, handler: &S3Handler) -> Result<bool, Error> {
+        let local = &self.local;
+        let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
+        let is_selected = self.scopes().iter().any(|scope| scope.sends || held.sharing.is_some());
+        if is_selected && !own.is_deleted(&local.notice.tombstones) {
+            let change = self.change(handler, own);
+            return change.commit(handler, local).await.map(|()| !change.is_empty(local));
+        }
+        let Some(sharing) = local.sharing().filter(|sharing| sharing.window.is_some()) else { return Ok(false) };
+        let sharing = Sharing { window: None, ..sharing.clone() };
+        handler.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.map(|()| true)
+    }
+
+    /// Merges the bucket with a peer's, or without a peer undoes its deletion at other sites.
+    pub async fn resolve(&self, handler: &S3Handler, merge_with: Option<&str>) -> Result<(), Error> {
+        let name = &self.local.name;
+        let own = self.local.notice.bucket.as_ref().ok_or_else(|| Error::NoSuchBucket(name.clone()))?;
+        let refusal = |why: String| Error::Conflict(format!("cannot resolve bucket {name}: {why}"));
+        let wanted = merge_with.map_or_else(|| self.kept(own), |peer| self.merged(handler, own, peer));
+        let change = self.change(handler, &wanted.map_err(|why| refusal(why.to_string()))?);
+        if let Some(why) = &change.refused {
+            return Err(refusal(format!("this site cannot apply {why}")));
+        }
+        match change.commit(handler, &self.local).await {
+            Err(error) if is_race(&error) => Err(refusal("it is being modified concurrently; try again".into())),
+            committed => committed,
+        }
+    }
+
+    fn kept(&self, own: &SharedBucket) -> anyhow::Result<SharedBucket> {
+        let mut kept = own.clone();
+        kept.revive(&self.local.notice.tombstones);
+        for peer in self.peers.iter().filter(|peer| peer.scope.is_some()) {
+            let Some(theirs) = &peer.theirs else { continue };
+            let has_another = theirs.living(&self.local.notice).is_some_and(|other| !other.is_same(own));
+            let can_merge = self.notice(peer).agreed(theirs).receives;
+            ensure!(
+                !(has_another && can_merge),
+                "{0} has another bucket of this name; use --merge-with {0}",
+                peer.name
+            );
+            kept.revive(&theirs.tombstones);
+        }
+        ensure!(kept != *own, "no site is known to have deleted it");
+        Ok(kept)
+    }
+
+    fn merged(&self, handler: &S3Handler, own: &SharedBucket, name: &str) -> anyhow::Result<SharedBucket> {
+        let peer = self.peers.iter().find(|peer| peer.name == name && peer.scope.is_some());
+        let peer = peer.with_context(|| format!("no SiteReplication shares it with a peer named {name:?}"))?;
+        let absent = || format!("{name} is not known to have a bucket of this name that was not deleted");
+        let (ours, theirs) =
+            (self.notice(peer), local::translated(handler, peer.theirs.as_ref().with_context(absent)?));
+        ensure!(ours.agreed(&theirs).receives, "this site does not receive it from {name}; merge the buckets there");
+        let is_merged = ours.living(&theirs).and(theirs.living(&ours)).is_some_and(|other| other.is_same(own));
+        ensure!(!is_merged, "it is already the same bucket as at {name}");
+        let objects = &handler.objects;
+        merge::merged(&ours, &theirs, objects.clock_reading().bits(), objects.origin().as_str()).with_context(absent)
+    }
+}
+
+/// Whether a bucket has neither versions nor open uploads.
+async fn is_empty(handler: &S3Handler, name: &str) -> Result<bool, Error> {
+    let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
+    let has_versions = !Box::pin(handler.objects.list(name, any)).await?.entries.is_empty();
+    Ok(!has_versions && Box::pin(handler.objects.uploads(name, "")).await?.is_empty())
+}
+
+fn record(handler: &S3Handler, peer: &str, change: String) {
+    tracing::info!(peer, change, "Applied a peer's change to a bucket.");
+    handler.objects.audit_changes(&format!("peer {peer}"), vec![change]);
+}

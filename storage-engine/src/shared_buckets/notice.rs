@@ -1,0 +1,107 @@
+//! What one store tells one peer about one bucket name, and what two such notices allow.
+use super::entry::{Generations, Setting, SharedBucket, includes};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a site allows for a bucket, or what two sites both allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Consent {
+    pub sends: bool,
+    pub receives: bool,
+    pub settings: bool,
+}
+
+impl Consent {
+    /// Whether the bucket may travel in either direction.
+    pub fn is_given(self) -> bool {
+        self.sends || self.receives
+    }
+}
+
+/// Why a store has not followed its peer's notice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    /// The bucket was deleted elsewhere, but is not empty here.
+    HoldsData,
+    /// The peer's bucket is another bucket, with these differences.
+    Unrelated(BTreeSet<Setting>),
+    /// The store refuses a setting, for this reason.
+    CannotApply(String),
+}
+
+/// The state of one bucket name at one store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Notice {
+    pub consent: Consent,
+    pub bucket: Option<SharedBucket>,
+    /// The bucket's ID in this store alone.
+    pub local_id: String,
+    pub tombstones: Generations,
+    /// The settings that this site's configuration owns. They are sent, but never taken.
+    pub declared: BTreeSet<Setting>,
+    /// For each user whom the settings name, a mark by which the peer can tell whether its user of that name is the same.
+    pub users: BTreeMap<String, serde_json::Value>,
+    /// Why the store keeps the bucket to itself.
+    pub skipped: Option<String>,
+    pub obstacle: Option<Obstacle>,
+}
+
+impl Notice {
+    /// Returns what both sites allow, as this one sees it.
+    pub fn agreed(&self, theirs: &Notice) -> Consent {
+        let is_shared = self.skipped.is_none() && theirs.skipped.is_none();
+        Consent {
+            sends: is_shared && self.consent.sends && theirs.consent.receives,
+            receives: is_shared && self.consent.receives && theirs.consent.sends,
+            settings: self.consent.settings && theirs.consent.settings,
+        }
+    }
+
+    /// Whether a setting is meant to be alike at both sites. Expiry is not if only one of them sends, so that no site can
+    /// shorten the history of its archive.
+    pub fn compares(&self, theirs: &Notice, setting: Setting) -> bool {
+        let agreed = self.agreed(theirs);
+        setting != Setting::Unknown && (setting != Setting::Expiry || agreed.sends && agreed.receives)
+    }
+
+    /// Whether this site follows the peer's changes to a setting.
+    pub fn takes(&self, theirs: &Notice, setting: Setting) -> bool {
+        let agreed = self.agreed(theirs);
+        agreed.receives && agreed.settings && self.compares(theirs, setting) && !self.declared.contains(&setting)
+    }
+
+    /// Returns the bucket, unless either site knows that it was deleted.
+    pub fn living(&self, theirs: &Notice) -> Option<&SharedBucket> {
+        self.bucket.as_ref().filter(|it| !it.is_deleted(&self.tombstones) && !it.is_deleted(&theirs.tombstones))
+    }
+
+    /// Whether objects may come here from `source`: this site has the same bucket, and every setting that it takes from there.
+    pub fn is_ready_for(&self, source: &Notice) -> bool {
+        let Some((here, there)) = self.living(source).zip(source.living(self)) else { return false };
+        let mut taken = there.settings.iter().filter(|(setting, _)| self.takes(source, **setting));
+        self.agreed(source).receives
+            && includes(&here.ids, &there.ids)
+            && taken.all(|(setting, sent)| here.settings.get(setting).is_some_and(|held| held.rank() >= sent.rank()))
+    }
+
+    /// Removes what the peer has no use for. Digests stay, so that it can still compare.
+    pub fn redacted(mut self) -> Notice {
+        let Consent { sends, settings, .. } = self.consent;
+        if !self.consent.is_given() {
+            return Notice::default();
+        }
+        if self.skipped.is_some() {
+            return Notice { consent: self.consent, skipped: self.skipped, ..Notice::default() };
+        }
+        let registers = self.bucket.iter_mut().flat_map(|bucket| &mut bucket.settings);
+        for (_, register) in registers.filter(|(setting, _)| !(sends && (settings || setting.is_initial()))) {
+            register.text = None;
+        }
+        let owner = self.bucket.as_ref().and_then(|bucket| bucket.settings.get(&Setting::Owner)?.text.as_ref());
+        self.users.retain(|name, _| sends && settings || Some(name) == owner);
+        self
+    }
+}

@@ -1,0 +1,118 @@
+//! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
+use super::scope::Scope;
+use super::stream::Message;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name of the private API operation that carries a [`Request`].
+pub const OPERATION: &str = "ShareBuckets";
+
+/// A request about shared buckets. It is safe to repeat or to cancel.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Request {
+    /// Replaces what this site shares with each peer. The store forgets the peers that are not named.
+    Configure { peers: BTreeMap<String, Vec<Scope>> },
+    /// Returns the next [`Response::Message`] for a peer, as soon as there is something to say or after the wait.
+    Next { peer: String, wait_millis: u64 },
+    /// Applies a peer's message, and returns the [`Response::Message`] that answers it.
+    Answer { peer: String, message: Message },
+    /// Applies a peer's answer.
+    Take { peer: String, message: Message },
+    /// Returns the [`Response::Status`] once its revision differs from `after`, or [`Response::Done`] after the wait.
+    Status { after: Option<u64>, wait_millis: u64 },
+    /// Returns [`Response::Cleared`] with those of the buckets whose objects may travel now, because their destination has
+    /// every setting that was written before this request. It waits until that is true of at least one.
+    Clear { peer: String, buckets: Vec<String>, is_sending: bool, wait_millis: u64 },
+    /// Resolves a conflict. Without a peer, it undoes the deletion of the bucket at other sites.
+    Resolve { bucket: String, merge_with: Option<String> },
+    /// Adds a lifecycle rule that expires the bucket's noncurrent versions, or removes that rule.
+    SetHistory { bucket: String, days: Option<u32> },
+    /// Returns [`Response::Buckets`] with the versioned buckets in which some noncurrent versions never expire.
+    UnboundedHistory,
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Response {
+    Done,
+    /// The store has restarted, or does not know the peer. Send [`Request::Configure`], and repeat the request.
+    Unconfigured,
+    Message(Message),
+    Status(Status),
+    Cleared(BTreeMap<String, Binding>),
+    Buckets(Vec<String>),
+}
+
+/// What a store knows about the buckets that it shares.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub revision: u64,
+    pub peers: BTreeMap<String, PeerStatus>,
+}
+
+/// The buckets that this site selects for one peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerStatus {
+    /// Whether the peer's whole list of buckets has arrived since either store started.
+    pub is_known: bool,
+    pub buckets: BTreeMap<String, BucketStatus>,
+}
+
+/// The state of one bucket towards one peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketStatus {
+    pub state: BucketState,
+    /// When the bucket entered this state, or when the store started if that is later.
+    pub since_millis: u64,
+    /// The cause and the remedy. For a bucket that is in sync it is a warning, or empty.
+    pub detail: String,
+    /// Set while the bucket needs links. It survives restarts and outages.
+    pub binding: Option<Binding>,
+}
+
+/// Whether two sites agree about a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BucketState {
+    /// Both sites have the bucket, and each has the settings that it takes from the other.
+    InSync,
+    /// The creation, a setting or the deletion has not been confirmed yet.
+    Pending,
+    /// A site cannot apply a setting, so objects wait.
+    Blocked,
+    /// An operator must decide.
+    Conflict,
+    /// The peer does not select the bucket.
+    Declined,
+    /// The store uses the bucket itself, or is migrating it.
+    Skipped,
+}
+
+/// The fact that a local bucket and a peer's bucket are the same bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Binding {
+    /// The bucket's ID in this store.
+    pub local_id: String,
+    /// The bucket's ID in the peer's store.
+    pub peer_id: String,
+    /// Whether both sites allow objects to go to the peer.
+    pub sends: bool,
+    /// Whether both sites allow objects to come from the peer.
+    pub receives: bool,
+    /// Whether both sites share the bucket's settings.
+    pub shares_settings: bool,
+    pub object_lock: bool,
+}
+
+impl Binding {
+    /// Returns the name under which the store applies a replica only to this bucket, and never to a recreated one.
+    pub fn exact_name(&self, bucket: &str) -> String {
+        format!("{bucket}@{}", self.local_id)
+    }
+}

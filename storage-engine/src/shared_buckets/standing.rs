@@ -1,0 +1,123 @@
+//! Tells from two notices whether the sites agree about a bucket, and what an operator can do if they do not.
+use super::entry::{Setting, SharedBucket};
+use super::notice::{Notice, Obstacle};
+use super::request::{Binding, BucketState};
+
+/// Returns the state of bucket `name` towards `peer` with its explanation, or `None` if there is nothing to report.
+pub fn state(name: &str, peer: &str, ours: &Notice, theirs: Option<&Notice>) -> Option<(BucketState, String)> {
+    use BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
+    if let Some(why) = &ours.skipped {
+        return Some((Skipped, why.clone()));
+    }
+    if !ours.consent.is_given() || ours.bucket.is_none() && theirs.is_none_or(|theirs| theirs.bucket.is_none()) {
+        return None;
+    }
+    let resolve = format!("isthmus bucket resolve {name}");
+    if ours.bucket.is_some() && ours.living(theirs.unwrap_or(ours)).is_none() {
+        let remedy = match theirs.and_then(|theirs| theirs.living(ours)) {
+            Some(_) if ours.consent.receives => {
+                format!("`{resolve} --merge-with {peer}` to add its objects to the new bucket there")
+            }
+            _ => format!("`{resolve} --keep` to replicate it again"),
+        };
+        let cause = "the bucket was deleted at another site, and this site has kept its copy";
+        return Some((Conflict, format!("{cause}; empty and remove it here, or run {remedy}")));
+    }
+    let unconfirmed = |what: &str| Some((Pending, format!("{peer} has not confirmed {what} yet")));
+    let Some(theirs) = theirs else { return unconfirmed("the bucket") };
+    let agreed = ours.agreed(theirs);
+    if !agreed.is_given() {
+        let why = theirs.skipped.as_deref().unwrap_or("its SiteReplication does not select it in this direction");
+        return Some((Declined, format!("{peer} does not share the bucket: {why}")));
+    }
+    for (site, notice) in [("this site", ours), (peer, theirs)] {
+        if let Some(Obstacle::CannotApply(why)) = &notice.obstacle {
+            return Some((Blocked, format!("{site} cannot apply {why}; objects wait until that is fixed")));
+        }
+    }
+    if theirs.bucket.is_some() && theirs.living(ours).is_none() {
+        if agreed.sends && theirs.obstacle != Some(Obstacle::HoldsData) {
+            return unconfirmed("the deletion");
+        }
+        let option = if ours.bucket.is_some() { "--merge-with PEER" } else { "--keep" };
+        let remedy = format!("at {peer}, empty and remove it, or run `{resolve} {option}`");
+        return Some((Conflict, format!("{peer} has kept its copy of a deleted bucket of this name; {remedy}")));
+    }
+    match (&ours.bucket, &theirs.bucket) {
+        (Some(own), Some(other)) if own.is_same(other) => {
+            if agreed.sends && !theirs.is_ready_for(ours) || agreed.receives && !ours.is_ready_for(theirs) {
+                return unconfirmed("a change of settings");
+            }
+            Some((InSync, warnings(peer, (ours, own), (theirs, other))))
+        }
+        (Some(_), Some(_)) => {
+            let refusal = |notice: &Notice, decides: bool| match &notice.obstacle {
+                Some(Obstacle::Unrelated(differences)) => Some(differences.clone()),
+                _ => (!decides).then(Default::default),
+            };
+            let Some((here, there)) = refusal(ours, agreed.receives).zip(refusal(theirs, agreed.sends)) else {
+                return unconfirmed("the bucket");
+            };
+            let differences = names(here.union(&there));
+            let cause = if differences.is_empty() { "their history" } else { &differences };
+            let command = if agreed.receives {
+                format!("`{resolve} --merge-with {peer}`")
+            } else {
+                format!("`{resolve} --merge-with PEER` at {peer}")
+            };
+            let remedy = format!("exclude or remove one of them, or merge their objects with {command}");
+            Some((Conflict, format!("{peer} has another bucket of this name, and they differ in {cause}; {remedy}")))
+        }
+        (Some(_), None) if agreed.sends => unconfirmed("the bucket"),
+        (Some(_), None) => Some((Declined, format!("{peer} does not have the bucket, and does not receive it"))),
+        (None, _) if agreed.receives => Some((Pending, "the bucket has not been created here yet".into())),
+        (None, _) => Some((Declined, format!("only {peer} has the bucket, and this site does not receive it"))),
+    }
+}
+
+fn names<'a>(settings: impl Iterator<Item = &'a Setting>) -> String {
+    settings.map(|setting| setting.name()).collect::<Vec<_>>().join(", ")
+}
+
+/// Describes the differences that remain between two copies that are in sync.
+fn warnings(peer: &str, (ours, own): (&Notice, &SharedBucket), (theirs, other): (&Notice, &SharedBucket)) -> String {
+    let mut found = Vec::new();
+    let differences = names(own.differences(other).iter().filter(|setting| ours.compares(theirs, **setting)));
+    if !differences.is_empty() {
+        found.push(format!("each site keeps its own {differences}"));
+    }
+    for (site, bucket) in [("this site", own), (peer, other)] {
+        for (setting, register) in bucket.settings.iter().filter(|(_, register)| !register.unmatched.is_empty()) {
+            let users = Vec::from_iter(register.unmatched.iter().cloned()).join(", ");
+            found
+                .push(format!("{users} ({}) has no access at {site} until the same user exists there", setting.name()));
+        }
+    }
+    found.join("; ")
+}
+
+/// Returns the binding that the two notices prove, if any.
+pub fn binding(ours: &Notice, theirs: &Notice) -> Option<Binding> {
+    let (own, other) = ours.living(theirs).zip(theirs.living(ours))?;
+    let agreed = ours.agreed(theirs);
+    (agreed.is_given() && own.is_same(other)).then(|| Binding {
+        local_id: ours.local_id.clone(),
+        peer_id: theirs.local_id.clone(),
+        sends: agreed.sends,
+        receives: agreed.receives,
+        shares_settings: agreed.settings,
+        object_lock: own.digest(Setting::Lock).is_some(),
+    })
+}
+
+/// Returns what remains of an earlier binding that cannot be proved now, because the peer is down or has lost its drives.
+pub fn kept_binding(earlier: &Binding, ours: &Notice, state: BucketState) -> Option<Binding> {
+    let sends = earlier.sends && ours.consent.sends;
+    let receives = earlier.receives && ours.consent.receives;
+    let is_waiting = matches!(state, BucketState::Pending | BucketState::Blocked);
+    (is_waiting && earlier.local_id == ours.local_id && (sends || receives)).then(|| Binding {
+        sends,
+        receives,
+        ..earlier.clone()
+    })
+}

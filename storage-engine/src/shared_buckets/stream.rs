@@ -1,0 +1,161 @@
+//! Keeps a copy of each store's notices at the other, over messages that may be lost, repeated or reordered.
+//!
+//! A store numbers the changes of its notices, and sends those after the number that the peer has acknowledged. The numbers
+//! are only in memory. A restarted store begins a new stream, so a wiped or restored one is compared in full.
+use super::notice::Notice;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most notices in one message. The peer applies them before it answers.
+pub const PAGE_NOTICES: usize = 256;
+/// A message ends with the notice that exceeds this size.
+const PAGE_BYTES: usize = 1 << 20;
+/// The most memory that one peer's notices may take, measured as JSON.
+const RECEIVED_BYTES_MAX: usize = 256 << 20;
+
+/// A position in a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Position {
+    stream: String,
+    number: u64,
+}
+
+/// Some changes of one store's notices, and its acknowledgement of the other's. Without changes it has about 200 bytes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Message {
+    after: u64,
+    through: Position,
+    has_more: bool,
+    acknowledged: Position,
+    pub notices: BTreeMap<String, Notice>,
+}
+
+impl Message {
+    /// Whether the sender had further changes that did not fit.
+    pub fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    /// Whether this answer completes a comparison: each store has every notice that the other had when `sent` was made.
+    pub fn completes(&self, sent: &Message) -> bool {
+        let has_no_gap = self.after == 0
+            || self.through.stream == sent.acknowledged.stream && self.after <= sent.acknowledged.number;
+        let is_taken =
+            self.acknowledged.stream == sent.through.stream && self.acknowledged.number >= sent.through.number;
+        has_no_gap && is_taken && !self.has_more && !sent.has_more
+    }
+}
+
+/// One store's end of the exchange with one peer.
+#[derive(Clone, Debug, Default)]
+pub struct Exchange {
+    last: Position,
+    ours: BTreeMap<String, (u64, Arc<Notice>)>,
+    names_by_number: BTreeMap<u64, String>,
+    /// How far the peer has acknowledged `ours`, if it knows this stream.
+    confirmed: Option<u64>,
+    theirs: BTreeMap<String, Arc<Notice>>,
+    received: Position,
+    received_bytes: usize,
+    owes_answer: bool,
+    is_known: bool,
+}
+
+fn size_bytes(notice: &Notice) -> usize {
+    serde_json::to_vec(notice).map_or(0, |json| json.len())
+}
+
+impl Exchange {
+    /// Begins a stream, whose name must never have been used.
+    pub fn new(stream: String) -> Exchange {
+        Exchange { last: Position { stream, number: 0 }, ..Exchange::default() }
+    }
+
+    /// Returns this store's notice for a name.
+    pub fn ours(&self, name: &str) -> Option<&Arc<Notice>> {
+        self.ours.get(name).map(|(_, notice)| notice)
+    }
+
+    /// Returns the peer's last notice for a name.
+    pub fn theirs(&self, name: &str) -> Option<&Arc<Notice>> {
+        self.theirs.get(name)
+    }
+
+    /// Whether all of the peer's notices have arrived once.
+    pub fn is_known(&self) -> bool {
+        self.is_known
+    }
+
+    /// Whether either store is waiting for a message.
+    pub fn has_news(&self) -> bool {
+        self.confirmed != Some(self.last.number) || self.owes_answer || !self.is_known
+    }
+
+    /// Whether the peer has sent more than a store keeps for it.
+    pub fn is_full(&self) -> bool {
+        self.received_bytes > RECEIVED_BYTES_MAX
+    }
+
+    /// Replaces this store's notice for a name. The peer learns of a bucket that is not sent to it only if it has named the
+    /// bucket itself, or `is_bound` to it.
+    pub fn publish(&mut self, name: &str, notice: Notice, is_bound: bool) {
+        let is_offered = notice.consent.sends && (notice.bucket.is_some() || !notice.tombstones.is_empty());
+        let is_asked = self.theirs(name).is_some_and(|theirs| theirs.consent.is_given());
+        let notice = notice.redacted();
+        if self.ours(name).map_or(is_offered || is_asked || is_bound, |earlier| **earlier != notice) {
+            self.last.number += 1;
+            if let Some((earlier, _)) = self.ours.insert(name.into(), (self.last.number, Arc::new(notice))) {
+                self.names_by_number.remove(&earlier);
+            }
+            self.names_by_number.insert(self.last.number, name.into());
+        }
+    }
+
+    /// Returns the next message, with up to `limit` notices.
+    pub fn message(&mut self, limit: usize) -> Message {
+        self.owes_answer = false;
+        let after = self.confirmed.unwrap_or(0);
+        let mut message =
+            Message { after, through: self.last.clone(), acknowledged: self.received.clone(), ..Message::default() };
+        let mut bytes = 0;
+        for (number, name) in self.names_by_number.range(after + 1..) {
+            if message.notices.len() >= limit || bytes >= PAGE_BYTES {
+                (message.through.number, message.has_more) = (number - 1, true);
+                break;
+            }
+            let (_, notice) = &self.ours[name];
+            bytes += size_bytes(notice);
+            message.notices.insert(name.clone(), Notice::clone(notice));
+        }
+        message
+    }
+
+    /// Takes a message of the peer, and returns the names whose notices have changed.
+    pub fn receive(&mut self, message: Message) -> Vec<String> {
+        let Message { after, through, has_more, acknowledged, notices } = message;
+        self.confirmed = (acknowledged.stream == self.last.stream).then(|| acknowledged.number.min(self.last.number));
+        let mut changed = Vec::new();
+        if through.stream != self.received.stream {
+            changed.extend(std::mem::take(&mut self.theirs).into_keys());
+            self.received = Position { stream: through.stream, number: 0 };
+            (self.received_bytes, self.is_known, self.owes_answer) = (0, false, true);
+        }
+        self.owes_answer |= through.number > self.received.number;
+        if after > self.received.number || through.number < self.received.number || self.is_full() {
+            return changed;
+        }
+        self.is_known |= !has_more;
+        self.received.number = through.number;
+        for (name, notice) in notices {
+            if self.theirs(&name).is_none_or(|earlier| **earlier != notice) {
+                self.received_bytes += size_bytes(&notice);
+                let earlier = self.theirs.insert(name.clone(), Arc::new(notice));
+                self.received_bytes -= earlier.map_or(0, |earlier| size_bytes(&earlier));
+                changed.push(name);
+            }
+        }
+        changed
+    }
+}
