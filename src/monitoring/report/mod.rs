@@ -16,6 +16,7 @@ pub mod lock;
 pub mod lost;
 pub mod migration;
 pub mod pools;
+pub mod received;
 pub mod redundancy;
 pub(crate) mod requests;
 pub mod resources;

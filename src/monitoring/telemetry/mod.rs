@@ -15,6 +15,7 @@ pub mod metrics;
 mod nodes;
 pub mod peer_listener;
 mod pools;
+pub(crate) mod received;
 mod redundancy;
 pub mod report_gauges;
 mod scans;

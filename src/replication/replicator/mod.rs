@@ -39,6 +39,7 @@ mod observations;
 mod own_versions;
 pub mod read;
 pub mod receive;
+pub(crate) mod received;
 pub mod refill;
 mod refused;
 mod reload;
@@ -128,7 +129,8 @@ pub struct Replicator {
     pub(crate) members: Arc<Members>,
     links: Arc<Links>,
     status: LinkStatus,
-    elsewhere: elsewhere::Elsewhere,
+    elsewhere: Arc<elsewhere::Elsewhere>,
+    pub(crate) received: Arc<received::Receipts>,
     suspensions: Arc<SuspensionStore>,
     verifications: Arc<Verifications>,
     pub(crate) jobs: Arc<Jobs>,
@@ -188,6 +190,9 @@ impl Replicator {
             suspensions: suspensions.clone(),
             clock: clock.clone(),
         };
+        let elsewhere = Arc::new(elsewhere::Elsewhere::new(shared.clone(), status.clone(), refill.clone()));
+        let sender = received::sender::Sender::new(status.clone(), elsewhere.clone(), refill.clone(), members.clone());
+        let received = received::Receipts::new(&shared, sender, channel.clone(), tasks.clone());
         let verifications = Arc::new(Verifications::new(links.clone(), comparer.clone(), tasks.clone()));
         let jobs = Arc::new(Jobs::new(journal.clone(), clock.clone(), links.clone()));
         let migrations = migration::Migrations::new(&name, &shared, &rules, &links, &replan);
@@ -261,7 +266,8 @@ impl Replicator {
                 links: links.clone(),
                 status: status.clone(),
             },
-            elsewhere: elsewhere::Elsewhere::new(shared.clone(), status.clone(), refill.clone()),
+            elsewhere,
+            received,
             site: name,
             site_id,
             shared,
@@ -344,6 +350,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.status.share(&self.shared)),
             stopping.run_until_cancelled(self.own_versions.run()),
             stopping.run_until_cancelled(self.completeness.run()),
+            stopping.run_until_cancelled(self.received.clone().run()),
             stopping.run_until_cancelled(self.restorer.run(|| self.is_ready())),
             stopping.run_until_cancelled(self.consumers.drop_orphans(|| self.is_ready() && !self.members.is_loading()))
         );

@@ -9,6 +9,7 @@
 //! This state is saved in the journal under [`ROOT`], so the resync continues after a restart or on another replicator.
 mod links;
 mod marks;
+mod remembered;
 
 use super::observations::{Observations, check_round};
 pub use super::send::losses::{LinkLosses, Losses};
@@ -309,7 +310,10 @@ impl Refill {
                 head => return head.map(Some),
             }
         }
-        Ok(self.store.completeness(None).await?.map(|(_, end)| end))
+        match self.store.completeness(None).await? {
+            Some((_, end)) => Ok(Some(end)),
+            None => Ok(self.store.serving(None).await?.map(|serving| Cursor(serving.end.into()))),
+        }
     }
 
     /// Checks the store at its current end. The caller holds `judging`, or a newer mark could make that end look like a loss.

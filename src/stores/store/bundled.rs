@@ -22,6 +22,7 @@ use storage_engine::object::site_roles;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
 use storage_engine::shared_buckets;
+use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -150,6 +151,9 @@ impl Store for BundledStore {
             Err(Error::BucketExists) => self.0.set_versioning(bucket, Versioning::Enabled).await,
             made => made.map(drop),
         }
+    }
+    async fn serving(&self, verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
+        Ok(Some(serving::exchange(&self.0, verdict).await))
     }
     async fn health(&self) -> Result<Option<StoreHealth>, Error> {
         Ok(Some(self.0.health().await))

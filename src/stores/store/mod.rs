@@ -35,6 +35,7 @@ pub use storage_engine::object::{
 };
 pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use storage_engine::shared_buckets;
+use storage_engine::s3::serving::{Serving, Verdict};
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -167,6 +168,11 @@ pub trait Store: Send + Sync + 'static {
         &self,
         _result: Option<(Completeness, Cursor)>,
     ) -> Result<Option<(Completeness, Cursor)>, Error> {
+        Ok(None)
+    }
+    /// Returns the state of the health URLs for load balancers, after applying `verdict`, or `None` if the store has none.
+    #[doc(hidden)]
+    async fn serving(&self, _verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
         Ok(None)
     }
     /// Lists or changes the store's pools, and returns them afterwards.

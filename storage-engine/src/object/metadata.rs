@@ -3,6 +3,7 @@ pub mod audit;
 pub mod bucket;
 pub mod cluster;
 pub(crate) mod completeness;
+pub(crate) mod freshness;
 pub(crate) mod condition;
 pub(crate) mod damage;
 pub(crate) mod encryption;

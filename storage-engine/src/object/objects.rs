@@ -53,6 +53,7 @@ use super::metadata::completeness::CompletenessState;
 use super::metadata::damage::DamageList;
 use super::metadata::encryption::Encryptor;
 use super::metadata::feed::Feed;
+use super::metadata::freshness::LastVerdict;
 use super::metadata::journal::Journal;
 use super::metadata::leftovers::Leftovers;
 use super::metadata::packed::Packs;
@@ -101,6 +102,7 @@ pub(crate) struct Store {
     pub(super) quotas: Arc<Quotas>,
     pub(super) leftovers: Arc<Leftovers>,
     pub(super) completeness: Arc<CompletenessState>,
+    pub(super) freshness: LastVerdict,
     pub(super) damage: Arc<DamageList>,
     pub(super) redundancy: Arc<RedundancyMonitor>,
     pub(super) reader: Arc<Reader>,
@@ -209,6 +211,7 @@ impl Objects {
             quotas,
             leftovers,
             completeness,
+            freshness: LastVerdict::default(),
             damage,
             redundancy,
             reader,

@@ -5,7 +5,7 @@
 //! Listening for events is in `bucket/listen.rs`.
 //!
 //! Source: the requests that minio-go 7 and `mc` send, and the responses of MinIO 2025-01-20.
-mod availability;
+pub(super) mod availability;
 pub(super) mod compatibility;
 pub(super) mod endpoints;
 pub(super) mod health;
@@ -17,7 +17,7 @@ use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use s3s::{Body, HttpResponse};
 
-fn response(status: StatusCode, content_type: &'static str, body: String) -> HttpResponse {
+pub(super) fn response(status: StatusCode, content_type: &'static str, body: String) -> HttpResponse {
     let mut response = HttpResponse::new(Body::from(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

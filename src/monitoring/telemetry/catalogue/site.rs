@@ -103,6 +103,17 @@ pub(super) const SITE: Section = Section {
         ),
         gauge(&["peer_up"], &["peer"], "1 if the peer is reachable"),
         gauge(
+            &["peer_received_until_timestamp_seconds"],
+            &["peer"],
+            "This site has everything that the peer wrote for it before this time. It remains while the peer is down, and is \
+             absent if unknown",
+        ),
+        gauge(
+            &["site_catching_up"],
+            &[],
+            "1 while the [health URLs](guides/one-endpoint.md) fail because the site is catching up or resyncing",
+        ),
+        gauge(
             &["certificate_issued_timestamp_seconds", "certificate_expiry_timestamp_seconds"],
             &[],
             "Start and end of the validity of the peer listener's certificate",

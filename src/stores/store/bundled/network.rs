@@ -47,6 +47,7 @@ use storage_engine::object::migration::{
 };
 use storage_engine::object::site_roles;
 use storage_engine::shared_buckets;
+use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};
@@ -485,6 +486,10 @@ impl Store for NetworkStore {
             ApiAnswer::Applied(applied) => Ok(applied == Applied::Applied),
             other => Err(unexpected(&other)),
         }
+    }
+
+    async fn serving(&self, verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
+        self.ask_json(serving::OPERATION, verdict, HEALTH_TIMEOUT).await
     }
 
     async fn health(&self) -> Result<Option<StoreHealth>, Error> {

@@ -11,6 +11,7 @@ use hyper::{Method, Request};
 use s3s::{HttpError, HttpResponse, s3_error};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage_engine::s3::serving::{Obstacle, Probe};
 use storage_engine::s3::{Connection, HealthProbe, RequestRouter, admin};
 use tokio::time::{Instant, timeout};
 
@@ -23,6 +24,13 @@ const READ_MAX: Duration = Duration::from_secs(30);
 impl RequestRouter for Front {
     async fn answer(&self, request: Request<Incoming>, client: Option<Connection>) -> Result<HttpResponse, HttpError> {
         let is_admin = request.uri().path().starts_with(admin::RESERVED_PREFIX);
+        // Nothing is replicated without a primary, and a balancer must not wait for the election.
+        if is_admin
+            && Probe::of(request.method(), request.uri(), request.headers()).is_some()
+            && self.shared.nodes().primary().is_none()
+        {
+            return Ok(Obstacle::Unavailable.response());
+        }
         let mut response = self.route_request(request, client).await?;
         if is_admin {
             // This node's own errors, such as that for a missing primary, are JSON too.

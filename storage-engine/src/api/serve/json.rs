@@ -9,15 +9,17 @@ use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
 use crate::shared_buckets;
+use crate::s3::serving;
 use hyper::body::Incoming;
 use std::time::Duration;
 
-pub(super) const OPERATIONS: [&str; 8] = [
+pub(super) const OPERATIONS: &[&str] = &[
     sharing::OPERATION,
     activity::OPERATION,
     shared_buckets::OPERATION,
     journal::OPERATION,
     site_roles::OPERATION,
+    serving::OPERATION,
     locations::OPERATION,
     SEND_OPERATION,
     FORWARDING_OPERATION,
@@ -51,6 +53,10 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (site_roles::OPERATION, _) => {
             serde_json::to_vec(&server.objects.failover(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (serving::OPERATION, _) => {
+            let verdict = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&serving::exchange(&server.objects, verdict).await)
         }
         (FORWARDING_OPERATION, _) => {
             serde_json::to_vec(&server.objects.forwarding(serde_json::from_slice(&message).map_err(invalid)?).await?)

@@ -4,6 +4,7 @@ use crate::feed::delivery::{Destinations, Progress};
 use crate::feed::{Backlog, Cursor, FeedBatch, Interest};
 use crate::object::coordination::{Reply, Request};
 use crate::object::metadata::journal::JournalRequest;
+use crate::object::metadata::freshness::Verdict;
 use crate::object::{
     Applied, Body, Completeness, Consumer, ConsumerUsage, Destination, Error, Objects, PieceLayout, Stretch,
 };
@@ -157,11 +158,16 @@ impl Objects {
         /// [`Error::Conflict`] refuses a [`Request::Move`] and says why. After [`Error::Unavailable`], a request may still take
         /// effect.
         pub async fn coordinate(request: Request, body: Option<Body>) -> Result<(Reply, Option<Body>), Error>;
+        pub(crate) async fn lacks_synchronous_peers(bucket: Option<&str>) -> Result<bool, Error>;
         /// Replaces the replication destinations of all buckets. Only the lists that have changed are written.
         ///
         /// # Errors
         /// [`Error::Unavailable`], [`Error::Full`]: the change applies, but may be lost at a restart; call again.
         pub async fn set_destinations(all: Destinations) -> Result<(), Error>;
+    }
+
+    forward! { freshness:
+        pub(crate) fn update_freshness(new: Option<Verdict>) -> Verdict;
     }
 
     forward! { completeness:

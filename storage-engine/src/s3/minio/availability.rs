@@ -4,7 +4,7 @@ use crate::object::pools::SetStatus;
 
 /// The drives of one erasure set, by their last known state.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Availability {
+pub(in crate::s3) struct Availability {
     /// The position of the set's pool among those in use. MinIO numbers pools from 0, without gaps.
     pub pool: usize,
     pub set: u8,

@@ -74,7 +74,7 @@ impl HealthProbe {
 }
 
 /// Returns why a check fails for one of `sets`, or `None` if it passes. No drive is accessed.
-pub(super) fn problem(objects: &Objects, sets: &[Availability], check: HealthCheck) -> Option<&'static str> {
+pub(in crate::s3) fn problem(objects: &Objects, sets: &[Availability], check: HealthCheck) -> Option<&'static str> {
     match check {
         HealthCheck::Live => None,
         _ if objects.completeness() == Some(Completeness::Unchecked) => {
@@ -91,7 +91,7 @@ pub(super) fn problem(objects: &Objects, sets: &[Availability], check: HealthChe
 }
 
 /// Whether a request is a GET or HEAD without an S3 signature.
-pub(super) fn is_unsigned_read(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
+pub(in crate::s3) fn is_unsigned_read(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
         && headers.get(AUTHORIZATION).is_none_or(|value| !value.as_bytes().starts_with(b"AWS"))
         && !has_parameter(uri, "X-Amz-Signature")

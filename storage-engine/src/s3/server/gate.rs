@@ -33,6 +33,7 @@ use crate::s3::security::audit::{AuditLog, AuditedRequest, PendingLine};
 use crate::s3::security::auth::{self, RequestLabels};
 use crate::s3::security::failures::{Failures, PENALTY};
 use crate::s3::security::sts;
+use crate::s3::serving::Probe;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
@@ -111,6 +112,9 @@ impl RequestGate {
             || admin::is_replication_metrics(&parts.method, &parts.uri, &path)
             || parts.uri.path().starts_with(MINIO_PREFIX)
                 && Box::pin(self.minio.is_admin(&parts, &bucket_of(&path))).await;
+        if is_admin && let Some(probe) = Probe::of(&parts.method, &parts.uri, &parts.headers) {
+            return Ok(Box::pin(probe.answer(&self.objects)).await);
+        }
         // An admin request has no bucket or key.
         let path = if is_admin { "/".to_owned() } else { path };
         let traffic = request_metrics::Traffic::of(&parts);

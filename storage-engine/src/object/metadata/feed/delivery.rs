@@ -137,6 +137,14 @@ impl Feed {
         Ok(self.deliveries.destinations.lock().clone().unwrap_or_default())
     }
 
+    /// Lists the buckets whose writes can depend on another site.
+    pub(crate) async fn buckets_with_guarantees(&self) -> Result<Vec<String>, Error> {
+        self.destinations("").await?;
+        let all = self.deliveries.destinations.lock();
+        let found = all.iter().flatten().filter(|(_, list)| list.iter().any(|it| it.guarantees.is_some()));
+        Ok(found.map(|(bucket, _)| bucket.clone()).collect())
+    }
+
     async fn load_destinations(&self, bucket: &str) -> Result<Option<Arc<[Destination]>>, Error> {
         let _loading = self.deliveries.loading.lock().await;
         if self.deliveries.destinations(bucket).is_none() {

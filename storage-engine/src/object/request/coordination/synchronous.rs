@@ -165,6 +165,21 @@ impl Coordinator {
         Ok(Some(Box::new(Admitted { coordinator: self.clone(), name, requirements, receipts, holders })))
     }
 
+    /// Whether a synchronous rule of `bucket`, or of any bucket, would refuse a write now.
+    pub(crate) async fn lacks_synchronous_peers(&self, bucket: Option<&str>) -> Result<bool, Error> {
+        let buckets = match bucket {
+            Some(bucket) => vec![bucket.to_owned()],
+            None => self.feed.buckets_with_guarantees().await?,
+        };
+        let refuses = |rule: &Requirement| !rule.settings.continues && !rule.is_met(|it| self.links.is_up(&it.id));
+        for bucket in buckets {
+            if self.policy(&bucket).await?.is_some_and(|policy| policy.all_requirements().iter().any(refuses)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether a rule currently continues without waiting.
     fn skips(&self, bucket: &str, requirement: &Requirement) -> bool {
         requirement.settings.continues && self.waiters.is_bypassed(bucket, &requirement.rule)

@@ -1,0 +1,106 @@
+//! The sending side: tells each peer how far the links to it have got, and whether this site can take its clients.
+use super::catch_up::Offer;
+use super::progress::Progress;
+use crate::drill::is_canary;
+use crate::peer::channel::Caller;
+use crate::replicator::elsewhere::Elsewhere;
+use crate::replicator::link_status::LinkStatus;
+use crate::replicator::members::Members;
+use crate::replicator::refill::Refill;
+use crate::report::LinkReport;
+use crate::report::site_replication::{MemberReport, MemberState};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// A summary looks at every link, so a site with many links uses it for longer.
+const KEPT_PER_LINK: Duration = Duration::from_millis(1);
+const KEPT_MIN: Duration = Duration::from_millis(100);
+const KEPT_MAX: Duration = Duration::from_secs(10);
+/// How long the store and the journal may take for a part of a summary.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The progress towards each peer to which this site replicates, by Peer name.
+pub(super) type Summary = Arc<BTreeMap<String, Progress>>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Request {
+    pub wants_mark: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Response {
+    /// `None` if the site replicates nothing to the caller.
+    pub progress: Option<Progress>,
+    pub offer: Offer,
+    /// What the site remembers of the caller's store.
+    pub mark: Option<String>,
+}
+
+pub(in crate::replicator) struct Sender {
+    pub(super) status: LinkStatus,
+    pub(super) refill: Arc<Refill>,
+    members: Arc<Members>,
+    pub(super) offer: Mutex<Offer>,
+    elsewhere: Arc<Elsewhere>,
+    last: tokio::sync::Mutex<Option<(Instant, Summary)>>,
+}
+
+impl Sender {
+    pub fn new(status: LinkStatus, elsewhere: Arc<Elsewhere>, refill: Arc<Refill>, members: Arc<Members>) -> Self {
+        let offer = Mutex::new(Offer::CatchesUp(None));
+        Sender { status, refill, members, offer, elsewhere, last: Default::default() }
+    }
+
+    pub(super) async fn answer(&self, caller: Caller, request: Request) -> Response {
+        // The marks have been read from the journal by then.
+        self.refill.judged().await;
+        let progress = self.summary().await.get(&caller.peer).cloned();
+        let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && progress.is_some());
+        Response { progress, offer: *self.offer.lock(), mark }
+    }
+
+    pub(super) async fn summary(&self) -> Summary {
+        let mut last = self.last.lock().await;
+        let kept = self.status.links.activity.spread(KEPT_PER_LINK).clamp(KEPT_MIN, KEPT_MAX);
+        if let Some((_, summary)) = last.as_ref().filter(|(at, _)| at.elapsed() < kept) {
+            return summary.clone();
+        }
+        let summary = Arc::new(Box::pin(self.summarize()).await);
+        *last = Some((Instant::now(), summary.clone()));
+        summary
+    }
+
+    async fn summarize(&self) -> BTreeMap<String, Progress> {
+        let now = self.status.clock.now_millis();
+        let members = self.members.report().members;
+        let others = timeout(MEASURE_TIMEOUT, self.elsewhere.reports()).await.unwrap_or_default();
+        let mut links = self.status.reports();
+        LinkReport::complete_all(&mut links, &others);
+        links.retain(|link| !link.is_import && !is_canary(&link.bucket));
+        let mut all = BTreeMap::new();
+        for link in &links {
+            all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now)).add_link(link);
+        }
+        for member in members.iter().filter(|member| may_send(member)) {
+            let linked = links.iter().filter(|link| link.peer == member.peer).map(|link| link.bucket.as_str());
+            let listed_at = member.settings_lag_seconds.map(|lag| now.saturating_sub((lag * 1000.0) as u64));
+            let progress = all.entry(member.peer.clone()).or_insert_with(|| Progress::complete(now));
+            progress.add_member(member, listed_at, &linked.collect());
+        }
+        if self.refill.open_loss().is_some() {
+            all.values_mut().for_each(|progress| progress.limit(None, || "that site has lost data".into()));
+        }
+        all
+    }
+}
+
+fn may_send(member: &MemberReport) -> bool {
+    let is_declined = matches!(member.state, MemberState::AwaitingConsent | MemberState::Unsupported);
+    member.here.sends && member.there.is_none_or(|there| there.receives) && !is_declined
+}
