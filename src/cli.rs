@@ -67,6 +67,7 @@ mod peer;
 pub mod plan;
 pub mod pool;
 pub mod profile;
+mod relay;
 pub mod release;
 mod released;
 mod remote;

@@ -41,6 +41,7 @@ fn the_demo_converges_through_a_kill() {
     assert_eq!(verdict["verdict"], "converged", "{verdict}\n{}", stderr(&output));
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(verdict["mismatches"], 0);
+    assert!(verdict["failover"]["lost"] == 0 && verdict["failover"]["writes"].as_u64() > Some(1), "{verdict}");
     assert!(verdict["versions"].as_u64() > Some(180), "{verdict}");
     assert!(verdict["conflicts"].as_u64() > Some(0), "keys written on two sites at once conflict: {verdict}");
 }

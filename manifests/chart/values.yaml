@@ -94,6 +94,27 @@ s3:
     # Host names and IP addresses for the certificate, in addition to those of the Service.
     extraNames: []
 
+# The Service isthmus-s3-active, which has endpoints only while this site should get clients. It is for DNS-based balancers
+# such as k8gb; see docs/guides/one-endpoint.md. Its relay pods are scheduled like the replicator.
+activeService:
+  enabled: false
+  # The health URL that it follows: write or read.
+  check: write
+  service:
+    type: LoadBalancer
+    # With 0, Kubernetes chooses the port.
+    nodePort: 0
+    annotations: {}
+
+# A CronJob that runs `isthmus failover drill run` as the user admin. See docs/guides/drills.md.
+drills:
+  # A cron schedule, such as "0 9 * * 2". Default: no drills.
+  schedule: ""
+  # The arguments of the command, such as [ams, --type, switchover].
+  args: []
+  # A ConfigMap whose ca.crt has the CAs of the S3 certificate and of --through. Default: ca.crt of the S3 certificate's Secret.
+  caConfigMap: ""
+
 # An Ingress for S3. Allow the controller's namespace in networkPolicy.s3Namespaces.
 ingress:
   enabled: false

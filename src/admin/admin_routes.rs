@@ -120,6 +120,8 @@ operations! {
     LIST_DRILLS: GET "/drills" => Vec<Report>;
     GET_DRILL: GET "/drill" => Report;
     START_DRILL: POST "/drill" => Report;
+    START_SITE_DRILL: POST "/drill/site" => Report;
+    REPORT_DRILL_CLIENT: POST "/drill/client" => Report;
     ABORT_DRILL: POST "/drill/abort" => String;
 }
 

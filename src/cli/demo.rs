@@ -1,8 +1,9 @@
-//! `isthmus demo`: starts three sites on this machine, uploads real files, kills one site halfway, and finally compares
-//! all sites version by version over S3.
+//! `isthmus demo`: starts three sites on this machine, uploads real files, kills one site halfway, switches the active
+//! site under a client, and finally compares all sites version by version over S3.
 //!
 //! It runs real processes and uses only public interfaces: configuration files, resources, S3 and the status report.
 pub mod compare;
+mod failover;
 pub mod load;
 mod nodes;
 mod ports;
@@ -99,12 +100,13 @@ async fn play(sites: &mut Sites, inputs: Vec<load::Input>, started: Instant) -> 
     let catch_up = back.elapsed();
     // Versions written on the returned site must be replicated too.
     load.after_return(sites.last()).await.context("cannot write to the restarted site")?;
+    let client = Box::pin(failover::switch(sites.all())).await.context("cannot fail over")?;
     sites.until_drained(CONVERGE).await?;
     let lag = watch.stop().await;
 
     eprintln!("Comparing all sites version by version.");
     let comparison = compare::all(sites.all()).await.context("cannot compare the sites")?;
-    Ok(Verdict::new(&comparison, lag, catch_up, started.elapsed()))
+    Ok(Verdict::new(&comparison, lag, catch_up, started.elapsed()).with_failover(client))
 }
 
 /// A task that samples the lag of every link and shows it.

@@ -1,13 +1,16 @@
 //! `isthmus failover drill run|list|report|abort`: starts failover drills and shows their reports. The running process performs
 //! the drill (`replicator/drill.rs`), on a temporary canary bucket or on the named rules.
+mod endpoint;
+
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::OnePeer;
 use super::socket;
+use crate::drill::machine::Step;
 use crate::drill::report::{Report, Verdict};
 use crate::drill::trend;
-use crate::drill::{BESIDE_MILLIS, Direction, Load, Type, confirmed};
+use crate::drill::{BESIDE_MILLIS, Direction, Load, Type, canary, confirmed};
 use crate::exit;
 use crate::rule::accept::parse_duration;
 use crate::rule::resource::shared::Duration as DurationText;
@@ -15,6 +18,7 @@ use anyhow::anyhow;
 use clap::{Subcommand, ValueEnum};
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// How often the state of a running drill is asked for.
 const POLL: Duration = Duration::from_millis(250);
@@ -46,6 +50,8 @@ enum Scope {
     Canary,
     /// Use the links of the named rules, in both directions; clients are affected.
     Live,
+    /// Switch the whole site to the peer and back; all clients move.
+    Site,
 }
 
 #[derive(clap::Args, Debug)]
@@ -71,9 +77,13 @@ struct Run {
     /// Include this rule in a live drill. Repeat for several rules.
     #[arg(long = "rule")]
     rules: Vec<String>,
-    /// Confirm a live drill by repeating the rule names, separated by commas.
+    /// Confirm a live drill by repeating the rule names, separated by commas, or a drill of the site by repeating the peer.
     #[arg(long, value_delimiter = ',')]
     confirm: Vec<String>,
+    /// With --scope site, measure what an S3 client sees through this endpoint. A URL needs ISTHMUS_ACCESS_KEY and
+    /// ISTHMUS_SECRET_KEY.
+    #[arg(long, value_name = "PROFILE|URL")]
+    through: Option<String>,
     /// Set the write rate of the test workload; at most 200 in a live drill.
     #[arg(long, default_value_t = Load::default().writes_per_second)]
     writes_per_second: u32,
@@ -113,6 +123,8 @@ pub async fn run(args: &Args) -> u8 {
 
 async fn start(run: &Run) -> u8 {
     let is_allowed = match run.scope {
+        Scope::Site => Ok(()),
+        _ if run.through.is_some() => Err("--through requires --scope site, because no other drill moves the endpoint".into()),
         Scope::Canary if run.rules.is_empty() && run.confirm.is_empty() => Ok(()),
         Scope::Canary => Err("--rule and --confirm require --scope live; a canary drill creates its own rule".into()),
         Scope::Live if run.rules.is_empty() => Err("--scope live requires at least one --rule".into()),
@@ -145,19 +157,51 @@ async fn run_to_end(run: &Run) -> Result<Report, socket::Error> {
         ("rules", run.rules.join(",")),
         ("confirm", run.confirm.join(",")),
     ];
-    let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let mut query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let client = match &run.through {
+        Some(through) => Some(Box::pin(endpoint::connect(through)).await.map_err(socket::Error::refused)?),
+        None => None,
+    };
+    query.extend(client.as_ref().map(|_| ("has_client", "true")));
     let socket = &run.peer.request.socket;
-    let mut report = call(socket, api::START_DRILL).query(&query).send().await?;
-    let (began, mut printed) = (Instant::now(), 0);
-    while !report.is_over() {
-        for entry in report.steps.iter().skip(printed) {
-            eprintln!("{:>6}  {}", output::seconds(began.elapsed().as_secs_f64()), entry.step.name());
+    let operation = if run.scope == Scope::Site { api::START_SITE_DRILL } else { api::START_DRILL };
+    let mut report = call(socket, operation).query(&query).send().await?;
+    let id = report.plan.id.clone();
+    let (has_bucket, is_back) = (CancellationToken::new(), CancellationToken::new());
+    let follow = async {
+        let (began, mut printed) = (Instant::now(), 0);
+        while !report.is_over() {
+            for entry in report.steps.iter().skip(printed) {
+                eprintln!("{:>6}  {}", output::seconds(began.elapsed().as_secs_f64()), entry.step.name());
+                match entry.step {
+                    Step::Baseline => has_bucket.cancel(),
+                    Step::Heal | Step::CleanUp => is_back.cancel(),
+                    _ => {}
+                }
+            }
+            printed = report.steps.len();
+            tokio::time::sleep(POLL).await;
+            report = call(socket, api::GET_DRILL).query(&[("id", &id)]).send().await?;
         }
-        printed = report.steps.len();
-        tokio::time::sleep(POLL).await;
-        report = call(socket, api::GET_DRILL).query(&[("id", &report.plan.id)]).send().await?;
+        Ok::<_, socket::Error>(report)
+    };
+    let measure = async {
+        if let Some(client) = &client {
+            has_bucket.cancelled().await;
+            let view = Box::pin(endpoint::measure(client, &canary(&id), &is_back)).await;
+            let values = [view.calls, view.failed, view.lost, view.longest_pause_millis].map(|it| it.to_string());
+            let mut query = vec![("id", id.as_str())];
+            query.extend(["calls", "failed", "lost", "longest_pause_millis"].into_iter().zip(values.iter().map(String::as_str)));
+            if let Err(error) = call(socket, api::REPORT_DRILL_CLIENT).query(&query).read().await {
+                eprintln!("Cannot report on the client: {error:#}");
+            }
+        }
+        std::future::pending::<Result<Report, socket::Error>>().await
+    };
+    tokio::select! {
+        report = follow => report,
+        never = measure => never,
     }
-    Ok(report)
 }
 
 fn code(report: &Report) -> u8 {

@@ -55,7 +55,7 @@ pub(super) enum Command {
     Install(install::Args),
     /// Validate configuration and resources offline.
     Check(check::Args),
-    /// Start three local sites, kill one under load, and verify that they converge.
+    /// Start three local sites, kill one under load, fail over with a client, and verify that they converge.
     Demo(demo::Args),
     /// Generate shell completions, man pages, test certificates, CRDs and dashboards.
     #[command(subcommand)]
@@ -119,6 +119,8 @@ pub(super) enum ToolsCommand {
     Dashboards(dashboards::Args),
     /// Generate the metrics reference page, or check that it is up to date.
     MetricsReference(metrics::Args),
+    /// Pass TCP connections on to one address, for the chart's Service isthmus-s3-active.
+    Relay(relay::Args),
 }
 
 impl Command {
@@ -168,6 +170,7 @@ impl Command {
                 ToolsCommand::Crds(args) => crds::run(&args),
                 ToolsCommand::Dashboards(args) => dashboards::run(&args),
                 ToolsCommand::MetricsReference(args) => metrics::run(&args),
+                ToolsCommand::Relay(args) => code(relay::run(args).await.map_err(Error::refused)),
             },
         }
     }

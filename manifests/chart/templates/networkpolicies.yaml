@@ -21,15 +21,13 @@ spec:
   podSelector: {{ $store }}
   policyTypes: [Ingress, Egress]
   ingress:
-    - from:
-        - namespaceSelector: {matchLabels: {replication.isthmus.dev/s3-client: "true"}}
-        {{- range $policy.s3Namespaces }}
-        - {{ include "isthmus.namespace" . }}
-        {{- end }}
-        {{- range $policy.s3Cidrs }}
-        - ipBlock: {cidr: {{ quote . }}}
-        {{- end }}
+    {{- include "isthmus.s3Clients" $policy | nindent 4 }}
+    {{- range $component, $isUsed := dict "relay" (.Values.activeService).enabled "drill" (.Values.drills).schedule }}
+    {{- if $isUsed }}
+    - from: [{podSelector: {matchLabels: {{ include "isthmus.pods" $component }}}}]
       ports: [{port: 9000}]
+    {{- end }}
+    {{- end }}
     - from: [{podSelector: {{ $replicator }}}]
       ports: [{port: 9001}]
     - from: [{podSelector: {{ $store }}}]

@@ -268,8 +268,27 @@ fn failover() -> Vec<Route> {
         Route::new(api::GET_DRILL, "GetDrill", INFO)
             .about("Get the report of a drill.")
             .optional::<String>("id", "The drill. Default: the latest."),
-        Route::new(api::START_DRILL, "StartDrill", &["admin:RunDrill"])
+        with_drill_plan(Route::new(api::START_DRILL, "StartDrill", &["admin:RunDrill"]))
             .about("Start a failover drill.")
+            .optional::<String>("rules", "The rules of a live drill, separated by commas.")
+            .optional::<String>("confirm", "The same rules again."),
+        with_drill_plan(Route::new(api::START_SITE_DRILL, "StartSiteDrill", &["admin:RunDrill", "admin:Failover"]))
+            .about("Start a drill that switches the whole site to a peer and back.")
+            .required::<String>("confirm", "The peer again.")
+            .optional::<bool>("has_client", "Wait for ReportDrillClient in the step `heal`."),
+        Route::new(api::REPORT_DRILL_CLIENT, "ReportDrillClient", &["admin:RunDrill"])
+            .about("Add what a client saw to the running drill.")
+            .required::<String>("id", "The drill.")
+            .required::<u64>("calls", "The number of the client's calls.")
+            .required::<u64>("failed", "The calls that failed.")
+            .required::<u64>("lost", "The acknowledged writes that were missing afterwards.")
+            .required::<u64>("longest_pause_millis", "The longest time without a successful write."),
+        Route::new(api::ABORT_DRILL, "AbortDrill", &["admin:RunDrill"]).about("Abort the running drill."),
+    ]
+}
+
+fn with_drill_plan(route: Route) -> Route {
+ route
             .required::<String>("peer", "The peer.")
             .required::<Type>("type", "The failure to rehearse.")
             .required::<Direction>("direction", "The direction of the failure.")
@@ -278,8 +297,4 @@ fn failover() -> Vec<Route> {
             .required::<u32>("writes_per_second", "The rate of test writes.")
             .required::<u32>("object_bytes", "The size of a test object.")
             .required::<u32>("delete_percent", "The share of deletes among the writes.")
-            .optional::<String>("rules", "The rules of a live drill, separated by commas.")
-            .optional::<String>("confirm", "The same rules again."),
-        Route::new(api::ABORT_DRILL, "AbortDrill", &["admin:RunDrill"]).about("Abort the running drill."),
-    ]
 }

@@ -1,5 +1,6 @@
 //! The result of the demo with its statistics, as text and as JSON.
 use super::compare::Comparison;
+use super::failover::ClientFigures;
 use crate::cli::output::{self, Format};
 use serde::Serialize;
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub struct Verdict {
     pub lag_seconds: LagFigures,
     pub catch_up_seconds: f64,
     pub duration_seconds: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failover: Option<ClientFigures>,
     #[serde(skip)]
     samples: Vec<String>,
     #[serde(skip)]
@@ -64,8 +67,16 @@ impl Verdict {
             lag_seconds: lag.figures(),
             catch_up_seconds: round(catch_up.as_secs_f64()),
             duration_seconds: round(duration.as_secs_f64()),
+            failover: None,
             samples: comparison.mismatches.iter().take(20).cloned().collect(),
         }
+    }
+
+    pub(super) fn with_failover(mut self, client: ClientFigures) -> Self {
+        if client.lost > 0 {
+            (self.verdict, self.has_converged) = ("diverged", false);
+        }
+        Verdict { failover: Some(client), ..self }
     }
 
     /// Whether all sites are identical.
@@ -97,6 +108,9 @@ impl Verdict {
             self.catch_up_seconds,
             self.duration_seconds
         );
+        if let Some(ClientFigures { writes, lost, longest_pause_seconds }) = &self.failover {
+            say!("planned failover: {lost} of the client's {writes} writes lost, longest pause {longest_pause_seconds:.2}s");
+        }
         self.samples.iter().for_each(|s| say!("{s}"));
     }
 }

@@ -5,6 +5,7 @@
 //! drill uses the links of existing rules and writes test objects into their buckets. `replicator/drill.rs` runs the
 //! steps, and the CLI and admin socket show the resulting [`report::Report`].
 pub mod cost;
+pub(crate) mod endpoint;
 pub mod ledger;
 pub mod machine;
 pub mod report;

@@ -1,6 +1,7 @@
 //! The report of a drill: verdict, timeline, results compared with objectives, and remaining manual actions. The same
 //! report is printed, saved as JSON and Markdown, and shown in the status of a FailoverDrill.
 use super::cost::Cost;
+use super::endpoint::{ClientView, Extent};
 use super::ledger::ClientCounts;
 use super::machine::{Figures, Machine, StepRun, Stopped};
 use super::trend::Trend;
@@ -8,6 +9,9 @@ use super::{Direction, Plan, RPO_SLACK_MILLIS, Type, canary, place};
 use crate::words::{bytes, seconds, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// The check that only a drill of the whole site has.
+const WHOLE_SITE: &str = "whole site";
 
 /// How the drill ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -108,9 +112,22 @@ impl Report {
 
     /// Sets the drill's verdict once its last step has finished.
     pub fn conclude(&mut self, machine: &Machine, client: ClientCounts, now: u64) {
+        self.conclude_with(machine, client, Extent::Plan, None, now);
+    }
+
+    /// Sets the verdict like [`Report::conclude`]. The longest pause of a client at the endpoint counts towards the RTO.
+    pub(crate) fn conclude_with(&mut self, machine: &Machine, client: ClientCounts, extent: Extent, view: Option<ClientView>, now: u64) {
         self.show(machine, client);
         self.ended_at = Some(now);
+        let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
+        self.figures.rto_seconds = self.figures.rto_seconds.map(|seconds| seconds.max(pause));
         self.checks = checks(&self.plan, &self.figures);
+        if extent != Extent::Plan {
+            let holds = self.figures.fail_back_seconds.is_some();
+            let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
+            self.checks.push(Check { what: WHOLE_SITE.into(), found: found.into(), objective: "both succeed".into(), holds });
+        }
+        self.checks.extend(view.iter().flat_map(|view| view.checks(&self.plan.objectives)));
         let all_hold = self.checks.iter().all(|c| c.holds);
         (self.verdict, self.reason) = match &machine.stopped {
             Some(Stopped::Aborted) => (Verdict::Aborted, Some("an operator aborted the drill".into())),
@@ -123,7 +140,7 @@ impl Report {
             None if all_hold => (Verdict::Pass, None),
             None => (Verdict::Fail, self.checks.iter().find(|c| !c.holds).map(|c| format!("{} {}", c.what, c.found))),
         };
-        self.left_to_a_person = remaining_tasks(&self.plan, machine);
+        self.left_to_a_person = remaining_tasks(&self.plan, machine, extent);
     }
 
     /// The cost in service level, in one sentence.
@@ -208,7 +225,7 @@ impl Report {
         out += &format!(
             "- type: {}, scope: {}\n- run by site `{}`, peer `{}`\n- started {}, {}\n",
             kind(plan),
-            scope(plan),
+            if self.checks.iter().any(|check| check.what == WHOLE_SITE) { WHOLE_SITE.into() } else { scope(plan) },
             self.site,
             plan.peer,
             utc(self.began_at),
@@ -343,7 +360,7 @@ fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
 }
 
 /// Returns the operator's manual tasks, which cover what the drill cannot do or check.
-fn remaining_tasks(plan: &Plan, machine: &Machine) -> Vec<String> {
+fn remaining_tasks(plan: &Plan, machine: &Machine, extent: Extent) -> Vec<String> {
     let mut all = Vec::new();
     if machine.went.last().is_some_and(|w| w.failure.is_some()) {
         let what = match plan.is_live() {
@@ -367,11 +384,10 @@ fn remaining_tasks(plan: &Plan, machine: &Machine) -> Vec<String> {
             "{left} test versions remain at this site behind delete markers, because Object Lock protects them"
         ));
     }
-    all.push(
-        "the RTO excludes the time to redirect clients (DNS, load balancer, configuration); measure that separately"
-            .into(),
-    );
-    if plan.kind != Type::Partition && !plan.is_live() {
+    if extent != Extent::SiteWithClient {
+        all.push("the RTO excludes the time to redirect clients; measure that with --scope site --through URL".into());
+    }
+    if plan.kind != Type::Partition && !plan.is_live() && extent == Extent::Plan {
         all.push(
             "only writes to the canary bucket were blocked; rehearse how to stop your own applications from writing"
                 .into(),

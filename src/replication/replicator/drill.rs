@@ -20,6 +20,7 @@ use super::connections::Connections;
 use super::coordination::Coordination;
 pub use super::drill_registry::Drills;
 use super::drill_registry::StepHandler;
+use super::failover::Failover;
 use super::health::LastSeen;
 use super::link_status::LinkStatus;
 use super::links::Links;
@@ -29,12 +30,14 @@ use super::tasks::Tasks;
 use super::verifications::Verifications;
 use crate::admin_error::AdminError;
 use crate::drill::Plan;
+use crate::drill::endpoint::{ClientView, Extent};
 use crate::drill::report::Report;
 use crate::peer::frame::drill::Act;
 use crate::report::LastDrill;
+use crate::report::failover::DEFAULT_GROUP;
 use crate::rule::watch_directory::Snapshot;
 use answer::Responder;
-use anyhow::anyhow;
+use anyhow::{Context, anyhow, ensure};
 use conduct::Conductor;
 use live::LiveLinks;
 use observer::Observer;
@@ -63,6 +66,7 @@ pub(super) struct DrillSetup {
     pub verifications: Arc<Verifications>,
     pub comparer: Comparer,
     pub coordination: Arc<Coordination>,
+    pub failover: Arc<Failover>,
     pub replan: Arc<Notify>,
     pub tasks: Tasks,
 }
@@ -71,6 +75,7 @@ pub(super) struct DrillSetup {
 struct DrivenDrill {
     shown: watch::Receiver<Report>,
     abort: CancellationToken,
+    client_view: Option<ClientView>,
 }
 
 /// Starts and aborts this site's drills, and keeps their reports.
@@ -81,6 +86,7 @@ pub(crate) struct DrillRunner {
     drills: Arc<Drills>,
     connections: Arc<Connections>,
     coordination: Arc<Coordination>,
+    failover: Arc<Failover>,
     tasks: Tasks,
     participant: Arc<Participant>,
     observer: Arc<Observer>,
@@ -108,6 +114,7 @@ impl DrillRunner {
             verifications,
             comparer,
             coordination,
+            failover,
             replan,
             tasks,
         } = setup;
@@ -159,6 +166,7 @@ impl DrillRunner {
             drills,
             connections,
             coordination,
+            failover,
             tasks,
             participant,
             observer,
@@ -208,6 +216,11 @@ impl DrillRunner {
     /// # Errors
     /// [`AdminError`]: the request itself is invalid, or names an unknown peer.
     pub async fn start(self: &Arc<Self>, plan: Plan) -> Result<Report, AdminError> {
+        self.start_with(plan, Extent::Plan).await
+    }
+
+    /// Starts a drill like [`DrillRunner::start`], which may move the whole site.
+    pub async fn start_with(self: &Arc<Self>, plan: Plan, extent: Extent) -> Result<Report, AdminError> {
         plan.check().map_err(AdminError::Invalid)?;
         let now = self.shared.clock.now_millis();
         let running = self.driven_report().filter(|report| !report.is_over());
@@ -215,7 +228,7 @@ impl DrillRunner {
             Some(other) => Err(anyhow!("drill {} is already running", other.plan.id)),
             None => {
                 check_peer(&self.rules.borrow().rules, &plan.peer)?;
-                self.preflight.check(&plan).await
+                self.preflight.check(&plan).await.and_then(|()| self.check_extent(extent))
             }
         };
         if let Err(why) = fits {
@@ -229,10 +242,33 @@ impl DrillRunner {
                 let why = format!("drill {} is already running", other.plan.id);
                 return Ok(Report::refused(plan, &self.site_id, now, why));
             }
-            *driven = Some(DrivenDrill { shown: shown.clone(), abort: abort.clone() });
+            *driven = Some(DrivenDrill { shown: shown.clone(), abort: abort.clone(), client_view: None });
         }
-        self.tasks.spawn(Conductor::new(self.clone(), plan, show).run(abort));
+        self.tasks.spawn(Conductor::new(self.clone(), plan, extent, show).run(abort));
         Ok(shown.borrow().clone())
+    }
+
+    fn check_extent(&self, extent: Extent) -> anyhow::Result<()> {
+        if extent != Extent::Plan {
+            let group = self.failover.reports().into_iter().find(|report| report.group == DEFAULT_GROUP);
+            let group = group.context("this site is in no failover group; run isthmus failover allow PEER at each site")?;
+            ensure!(group.active_site.is_none_or(|site| site == self.site_id), "run the drill at the active site");
+        }
+        Ok(())
+    }
+
+    /// Records what the client at the endpoint saw during the running drill with this ID.
+    pub fn record_client(&self, id: &str, view: ClientView) -> Result<Report, AdminError> {
+        let mut driven = self.driven.lock();
+        let is_it = |report: &Report| report.plan.id == id && !report.is_over();
+        let driven = driven.as_mut().filter(|driven| is_it(&driven.shown.borrow()));
+        let driven = driven.ok_or_else(|| AdminError::NotFound(format!("drill {id} is not running")))?;
+        driven.client_view = Some(view);
+        Ok(driven.shown.borrow().clone())
+    }
+
+    fn client_view(&self) -> Option<ClientView> {
+        self.driven.lock().as_ref()?.client_view.clone()
     }
 
     /// Returns the report of the drill with this ID or, with `None`, of the running or most recent drill.

@@ -219,6 +219,7 @@ impl Replicator {
                 comparer: comparer.clone(),
                 coordination: coordination.clone(),
                 replan: replan.clone(),
+                failover: failover.clone(),
                 tasks: tasks.clone(),
             })),
             own_versions: OwnVersions {

@@ -1,5 +1,14 @@
 # Each value is set alone, on top of `given`. It must add its text to the output, or remove it if the text begins with "no ".
 effects:
+  - given: {activeService: {enabled: true}, drills: {schedule: "@daily", args: [ams]}}
+    set:
+      activeService.check: [read, /_isthmus/health/read]
+      activeService.service.type: [NodePort, "type: NodePort"]
+      activeService.service.nodePort: [30900, "nodePort: 30900"]
+      activeService.service.annotations: [{a: b}, 'annotations: {"a":"b"}']
+      drills.schedule: ["@weekly", 'schedule: "@weekly"']
+      drills.args: [[waw], '"run","waw"']
+      drills.caConfigMap: [mine, 'configMap: {name: "mine"']
   - given: {}
     set:
       site: [ams, 'siteID: "ams"']
@@ -30,6 +39,7 @@ effects:
       s3.tls.existingSecret: [mine, 'secretName: "mine"']
       s3.tls.extraNames: [[s3.example.org], --s3-host=s3.example.org]
       console.enabled: [true, "containerPort: 9080"]
+      activeService.enabled: [true, /_isthmus/health/write]
       certManager.enabled: [true, "kind: Certificate"]
       store.config: [{scrub_days: 0}, '"scrub_days": 0']
       store.allowEviction: [false, "maxUnavailable: 0"]
@@ -169,6 +179,7 @@ effects:
 
 # Each entry has a values file and a part of Helm's error.
 refusals:
+  - ['drills: {schedule: "@daily"}', drills.args]
   - ["site: ''", site is required]
   - ["site: Fra", site]
   - ["site: no", string]

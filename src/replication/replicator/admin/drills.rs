@@ -3,6 +3,7 @@
 use super::requests::answer;
 use crate::admin_error::AdminError;
 use crate::admin_routes::{self as api, Serve};
+use crate::drill::endpoint::{ClientView, Extent};
 use crate::drill::report::Report;
 use crate::drill::{Direction, Load, Objectives, Plan, Type, confirmed};
 use crate::replicator::Replicator;
@@ -30,6 +31,9 @@ struct DrillQuery {
     /// The same names again, so that nobody runs a live drill by accident.
     #[serde(default)]
     confirm: String,
+    /// Whether the caller of a drill of the whole site will report on a client.
+    #[serde(default)]
+    has_client: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -42,11 +46,30 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
     Router::new()
         .serve(api::GET_DRILL, show)
         .serve(api::START_DRILL, run)
+        .serve(api::START_SITE_DRILL, run_on_site)
+        .serve(api::REPORT_DRILL_CLIENT, record_client)
         .serve(api::LIST_DRILLS, list)
         .serve(api::ABORT_DRILL, abort)
 }
 
 async fn run(State(replicator): State<Arc<Replicator>>, Query(query): Query<DrillQuery>) -> Response {
+    start(&replicator, query, Extent::Plan).await
+}
+
+async fn run_on_site(State(replicator): State<Arc<Replicator>>, Query(mut query): Query<DrillQuery>) -> Response {
+    if query.kind != Type::Switchover || !query.rules.is_empty() || std::mem::take(&mut query.confirm) != query.peer {
+        let why = format!("a drill of the whole site moves all clients; give it --type switchover --confirm {} and no rule", query.peer);
+        return answer::<Report>(Err(AdminError::Invalid(why)));
+    }
+    let extent = if query.has_client { Extent::SiteWithClient } else { Extent::Site };
+    start(&replicator, query, extent).await
+}
+
+async fn record_client(State(replicator): State<Arc<Replicator>>, Query(drill): Query<ReportQuery>, Query(view): Query<ClientView>) -> Response {
+    answer(replicator.drill_runner.record_client(&drill.id.unwrap_or_default(), view))
+}
+
+async fn start(replicator: &Replicator, query: DrillQuery, extent: Extent) -> Response {
     let DrillQuery { peer, kind, direction, duration_millis, deadline_millis, .. } = query;
     let DrillQuery { writes_per_second, object_bytes, delete_percent, .. } = query;
     let names = |text: &str| text.split(',').filter(|name| !name.is_empty()).map(String::from).collect::<Vec<_>>();
@@ -67,7 +90,7 @@ async fn run(State(replicator): State<Arc<Replicator>>, Query(query): Query<Dril
         objectives: Objectives::default(),
         rules,
     };
-    answer(replicator.drill_runner.start(plan).await)
+    answer(replicator.drill_runner.start_with(plan, extent).await)
 }
 
 /// 48 random bits: unique for all practical purposes.

@@ -4,11 +4,13 @@
 //! If the task is cancelled, each site removes the injected fault when its own deadline expires (`participant.rs`).
 mod deciding;
 mod measure;
+mod switching;
 
 use super::DrillRunner;
 use super::client::{Client, Target};
 use super::peer::{DrillPeer, PEER_TIMEOUT};
 use crate::drill::cost::{Cost, OneWayCost};
+use crate::drill::endpoint::Extent;
 use crate::drill::ledger::ClientCounts;
 use crate::drill::machine::{Event, Found, Machine, Order, Step};
 use crate::drill::report::{Report, Verdict};
@@ -47,6 +49,8 @@ const GONE: Duration = Duration::from_secs(40);
 pub(super) struct Conductor {
     runner: Arc<DrillRunner>,
     plan: Plan,
+    extent: Extent,
+    switching: Option<switching::Switching>,
     machine: Machine,
     show: watch::Sender<Report>,
     client: Option<Client>,
@@ -58,8 +62,9 @@ pub(super) struct Conductor {
 
 impl Conductor {
     /// Creates the driver of `plan`, which publishes its progress in `show`.
-    pub(super) fn new(runner: Arc<DrillRunner>, plan: Plan, show: watch::Sender<Report>) -> Self {
-        Conductor { runner, machine: Machine::new(plan.clone()), plan, show, client: None, before: None, cost: None }
+    pub(super) fn new(runner: Arc<DrillRunner>, plan: Plan, extent: Extent, show: watch::Sender<Report>) -> Self {
+        let machine = Machine::new(plan.clone());
+ Conductor { runner, machine, plan, extent, switching: None, show, client: None, before: None, cost: None }
     }
 
     /// Performs all steps of the drill, and saves its report. Cancelling `abort` skips to the cleanup.
@@ -84,7 +89,7 @@ impl Conductor {
         }
         let (machine, counted, now) = (self.machine.clone(), self.counted(), self.now());
         let mut report = self.show.borrow().clone();
-        report.conclude(&machine, counted, now);
+        report.conclude_with(&machine, counted, self.extent, self.runner.client_view(), now);
         report.cost = self.cost;
         report.trend = Trend::of(&report, &self.runner.reports().await);
         if let Some(directory) = self.runner.directory.get()
@@ -153,7 +158,10 @@ impl Conductor {
                 self.count_cost().await;
                 self.verify().await
             }
-            Step::CleanUp => self.clean_up().await,
+            Step::CleanUp => {
+ let restored = Box::pin(self.restore_roles()).await;
+ restored.and(self.clean_up().await)
+ }
         }
     }
 
@@ -237,7 +245,7 @@ impl Conductor {
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
-    async fn fence(&self) -> anyhow::Result<Found> {
+    async fn fence(&mut self) -> anyhow::Result<Found> {
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
         // Nobody knows how long draining takes, so the fence may stay for as long as the canary.
         let ttl = Duration::from_millis(self.plan.deadline_millis);
@@ -245,6 +253,7 @@ impl Conductor {
         if let Some(client) = &self.client {
             client.quiet().await;
         }
+        self.switch_away().await?;
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
@@ -267,7 +276,7 @@ impl Conductor {
     /// this call. In a live drill clients keep writing: there it waits until everything that existed at the call has
     /// arrived.
     async fn drained(&self, both: bool) -> anyhow::Result<()> {
-        if self.plan.is_live() {
+        if self.plan.is_live() || self.extent != Extent::Plan {
             let began = Instant::now();
             self.replicated_since(began, Side::Here).await?;
             return if both { self.replicated_since(began, Side::There).await } else { Ok(()) };
@@ -304,7 +313,10 @@ impl Conductor {
     /// Waits until everything is at the peer, for as long as the plan allows.
     async fn drain(&self) -> anyhow::Result<Found> {
         let most = Duration::from_millis(self.plan.drain_millis.unwrap_or(self.plan.deadline_millis));
-        let drained = timeout(most, self.drained(false)).await;
+        let drained = timeout(most, async {
+            self.switched().await?;
+            self.drained(false).await
+        }).await;
         drained.unwrap_or_else(|_| Err(anyhow!("the backlog did not drain within {most:?}"))).map(|()| Found::Nothing)
     }
 
@@ -371,6 +383,7 @@ impl Conductor {
         let began = self.now();
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
+        self.switch_to(Some(self.runner.site_id.clone())).await?;
         self.drained(true).await?;
         self.move_roles_back().await?;
         self.lift_here().await?;
@@ -380,6 +393,7 @@ impl Conductor {
 
     async fn heal(&self) -> anyhow::Result<Found> {
         self.lift().await?;
+        self.await_client().await?;
         if let Some(client) = &self.client {
             client.stop();
             client.quiet().await;
