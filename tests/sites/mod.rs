@@ -4,6 +4,7 @@
 mod following;
 mod outages;
 mod site;
+mod traffic;
 
 use crate::process::files::{self, Scratch};
 use crate::wait;

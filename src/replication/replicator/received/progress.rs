@@ -49,10 +49,10 @@ impl Progress {
         flow.until = flow.until.min(until.filter(|_| link.state() != LinkState::PeerDown));
     }
 
-    /// Accounts for the buckets that a SiteReplication selects, but that are not among the `linked` ones. The report is known to
-    /// list every bucket from before `listed_at`.
-    pub fn add_member(&mut self, member: &MemberReport, listed_at: Option<u64>, linked: &BTreeSet<&str>) {
-        let listed_at = listed_at.filter(|_| member.state == MemberState::Ready);
+    /// Accounts for the buckets that a SiteReplication selects, but that are not among the `linked` ones. `is_listed` says
+    /// whether the report has every bucket.
+    pub fn add_member(&mut self, member: &MemberReport, is_listed: bool, linked: &BTreeSet<&str>) {
+        let listed_at = (is_listed && member.state == MemberState::Ready).then_some(self.flow.now);
         let mut selected = member.shared.iter().chain(member.pending.iter().map(|note| &note.bucket));
         let pending = selected.find(|bucket| !linked.contains(bucket.as_str()));
         if let Some(conflict) = member.conflicts.iter().find(|note| !linked.contains(note.bucket.as_str())) {

@@ -78,7 +78,9 @@ impl Sender {
 
     async fn summarize(&self) -> BTreeMap<String, Progress> {
         let now = self.status.clock.now_millis();
-        let members = self.members.report().members;
+        let listed = timeout(MEASURE_TIMEOUT, self.members.listed()).await.ok().flatten();
+        let is_listed = listed.is_some() && !self.members.is_loading();
+        let members = listed.unwrap_or_else(|| self.members.report()).members;
         let others = timeout(MEASURE_TIMEOUT, self.elsewhere.reports()).await.unwrap_or_default();
         let mut links = self.status.reports();
         LinkReport::complete_all(&mut links, &others);
@@ -89,9 +91,8 @@ impl Sender {
         }
         for member in members.iter().filter(|member| may_send(member)) {
             let linked = links.iter().filter(|link| link.peer == member.peer).map(|link| link.bucket.as_str());
-            let listed_at = member.settings_lag_seconds.map(|lag| now.saturating_sub((lag * 1000.0) as u64));
             let progress = all.entry(member.peer.clone()).or_insert_with(|| Progress::complete(now));
-            progress.add_member(member, listed_at, &linked.collect());
+            progress.add_member(member, is_listed, &linked.collect());
         }
         if self.refill.open_loss().is_some() {
             all.values_mut().for_each(|progress| progress.limit(None, || "that site has lost data".into()));
