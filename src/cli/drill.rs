@@ -124,7 +124,9 @@ pub async fn run(args: &Args) -> u8 {
 async fn start(run: &Run) -> u8 {
     let is_allowed = match run.scope {
         Scope::Site => Ok(()),
-        _ if run.through.is_some() => Err("--through requires --scope site, because no other drill moves the endpoint".into()),
+        _ if run.through.is_some() => {
+            Err("--through requires --scope site, because no other drill moves the endpoint".into())
+        }
         Scope::Canary if run.rules.is_empty() && run.confirm.is_empty() => Ok(()),
         Scope::Canary => Err("--rule and --confirm require --scope live; a canary drill creates its own rule".into()),
         Scope::Live if run.rules.is_empty() => Err("--scope live requires at least one --rule".into()),
@@ -191,7 +193,9 @@ async fn run_to_end(run: &Run) -> Result<Report, socket::Error> {
             let view = Box::pin(endpoint::measure(client, &canary(&id), &is_back)).await;
             let values = [view.calls, view.failed, view.lost, view.longest_pause_millis].map(|it| it.to_string());
             let mut query = vec![("id", id.as_str())];
-            query.extend(["calls", "failed", "lost", "longest_pause_millis"].into_iter().zip(values.iter().map(String::as_str)));
+            query.extend(
+                ["calls", "failed", "lost", "longest_pause_millis"].into_iter().zip(values.iter().map(String::as_str)),
+            );
             if let Err(error) = call(socket, api::REPORT_DRILL_CLIENT).query(&query).read().await {
                 eprintln!("Cannot report on the client: {error:#}");
             }

@@ -166,10 +166,19 @@ async fn a_survivor_serves_after_a_restart_and_remembers_what_it_has() {
     until_health(ams, "write", "OK").await;
     assert!((confirmed_at..=lost_at).contains(&received(ams).await.expect("the figure was saved")));
 
-    ams.write_resource("ReplicationRule", "own", json!({"siteRef": {"name": "ams"}, "bucket": BUCKET, "mode": "ActiveActive",
-        "destinations": [{"peer": "fra"}], "synchronous": {"peers": "One"}}));
+    ams.write_resource(
+        "ReplicationRule",
+        "own",
+        json!({"siteRef": {"name": "ams"}, "bucket": BUCKET, "mode": "ActiveActive",
+        "destinations": [{"peer": "fra"}], "synchronous": {"peers": "One"}}),
+    );
     until_health(ams, "write", "NoSynchronousPeer").await;
-    for (check, code) in [("read", "OK"), ("write?bucket=other", "OK"), ("write?bucket=media", "NoSynchronousPeer"), ("write?buckt=media", "InvalidRequest")] {
+    for (check, code) in [
+        ("read", "OK"),
+        ("write?bucket=other", "OK"),
+        ("write?bucket=media", "NoSynchronousPeer"),
+        ("write?buckt=media", "InvalidRequest"),
+    ] {
         assert_eq!(health(&ams.endpoint, check).await, code, "{check}");
     }
 }
@@ -259,7 +268,9 @@ async fn drillable_pair() -> Sites {
 
 /// Drills the whole site through an endpoint, and returns the output.
 async fn drill(site: &Site, endpoint: &str, duration: &str) -> String {
-    let line = format!("failover drill run ams --scope site --type switchover --confirm ams --writes-per-second 2 --duration {duration} --through {endpoint}");
+    let line = format!(
+        "failover drill run ams --scope site --type switchover --confirm ams --writes-per-second 2 --duration {duration} --through {endpoint}"
+    );
     let mut command = site.command(&Vec::from_iter(line.split(' ')));
     command.envs([("ISTHMUS_ACCESS_KEY", ACCESS_KEY), ("ISTHMUS_SECRET_KEY", SECRET_KEY)]);
     process::text(&command.output().await.expect("run the drill"))

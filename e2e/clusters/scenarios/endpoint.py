@@ -13,16 +13,15 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
-from http.client import HTTPConnection, HTTPException
 from functools import partial
+from http.client import HTTPConnection, HTTPException
 
 from harness import installer
-from harness.admin import forwarded
-from harness.expect import Failure, expect, wait
+from harness.expect import expect, wait
 from harness.kube import TIMEOUT, is_ready
 from harness.mesh import Mesh
 from harness.paths import REPOSITORY
-from harness.s3 import BUCKET, Bucket, Credentials
+from harness.s3 import Bucket, Credentials
 from harness.site import Site
 
 SERVICE = "isthmus-s3-active"
@@ -107,7 +106,11 @@ def one_endpoint(mesh: Mesh) -> None:
     keys = Credentials("endpoint", uuid.uuid4().hex)
     for site in mesh.sites:
         site.isthmus("failover", "allow", *(peer.name for peer in mesh.peers(site)))
-        USER
+        secret = {"accessKeyId": keys.access_key, "secretAccessKey": keys.secret_key}
+        site.kube.apply_core("Secret", "endpoint", stringData=secret)
+        user = {"keys": [{"secretRef": {"name": "endpoint"}}], "policies": ["readwrite"]}
+        site.kube.apply_custom("StoreUser", "endpoint", user)
+        site.kube.wait_condition("storeuser/endpoint", "Ready")
     wait(f"{SERVICE} has endpoints", partial(has_endpoints, first))
     scheduled_drill(first, second)
 

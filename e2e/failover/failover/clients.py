@@ -66,7 +66,9 @@ class Program:
             self._remote, self._copy, self._list = f"s3/{BUCKET}/", "cp", "ls"
         else:
             keys = f"access_key_id=admin\nsecret_access_key={SECRET_KEY}"
-            (root / "rclone.conf").write_text(f"[s3]\ntype=s3\nprovider=Minio\nendpoint=http://127.0.0.1:{port}\n{keys}\n")
+            (root / "rclone.conf").write_text(
+                f"[s3]\ntype=s3\nprovider=Minio\nendpoint=http://127.0.0.1:{port}\n{keys}\n"
+            )
             self._command = ["env", "-u", "AWS_CA_BUNDLE", "rclone", "--config", str(root / "rclone.conf")]
             self._remote, self._copy, self._list = f"s3:{BUCKET}/", "copyto", "lsf"
 
@@ -78,7 +80,9 @@ class Program:
         return run(*self._command, "cat", self._remote + key)
 
     def listing(self, prefix: str) -> set[str]:
-        return {prefix + line.split()[-1] for line in run(*self._command, self._list, self._remote + prefix).splitlines()}
+        return {
+            prefix + line.split()[-1] for line in run(*self._command, self._list, self._remote + prefix).splitlines()
+        }
 
 
 class Load:

@@ -288,13 +288,13 @@ fn failover() -> Vec<Route> {
 }
 
 fn with_drill_plan(route: Route) -> Route {
- route
-            .required::<String>("peer", "The peer.")
-            .required::<Type>("type", "The failure to rehearse.")
-            .required::<Direction>("direction", "The direction of the failure.")
-            .required::<u64>("duration_millis", "How long the failure lasts.")
-            .required::<u64>("deadline_millis", "The time limit of the whole drill.")
-            .required::<u32>("writes_per_second", "The rate of test writes.")
-            .required::<u32>("object_bytes", "The size of a test object.")
-            .required::<u32>("delete_percent", "The share of deletes among the writes.")
+    route
+        .required::<String>("peer", "The peer.")
+        .required::<Type>("type", "The failure to rehearse.")
+        .required::<Direction>("direction", "The direction of the failure.")
+        .required::<u64>("duration_millis", "How long the failure lasts.")
+        .required::<u64>("deadline_millis", "The time limit of the whole drill.")
+        .required::<u32>("writes_per_second", "The rate of test writes.")
+        .required::<u32>("object_bytes", "The size of a test object.")
+        .required::<u32>("delete_percent", "The share of deletes among the writes.")
 }

@@ -60,7 +60,8 @@ async fn write(sites: &[Site], switched: &CancellationToken) -> anyhow::Result<C
         match put(sites, &transport, key(figures.writes)).await {
             Ok(()) => {
                 figures.writes += 1;
-                figures.longest_pause_seconds = figures.longest_pause_seconds.max(round(written_at.elapsed().as_secs_f64()));
+                figures.longest_pause_seconds =
+                    figures.longest_pause_seconds.max(round(written_at.elapsed().as_secs_f64()));
                 written_at = Instant::now();
                 if is_last {
                     return Ok(figures);
@@ -90,8 +91,14 @@ async fn put(sites: &[Site], transport: &Transport<Full<Bytes>>, key: String) ->
 /// Runs a subcommand of `isthmus failover` at a site.
 async fn failover(site: &Site, arguments: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(std::env::current_exe().context("cannot find the isthmus executable")?);
-    let output = command.arg("failover").args(arguments).arg("--site").arg(site.dir.join("admin.sock")).output().await?;
+    let output =
+        command.arg("failover").args(arguments).arg("--site").arg(site.dir.join("admin.sock")).output().await?;
     let text = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "isthmus failover {}: {}", arguments.join(" "), String::from_utf8_lossy(&text).trim());
+    ensure!(
+        output.status.success(),
+        "isthmus failover {}: {}",
+        arguments.join(" "),
+        String::from_utf8_lossy(&text).trim()
+    );
     Ok(())
 }

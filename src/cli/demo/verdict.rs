@@ -109,7 +109,9 @@ impl Verdict {
             self.duration_seconds
         );
         if let Some(ClientFigures { writes, lost, longest_pause_seconds }) = &self.failover {
-            say!("planned failover: {lost} of the client's {writes} writes lost, longest pause {longest_pause_seconds:.2}s");
+            say!(
+                "planned failover: {lost} of the client's {writes} writes lost, longest pause {longest_pause_seconds:.2}s"
+            );
         }
         self.samples.iter().for_each(|s| say!("{s}"));
     }

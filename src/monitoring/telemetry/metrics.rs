@@ -486,15 +486,16 @@ impl Metrics {
 
     /// Encodes all metrics as OpenMetrics text, including those computed from `report`.
     pub fn encode(&self, report: &SiteReport) -> String {
-        self.encode_with(report, &[], &SiteReplicationReport::default())
+        self.encode_with(report, &[], &SiteReplicationReport::default(), |_| ())
     }
 
-    /// Encodes all metrics like [`Metrics::encode`], and those of the connections to peers.
+    /// Encodes all metrics like [`Metrics::encode`], those of the connections to peers, and those that `more` registers.
     pub(crate) fn encode_with(
         &self,
         report: &SiteReport,
         transports: &[(TransportReport, Totals)],
         members: &SiteReplicationReport,
+        more: impl FnOnce(&mut Registry),
     ) -> String {
         // A link does not know that its external bucket may have older, undetected changes. The report does.
         let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
@@ -522,6 +523,7 @@ impl Metrics {
         };
         super::transport::register(&mut gauges, transports);
         super::members::register(&mut gauges, members);
+        more(&mut gauges);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
             gauges.register_collector(Box::new(RedundancyGauges(store.clone())));
         }

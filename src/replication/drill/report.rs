@@ -116,7 +116,14 @@ impl Report {
     }
 
     /// Sets the verdict like [`Report::conclude`]. The longest pause of a client at the endpoint counts towards the RTO.
-    pub(crate) fn conclude_with(&mut self, machine: &Machine, client: ClientCounts, extent: Extent, view: Option<ClientView>, now: u64) {
+    pub(crate) fn conclude_with(
+        &mut self,
+        machine: &Machine,
+        client: ClientCounts,
+        extent: Extent,
+        view: Option<ClientView>,
+        now: u64,
+    ) {
         self.show(machine, client);
         self.ended_at = Some(now);
         let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
@@ -125,7 +132,12 @@ impl Report {
         if extent != Extent::Plan {
             let holds = self.figures.fail_back_seconds.is_some();
             let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
-            self.checks.push(Check { what: WHOLE_SITE.into(), found: found.into(), objective: "both succeed".into(), holds });
+            self.checks.push(Check {
+                what: WHOLE_SITE.into(),
+                found: found.into(),
+                objective: "both succeed".into(),
+                holds,
+            });
         }
         self.checks.extend(view.iter().flat_map(|view| view.checks(&self.plan.objectives)));
         let all_hold = self.checks.iter().all(|c| c.holds);

@@ -251,7 +251,8 @@ impl DrillRunner {
     fn check_extent(&self, extent: Extent) -> anyhow::Result<()> {
         if extent != Extent::Plan {
             let group = self.failover.reports().into_iter().find(|report| report.group == DEFAULT_GROUP);
-            let group = group.context("this site is in no failover group; run isthmus failover allow PEER at each site")?;
+            let group =
+                group.context("this site is in no failover group; run isthmus failover allow PEER at each site")?;
             ensure!(group.active_site.is_none_or(|site| site == self.site_id), "run the drill at the active site");
         }
         Ok(())

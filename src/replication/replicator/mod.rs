@@ -512,6 +512,9 @@ impl Replicator {
             &report,
             &transport::reports(&self.connections, &self.links, &report.links),
             &self.members.report(),
+            |gauges| {
+                crate::telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
+            },
         )
     }
 

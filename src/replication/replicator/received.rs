@@ -180,7 +180,8 @@ impl Receipts {
         contacts.retain(|name, (contact, _)| peers.get(name).is_some_and(|doc| doc.site_id == contact.site));
         for (name, doc) in peers {
             contacts.entry(name.clone()).or_insert_with(|| {
-                let contact = Arc::new(Contact { peer: name.clone(), site: doc.site_id.clone(), heard: Mutex::default() });
+                let contact =
+                    Arc::new(Contact { peer: name.clone(), site: doc.site_id.clone(), heard: Mutex::default() });
                 let stop = self.tasks.stopping.child_token();
                 self.tasks.spawn_until(stop.clone(), contact.clone().follow(self.clone()));
                 (contact, stop.drop_guard())

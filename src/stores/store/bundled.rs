@@ -21,8 +21,8 @@ use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, Mig
 use storage_engine::object::site_roles;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
-use storage_engine::shared_buckets;
 use storage_engine::s3::serving::{self, Serving, Verdict};
+use storage_engine::shared_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 

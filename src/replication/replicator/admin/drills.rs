@@ -58,14 +58,21 @@ async fn run(State(replicator): State<Arc<Replicator>>, Query(query): Query<Dril
 
 async fn run_on_site(State(replicator): State<Arc<Replicator>>, Query(mut query): Query<DrillQuery>) -> Response {
     if query.kind != Type::Switchover || !query.rules.is_empty() || std::mem::take(&mut query.confirm) != query.peer {
-        let why = format!("a drill of the whole site moves all clients; give it --type switchover --confirm {} and no rule", query.peer);
+        let why = format!(
+            "a drill of the whole site moves all clients; give it --type switchover --confirm {} and no rule",
+            query.peer
+        );
         return answer::<Report>(Err(AdminError::Invalid(why)));
     }
     let extent = if query.has_client { Extent::SiteWithClient } else { Extent::Site };
     start(&replicator, query, extent).await
 }
 
-async fn record_client(State(replicator): State<Arc<Replicator>>, Query(drill): Query<ReportQuery>, Query(view): Query<ClientView>) -> Response {
+async fn record_client(
+    State(replicator): State<Arc<Replicator>>,
+    Query(drill): Query<ReportQuery>,
+    Query(view): Query<ClientView>,
+) -> Response {
     answer(replicator.drill_runner.record_client(&drill.id.unwrap_or_default(), view))
 }
 

@@ -64,7 +64,7 @@ impl Conductor {
     /// Creates the driver of `plan`, which publishes its progress in `show`.
     pub(super) fn new(runner: Arc<DrillRunner>, plan: Plan, extent: Extent, show: watch::Sender<Report>) -> Self {
         let machine = Machine::new(plan.clone());
- Conductor { runner, machine, plan, extent, switching: None, show, client: None, before: None, cost: None }
+        Conductor { runner, machine, plan, extent, switching: None, show, client: None, before: None, cost: None }
     }
 
     /// Performs all steps of the drill, and saves its report. Cancelling `abort` skips to the cleanup.
@@ -159,9 +159,9 @@ impl Conductor {
                 self.verify().await
             }
             Step::CleanUp => {
- let restored = Box::pin(self.restore_roles()).await;
- restored.and(self.clean_up().await)
- }
+                let restored = Box::pin(self.restore_roles()).await;
+                restored.and(self.clean_up().await)
+            }
         }
     }
 
@@ -316,7 +316,8 @@ impl Conductor {
         let drained = timeout(most, async {
             self.switched().await?;
             self.drained(false).await
-        }).await;
+        })
+        .await;
         drained.unwrap_or_else(|_| Err(anyhow!("the backlog did not drain within {most:?}"))).map(|()| Found::Nothing)
     }
 

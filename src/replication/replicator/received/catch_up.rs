@@ -39,7 +39,10 @@ pub(super) enum Gap {
     #[default]
     Open,
     /// The site waits for the changes before `target`. Those that are written meanwhile make the next round.
-    Closing { target: u64, last_round_millis: u64 },
+    Closing {
+        target: u64,
+        last_round_millis: u64,
+    },
     Closed,
 }
 
@@ -116,7 +119,8 @@ mod tests {
     #[test]
     fn a_gap_closes_when_the_lag_is_small_or_has_stopped_shrinking() {
         let closes = |answers: &[(u64, u64)]| {
-            answers.iter().fold(Gap::Open, |gap, (now, until)| gap.after(&flow(now * 1000, until * 1000))) == Gap::Closed
+            answers.iter().fold(Gap::Open, |gap, (now, until)| gap.after(&flow(now * 1000, until * 1000)))
+                == Gap::Closed
         };
         assert!(closes(&[(100, 99), (101, 100)]));
         assert!(!closes(&[(100, 0), (101, 1), (160, 100), (170, 160)]));

@@ -46,8 +46,8 @@ use storage_engine::object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
 use storage_engine::object::site_roles;
-use storage_engine::shared_buckets;
 use storage_engine::s3::serving::{self, Serving, Verdict};
+use storage_engine::shared_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};

@@ -8,8 +8,8 @@ use crate::feed::activity;
 use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
-use crate::shared_buckets;
 use crate::s3::serving;
+use crate::shared_buckets;
 use hyper::body::Incoming;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@ use crate::feed::activity::Activity;
 use crate::feed::delivery::{Destinations, Progress};
 use crate::feed::{Backlog, Cursor, FeedBatch, Interest};
 use crate::object::coordination::{Reply, Request};
-use crate::object::metadata::journal::JournalRequest;
 use crate::object::metadata::freshness::Verdict;
+use crate::object::metadata::journal::JournalRequest;
 use crate::object::{
     Applied, Body, Completeness, Consumer, ConsumerUsage, Destination, Error, Objects, PieceLayout, Stretch,
 };

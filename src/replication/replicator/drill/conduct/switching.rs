@@ -78,7 +78,9 @@ impl Conductor {
                 sleep(CHECK_EVERY).await;
             }
         };
-        timeout(CLIENT_TIMEOUT, reported).await.context("the command that started the drill has not reported on its client")
+        timeout(CLIENT_TIMEOUT, reported)
+            .await
+            .context("the command that started the drill has not reported on its client")
     }
 
     fn active_site(&self, group: &str) -> Option<String> {
