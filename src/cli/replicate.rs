@@ -1,6 +1,10 @@
-//! `isthmus replicate`: sets up the replication of a bucket with a peer, and reads the result back from both sites.
+//! `isthmus replicate`: sets up the replication of a bucket with peers, and reads the result back from both ends.
 //!
-//! The running site does the work (`joining/replicate.rs`), and `joining/verdict.rs` decides what is reported.
+//! The running site does the work (`joining/replicate.rs`), and `joining/verdict.rs` decides what is reported. `all` does the
+//! same for a whole site.
+pub(super) mod all;
+pub(super) mod options;
+
 use super::RequestArgs;
 use super::client::{api, call};
 use super::invite::say_files;
@@ -11,8 +15,12 @@ use crate::joining::requests::Replicated;
 use crate::joining::terms::{Copyable, Terms, copyable};
 use crate::joining::verdict::{ReadBack, Verdict};
 use crate::report::resources::RuleRequest;
-use anyhow::anyhow;
 use clap::ArgGroup;
+use crate::joining::finish::{BucketReach, history_change};
+use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
+use anyhow::anyhow;
+use options::{SiteOptions, Window};
+use std::collections::BTreeSet;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -25,68 +33,90 @@ const BLOCKED_MAX: Duration = Duration::from_secs(20);
 
 /// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").required(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, run this command at \
+#[command(group = ArgGroup::new("direction").required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
      both; the first run prints the command for the second.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
     /// Name of the bucket.
-    #[arg(value_name = "BUCKET")]
-    bucket: String,
-    /// Send the bucket to this peer.
-    #[arg(long, value_name = "PEER", group = "direction")]
-    to: Option<String>,
-    /// Receive the bucket from this peer.
-    #[arg(long, value_name = "PEER", group = "direction")]
-    from: Option<String>,
-    /// Replicate the bucket in both directions: clients may write at both sites.
-    #[arg(long, value_name = "PEER", group = "direction")]
-    with: Option<String>,
-    /// Also replicate permanent deletes of versions, including those made before this command.
-    #[arg(long)]
-    version_deletes: bool,
+    #[arg(value_name = "BUCKET", required_unless_present = "all", conflicts_with = "all")]
+bucket: Option<String>,
+/// Send to this peer. Repeat an option for several peers.
+#[arg(long, value_name = "PEER", group = "direction")]
+to: Vec<String>,
+/// Receive from this peer.
+#[arg(long, value_name = "PEER", group = "direction")]
+from: Vec<String>,
+/// Replicate with this peer in both directions: clients may write at both sites.
+#[arg(long, value_name = "PEER", group = "direction")]
+with: Vec<String>,
+#[command(flatten)]
+options: SiteOptions,
+/// With --all, stop replicating with the named peers, or with every peer. No data is deleted.
+#[arg(long, group = "direction", conflicts_with_all = ["bucket", "dry_run", "no_wait"])]
+stop: bool,
     /// Copy these bucket settings once: policy, lifecycle, cors, tags. Without a value, copy all four.
     #[arg(long, value_name = "SETTINGS", num_args = 0.., require_equals = true, value_delimiter = ',', value_parser = copyable)]
-    copy_settings: Option<Vec<Copyable>>,
+    #[arg(conflicts_with = "all")]
+copy_settings: Option<Vec<Copyable>>,
     /// Do not wait until the existing objects are replicated.
     #[arg(long)]
     no_wait: bool,
     /// Change nothing, and print this site's resources as YAML, for example to commit them to Git.
-    #[arg(long, conflicts_with_all = ["from", "copy_settings", "no_wait"])]
+    #[arg(long, conflicts_with_all = ["copy_settings", "no_wait"])]
     dry_run: bool,
 }
 
 impl Args {
-    fn peer(&self) -> &str {
-        self.to.as_ref().or(self.from.as_ref()).or(self.with.as_ref()).expect("clap asks for one of them")
-    }
+    fn bucket(&self) -> &str { self.bucket.as_deref().unwrap_or_default() }
 
-    fn terms(&self) -> Terms {
+fn history_days(&self) -> Option<u32> { self.options.history_window.and_then(Window::days) }
+
+/// Returns the peers. Those that write come first, because one of them may have to create the bucket here.
+fn peers(&self) -> Vec<SitePeer> {
+let lists = [(&self.from, PeerDirection::Receive), (&self.with, PeerDirection::Both), (&self.to, PeerDirection::Send)];
+lists.into_iter().flat_map(|(names, direction)| names.iter().map(move |name| SitePeer { name: name.clone(), direction })).collect()
+}
+
+/// Returns why the options do not fit together, if they do not.
+fn objection(&self, peers: &[SitePeer]) -> Option<&'static str> {
+let is_one_bucket = !self.options.all;
+let has_one_rule = peers.len() == 1 && self.from.is_empty() && self.history_days().is_none();
+let checks = [
+(BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len(), "name each peer only once; --with replicates in both directions"),
+(self.stop && self.options.are_given(), "--stop takes only the names of peers"),
+(is_one_bucket && !self.options.suit_one_bucket(), "one of these options needs --all; see: isthmus replicate --help"),
+(is_one_bucket && self.dry_run && !has_one_rule, "for a bucket, --dry-run takes one --to or --with, and no --history-window"),
+];
+checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
+}
+
+/// Adds the history window to the command for a peer.
+fn with_window(&self, command: &str) -> String {
+self.history_days().map_or_else(|| command.into(), |days| format!("{command} --history-window {days}d"))
+}
+
+fn terms(&self, peer: &SitePeer) -> Terms {
         let copy = match self.copy_settings.as_deref() {
             None => &[],
             Some([]) => &Copyable::ALL[..],
             Some(named) => named,
         };
         Terms {
-            send: self.from.is_none(),
-            receive: self.to.is_none(),
-            version_deletes: self.version_deletes,
+            send: peer.direction != PeerDirection::Receive,
+            receive: peer.direction != PeerDirection::Send,
+            version_deletes: self.options.version_deletes,
             copy: copy.iter().copied().collect(),
         }
     }
 }
 
 /// How far the replication has come. Its name in capitals begins the output.
-#[derive(Clone, Copy, Debug)]
-enum State {
-    Replicated,
-    Sent,
-    Started,
-    Waiting,
-    Partial,
-    Held,
-    Unknown,
-}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum State { Replicated, Sent, Started, Waiting, Partial, Held, Unknown, }
+
+impl State { fn word(self) -> String { format!("{self:?}").to_uppercase() } }
 
 /// What the command prints as JSON or YAML.
 #[derive(Serialize)]
@@ -101,37 +131,109 @@ struct Outcome<'a> {
 /// Runs `isthmus replicate`. Exit code: 0 if the bucket is replicated; 1 if replication is partial, blocked or waiting
 /// for the matching command at the peer; 2 if the local site is unreachable; 64 if the request was refused.
 pub async fn run(args: &Args) -> u8 {
-    if args.dry_run {
-        return preview(args).await.unwrap_or_else(|error| error.report());
-    }
-    let (peer, terms) = (args.peer(), args.terms());
-    let flag = |is_set: bool| if is_set { "true" } else { "false" };
-    let query = [
-        ("bucket", args.bucket.as_str()),
-        // A process of an earlier version finds no `peer` and refuses, instead of sending the bucket.
-        (if terms.send { "peer" } else { "from" }, peer),
-        ("both", flag(args.with.is_some())),
-        ("version_deletes", flag(terms.version_deletes)),
-        ("copy_settings", &terms.copy_list()),
-    ];
-    let done = match call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await {
-        Ok(done) => done,
-        Err(socket::Error::Refused(why)) => return report_refusal(&why, &args.bucket),
-        Err(e) => return e.report(),
-    };
-    let is_data = args.request.output.is_data();
+    let peers = args.peers();
+let result = if let Some(why) = args.objection(&peers) {
+Err(socket::Error::Refused(why.into()))
+} else if args.stop {
+all::stop(&args.request, &peers).await
+} else if args.options.all {
+let mut request = args.options.request(peers);
+request.dry_run = args.dry_run;
+all::run(&args.request, &request, !args.no_wait).await
+} else if args.dry_run {
+preview(args, &peers[0]).await
+} else {
+replicate_bucket(args, &peers).await
+};
+result.unwrap_or_else(|error| error.report())
+}
+
+/// Sets up all peers before it waits for any, and returns the highest of their exit codes.
+async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket::Error> {
+let mut code = exit::OK;
+let mut started = Vec::new();
+for peer in peers {
+match set_up(args, peer).await {
+Ok(done) => started.push((peer, done)),
+Err(socket::Error::Refused(why)) => code = report_refusal(&why, args),
+Err(error) => code = code.max(error.report()),
+}
+}
+if started.is_empty() { return Ok(code); }
+let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
+let reach = match finish.within(TIMEOUT).send().await {
+// A process of an earlier version can still set up a single peer.
+Err(socket::Error::Refused(_)) if peers.len() == 1 && args.history_days().is_none() => BucketReach::default(),
+reach => reach.map_err(explain_old_site)?,
+};
+for (peer, done) in &started { code = code.max(report(args, peer, done, &reach).await); }
+Ok(code)
+}
+
+/// Explains the empty refusal of a process that does not know a route.
+fn explain_old_site(error: socket::Error) -> socket::Error {
+match error {
+socket::Error::Refused(why) if why.is_empty() => socket::Error::Refused("the running site is an older version; restart it with this version of isthmus".into()),
+other => other,
+}
+}
+
+async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Error> {
+let terms = args.terms(peer);
+let flag = |is_set: bool| if is_set { "true" } else { "false" };
+let copied = terms.copy_list();
+let days = args.history_days().map(|days| days.to_string());
+let mut query = vec![
+("bucket", args.bucket()),
+// A process of an earlier version finds no `peer` and refuses, instead of sending the bucket.
+(if terms.send { "peer" } else { "from" }, peer.name.as_str()),
+("both", flag(terms.send && terms.receive)),
+("version_deletes", flag(terms.version_deletes)),
+("copy_settings", copied.as_str()),
+];
+query.extend(days.as_deref().map(|days| ("history_days", days)));
+let mut done = call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await?;
+done.run_at_peer = done.run_at_peer.map(|command| args.with_window(&command));
+Ok(done)
+}
+
+/// Returns the notes on relaying and on the bucket's history.
+fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &BucketReach) -> Vec<String> {
+let (bucket, peer) = (args.bucket(), &target.name);
+let mut notes = Vec::new();
+if reach.relayed_to.contains(peer) {
+notes.push(format!("This site relays to {peer} what other sites write to {bucket}."));
+}
+match args.history_days() {
+Some(days) if done.there.contains(&history_change(bucket)) => notes.push(format!("Overwritten and deleted versions expire after {days}d, here and at {peer}.")),
+Some(days) => {
+let command = args.with_window(&args.terms(target).mirrored().command(bucket, &reach.site));
+notes.push(format!("Overwritten and deleted versions expire after {days}d here. For the same at {peer}, run there: {command}"));
+}
+None if reach.has_unbounded_history => notes.push(format!("WARNING  {bucket} is versioned, so overwrites and deletes free no space. Add --history-window 30d.")),
+None => {}
+}
+notes
+}
+
+/// Waits for one peer, prints its verdict, and returns its exit code.
+async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &BucketReach) -> u8 {
+let (peer, terms) = (target.name.as_str(), args.terms(target));
+let is_data = args.request.output.is_data();
     if !is_data {
         say_files("written here", &done.files);
         say_files(&format!("created at {peer}"), &done.there);
     }
-    let ((state, code, message), notes) = match follow(args, &terms, !args.no_wait && done.run_at_peer.is_none()).await
+    let ((state, code, message), mut notes) = match follow(args, peer, &terms, !args.no_wait && done.run_at_peer.is_none()).await
     {
-        Ok((verdict, state)) => (summary(args, &done, verdict), state.notes(&terms)),
+        Ok((Verdict::Replicated | Verdict::Sent | Verdict::Copying { .. }, state)) if !reach.problems.is_empty() => ((State::Partial, exit::DEGRADED, reach.problems.join("; ")), state.notes(&terms)),
+Ok((verdict, state)) => (summary(args, target, done, verdict), state.notes(&terms)),
         Err(why) => ((State::Unknown, exit::UNKNOWN, format!("cannot confirm the result: {why:#}")), Vec::new()),
     };
-    let word = format!("{state:?}").to_uppercase();
+    notes.extend(further_notes(args, target, done, reach));
+let word = state.word();
     if is_data {
-        output::data(args.request.output, &Outcome { done: &done, verdict: word, message, notes });
+        output::data(args.request.output, &Outcome { done, verdict: word, message, notes });
         return code;
     }
     match state {
@@ -147,12 +249,9 @@ pub async fn run(args: &Args) -> u8 {
     code
 }
 
-async fn preview(args: &Args) -> Result<u8, socket::Error> {
+async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
     let rule = RuleRequest {
-        bucket: args.bucket.clone(),
-        peer: args.peer().into(),
-        both: args.with.is_some(),
-        version_deletes: args.version_deletes,
+        bucket: args.bucket().into(), peer: peer.name.clone(), both: peer.direction == PeerDirection::Both, version_deletes: args.options.version_deletes,
         dry_run: true,
     };
     let outcome = call(&args.request.socket, api::CREATE_RULE).json(&rule).within(TIMEOUT).send().await?;
@@ -166,9 +265,9 @@ async fn preview(args: &Args) -> Result<u8, socket::Error> {
 }
 
 /// Prints a refusal and returns the exit code. A command to run at the peer stays on a line of its own.
-fn report_refusal(why: &str, bucket: &str) -> u8 {
-    match split_off_command(why, bucket) {
-        Some((reason, command)) => eprintln!("REFUSED  {reason}\n\n{command}"),
+fn report_refusal(why: &str, args: &Args) -> u8 {
+    match split_off_command(why, args.bucket()) {
+        Some((reason, command)) => eprintln!("REFUSED  {reason}\n\n{}", args.with_window(command)),
         None => eprintln!("REFUSED  {why}"),
     }
     exit::USAGE
@@ -182,8 +281,8 @@ fn split_off_command<'a>(why: &'a str, bucket: &str) -> Option<(&'a str, &'a str
 }
 
 /// The first word, the exit code and the rest of the verdict's line.
-fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (State, u8, String) {
-    let (bucket, peer) = (&args.bucket, args.peer());
+fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) -> (State, u8, String) {
+    let (bucket, peer) = (args.bucket(), &target.name);
     if done.run_at_peer.is_some() {
         let why = done.peer_error.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         let message = format!("this site accepts {bucket} from {peer}, but {peer} has not confirmed its side{why}");
@@ -222,14 +321,14 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (State, u8, Stri
             )
         }
         Verdict::Replicated => {
-            let message = match (&args.to, &args.from) {
-                (Some(_), _) => {
+            let message = match target.direction { PeerDirection::Send => {
                     format!("{bucket} is replicated to {peer}, and new writes at this site replicate there")
                 }
-                (_, Some(_)) => {
+                PeerDirection::Receive => {
                     format!("{bucket} is replicated from {peer} to this site, and new writes at {peer} replicate here")
                 }
-                _ => format!("{bucket} is in sync at both sites, and new writes at either site replicate to the other"),
+                PeerDirection::Both if args.peers().len() > 1 => format!("{bucket} is in sync with {peer}, and new writes replicate in both directions"),
+PeerDirection::Both => format!("{bucket} is in sync at both sites, and new writes at either site replicate to the other"),
             };
             (State::Replicated, exit::OK, message)
         }
@@ -240,20 +339,17 @@ fn summary(args: &Args, done: &Replicated, verdict: Verdict) -> (State, u8, Stri
 ///
 /// # Errors
 /// The local site does not answer.
-async fn follow(args: &Args, terms: &Terms, waits: bool) -> anyhow::Result<(Verdict, ReadBack)> {
+async fn follow(args: &Args, peer: &str, terms: &Terms, waits: bool) -> anyhow::Result<(Verdict, ReadBack)> {
     let (mut since_here, mut since_there) = (None, None);
     let mut unblocked_at = Instant::now();
     loop {
         let state = call(&args.request.socket, api::GET_REPLICATION_SETUP)
-            .query(&[("bucket", &args.bucket), ("peer", args.peer())])
+            .query(&[("bucket", args.bucket()), ("peer", peer)])
             .within(TIMEOUT)
             .send()
             .await;
         output::progress("");
-        let state = state.map_err(|error| match error {
-            socket::Error::Refused(why) if why.is_empty() => {
-                anyhow!("the running site is an older version; restart it with this version of isthmus")
-            }
+        let state = state.map_err(|error| match explain_old_site(error) {
             socket::Error::Refused(why) => anyhow!(why),
             socket::Error::Unknown(error) => error,
         })?;

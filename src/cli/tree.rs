@@ -25,7 +25,7 @@ pub(super) enum Command {
     /// Connect other sites, and manage what they may do here.
     #[command(subcommand)]
     Peer(peer::PeerCommand),
-    /// Set up replication of a bucket to, from or with a peer.
+    /// Set up replication of the whole site or of a bucket to, from or with peers.
     Replicate(replicate::Args),
     /// List, change, pause and verify replication rules, and show their lag and failures.
     #[command(subcommand)]

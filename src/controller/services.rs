@@ -6,6 +6,7 @@ use crate::replicator::drill::DrillRunner;
 use crate::replicator::jobs::Jobs;
 use crate::replicator::store_users::UserStates;
 use crate::report::cause::Causes;
+use crate::report::site_replication::SiteReplicationReport;
 use crate::report::{Leadership, LinkReport, SiteReport};
 use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::Objects;
@@ -36,6 +37,7 @@ pub(super) trait SiteState: Send + Sync {
     fn now_millis(&self) -> u64;
     fn report(&self) -> SiteReport;
     fn causes(&self) -> Causes;
+fn members(&self) -> SiteReplicationReport;
     async fn others(&self) -> Vec<LinkReport>;
     async fn has_left(&self, rule_uid: &str) -> bool;
 }
@@ -54,7 +56,8 @@ impl SiteState for Replicator {
     fn causes(&self) -> Causes {
         Replicator::causes(self)
     }
-    async fn others(&self) -> Vec<LinkReport> {
+    fn members(&self) -> SiteReplicationReport { self.members.report() }
+async fn others(&self) -> Vec<LinkReport> {
         Replicator::others(self).await
     }
     async fn has_left(&self, rule_uid: &str) -> bool {

@@ -10,6 +10,7 @@ pub(super) mod migration;
 mod reason;
 pub mod replication;
 mod site_health;
+pub(super) mod site_replication;
 mod stalled;
 pub(super) mod user;
 

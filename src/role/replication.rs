@@ -360,7 +360,10 @@ impl Bound {
         tasks.spawn(
             workers.scope(stop.clone().run_until_cancelled_owned(async move { following.follow_users().await })),
         );
-        if let Some(file) = settings.join_token_file.clone() {
+        let introductions = joining::group::Introductions::new(joining.clone(), replicator.channel.clone());
+let introducing = introductions.clone().run(replicator.members.group_conditions.clone());
+tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(introducing)));
+if let Some(file) = settings.join_token_file.clone() {
             let joining = joining.clone();
             let joined = async move { joining.join_by_file(&file).await };
             tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(joined)));
@@ -399,7 +402,8 @@ impl Bound {
         };
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
         let listeners = AdminListeners { public, local, commands, node };
-        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
+        let joining = joining::requests::routes(joining).merge(joining::requests::group_routes(introductions));
+tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
         replicator.run(stop).await;
         drained.cancel();
         if let Some(watching) = watching {
@@ -452,8 +456,7 @@ async fn serve_admin(
     AdminListeners { public, local, commands, node }: AdminListeners,
     replicator: Arc<Replicator>,
     accounts: Option<Arc<dyn Administration>>,
-    joining: Arc<Joining>,
-    workers: Workers,
+    joining: axum::Router, workers: Workers,
     door: Door,
     stop: CancellationToken,
 ) {
@@ -463,7 +466,7 @@ async fn serve_admin(
     let accounts = accounts.map_or_else(admin::accounts::unsupported, admin::accounts::routes);
     let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
     let verbs = verbs.merge(admin::workers::routes(workers.clone(), replicator.store().clone()));
-    let verbs = node.saving_files(verbs.merge(joining::requests::routes(joining)));
+    let verbs = node.saving_files(verbs.merge(joining));
     let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone(), SystemClock.now_millis()));
     let relayed = stop.run_until_cancelled(futures::future::OptionFuture::from(relayed));
     // The store has already audited the commands that it relays.

@@ -55,6 +55,7 @@ pub enum Handler {
     Migrate,
     CreateRule,
     ChangePeer,
+ReplicateSite,
     Store,
     Locations,
     ListPools,

@@ -6,6 +6,7 @@ use super::redact::INSPECT_OBJECTS;
 use super::route::{Handler, Route};
 use super::warnings::AnswerWithWarnings;
 use crate::drill::{Direction, Type};
+use crate::joining::group::SiteRequest;
 use crate::joining::migrate::Change;
 use crate::report::coverage::Coverage;
 use crate::report::guarantee::RoleMove;
@@ -225,7 +226,17 @@ fn setup() -> Vec<Route> {
             .optional::<String>("from", "The peer to receive from, instead of `peer`.")
             .optional::<bool>("both", "Replicate in both directions.")
             .optional::<bool>("version_deletes", "Replicate permanent deletes.")
+            .optional::<u32>("history_days", "Expire noncurrent versions here, and in a bucket that the peer creates.")
             .optional::<String>("copy_settings", "Any of policy, lifecycle, cors and tags, separated by commas."),
+        Route::new(api::FINISH_REPLICATION_SETUP, "FinishReplicationSetup", CONFIGURE)
+            .about("Relay a bucket between the peers that need it, and report on that and on its history.")
+            .required::<String>("bucket", "The bucket."),
+        Route::new(api::SET_UP_SITE_REPLICATION, "SetUpSiteReplication", CONFIGURE)
+            .about("Replicate the whole site. Unless accounts is Disabled, it needs admin:ExportIAM and ImportIAM.")
+            .body::<SiteRequest>(Handler::ReplicateSite),
+        Route::new(api::STOP_SITE_REPLICATION, "StopSiteReplication", CONFIGURE)
+            .about("Stop replicating the whole site. No data is deleted.")
+            .optional::<String>("peers", "Only with these peers, separated by commas."),
         Route::new(api::CREATE_RULE, "CreateRule", CONFIGURE)
             .about("Create a rule, or only return its YAML.")
             .body::<RuleRequest>(Handler::CreateRule),

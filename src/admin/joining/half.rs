@@ -8,6 +8,7 @@ use super::error::Error;
 use super::side::{self, Side};
 use super::terms::Terms;
 use crate::drill::is_canary;
+use crate::rule::site_replication::is_generated;
 use crate::rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
 use crate::store::audit_bucket::AuditBucket;
 use crate::store::{self, ProvisionAnswer, ProvisionRequest};
@@ -264,7 +265,11 @@ impl Half<'_> {
     }
 
     async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
-        let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
+        if change.existing.is_some_and(is_generated) {
+let (bucket, peer) = (self.bucket, &self.peer.name);
+return Err(Error::Conflict(format!("a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand")));
+}
+let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);
             let is_wanted = |rule: &crate::rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;

@@ -1,6 +1,7 @@
 //! The join handshake. One site issues a token, and the other connects with it. Each proves that it knows the token's
 //! secret, the inviting site checks that it can connect back, and only then do both write a Peer resource.
 use super::error::Error;
+use super::group::SiteRequest;
 use super::message::{Answer, Introduction, Question, is_endpoint, is_site};
 use super::requests::{Invited, Joined};
 use super::token::{Secret, Token, is_proven};
@@ -31,6 +32,9 @@ struct Invitation {
     /// The hash of the CA of the site that used the invitation. Only that site may retry, in case it missed the
     /// response.
     used_by: Option<Vec<u8>>,
+/// The consent of `isthmus peer invite --all`, until the site has joined.
+#[serde(default, skip_serializing_if = "Option::is_none")]
+replication: Option<SiteRequest>,
 }
 
 impl Joining {
@@ -43,7 +47,15 @@ impl Joining {
         certificate::write(&self.invitation(site), &text, 0o600).map_err(|e| Error::Unavailable(format!("{e:#}")))
     }
 
-    /// Issues a join token for one site, which invalidates any earlier token for it. `address` overrides the advertised
+    /// Attaches a request to the pending invitation of a site, to be run when that site joins.
+pub(super) fn replicate_on_join(&self, site: &str, request: SiteRequest) -> Result<(), Error> {
+let kept = std::fs::read(self.invitation(site)).ok().and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
+let pending = kept.filter(|invitation| invitation.used_by.is_none());
+let pending = pending.ok_or_else(|| Error::NotFound(format!("there is no pending invitation for {site}")))?;
+self.keep(site, &Invitation { replication: Some(request), ..pending })
+}
+
+/// Issues a join token for one site, which invalidates any earlier token for it. `address` overrides the advertised
     /// endpoint.
     pub(super) async fn invite(&self, site: &str, address: Option<&str>) -> Result<Invited, Error> {
         self.documents.check().await.map_err(Error::Resources)?;
@@ -73,7 +85,7 @@ impl Joining {
         })?;
         let secret = *storage_engine::entropy::id().as_bytes();
         let until_millis = self.clock.now_millis() + VALID_MILLIS;
-        self.keep(site, &Invitation { secret, until_millis, used_by: None })?;
+        self.keep(site, &Invitation { secret, until_millis, used_by: None, replication: None })?;
         let token = Token { from: me.site, endpoint: endpoint.clone(), to: site.into(), until_millis, secret };
         Ok(Invited { site: site.into(), token: token.text(), until_millis, endpoint })
     }
@@ -162,7 +174,7 @@ impl Joining {
         self.documents.check().await.map_err(Error::Resources)?;
         let endpoint = self.call_back(visitor, &other, &invitation.secret).await?;
         let is_known = self.rules.borrow().rules.peers.contains_key(&site);
-        let files = match is_known {
+        let mut files = match is_known {
             // The joining site missed the previous response and is retrying.
             true if invitation.used_by.is_some() => Vec::new(),
             true => {
@@ -180,7 +192,11 @@ impl Joining {
             }
         };
         self.in_force(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
-        tracing::info!(site, endpoint, "Another site joined as a peer.");
+        if let Some(request) = invitation.replication.take() {
+files.extend(self.replicate_site(&request).await?.files);
+self.keep(&site, &invitation)?;
+}
+tracing::info!(site, endpoint, "Another site joined as a peer.");
         let proof = proof(&invitation.secret, HOST, &visitor.channel);
         Ok(Answer::Welcome { proof, me, you_at: endpoint, files })
     }

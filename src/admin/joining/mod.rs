@@ -13,7 +13,9 @@ mod consent;
 mod decide;
 mod documents;
 mod error;
+pub(crate) mod finish;
 mod folder;
+pub(crate) mod group;
 mod half;
 mod invite;
 mod leave;
@@ -21,6 +23,7 @@ pub mod message;
 pub mod migrate;
 mod offer;
 pub mod readiness;
+mod relay;
 mod replicate;
 pub mod requests;
 mod rules;
@@ -206,7 +209,9 @@ impl Reception for Joining {
         {
             return answer;
         }
-        let question = serde_json::from_slice(&question);
+        if let Some(peer) = &visitor.peer && let Some(answer) = self.answer_about_relays(&peer.peer, &question).await { return answer; }
+let request = question;
+let question = serde_json::from_slice(&request);
         let line = question.as_ref().ok().and_then(|question| audit::begin(self, &visitor, question));
         let answer = match (question, &visitor.peer) {
             (Ok(Question::Join { proof, me, clock_millis }), None) => {
@@ -230,12 +235,13 @@ impl Reception for Joining {
             (Ok(Question::Leave), Some(peer)) => self.let_go(&peer.peer).await,
             _ => Err(Error::Unsupported(UNKNOWN_QUESTION.into())),
         };
-        let answer = answer.unwrap_or_else(|error| {
+        let mut answer = answer.unwrap_or_else(|error| {
             let why = error.to_string();
             tracing::info!(from = %visitor.from, why, "Refused a request from another site.");
             Answer::Refused(why)
         });
-        if let Some(line) = line {
+        if let Answer::Done { files } = &mut answer && !files.is_empty() { self.finish_for_peer(&request, files).await; }
+if let Some(line) = line {
             audit::finish(line, &answer);
         }
         serde_json::to_vec(&answer).expect("an answer has plain fields")

@@ -7,7 +7,8 @@
 //! The peer agrees (`decide.rs`) if it can create the bucket, is already set up, or has its administrator's consent
 //! (`consent.rs`). Otherwise this site records its own consent. The command then polls both sites until `verdict.rs`
 //! reaches a final verdict.
-use super::Joining;
+use super::finish::HISTORY_FIELD;
+use super::{Joining, read};
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
 use super::documents::Mode;
@@ -47,16 +48,22 @@ impl Joining {
     }
 
     /// Sets up the replication of a bucket with a peer, as far as the peer agrees.
-    pub(super) async fn replicate(&self, bucket: &str, peer: &str, terms: &Terms) -> Result<Replicated, Error> {
+    pub(super) async fn replicate(&self, bucket: &str, peer: &str, terms: &Terms, history_days: Option<u32>) -> Result<Replicated, Error> {
         let half = self.half(peer, bucket)?;
         half.check_active()?;
         half.check_not_reserved().await?;
-        let state = self.read_back(bucket, peer).await?;
-        let mut command = Command::new(half, terms, &state)?;
+        if history_days.is_some() {
+// This fails before anything has changed if the store has no history windows.
+self.buckets_without_window().await?;
+}
+let state = self.read_back(bucket, peer).await?;
+        let mut command = Command { history_days, ..Command::new(half, terms, &state)? };
         // Resources that cover only a part are an administrator's decision. The read-back reports them.
         if state.limits(terms).is_empty() {
             command.run().await?;
-        }
+command.done.files.extend(self.complete_relays(bucket).await.files);
+}
+if let Some(days) = history_days { command.done.files.push(self.set_history(bucket, days).await?); }
         let rule = command.half.read().await?.rules.into_iter().next().filter(|_| terms.send);
         Ok(Replicated { rule: rule.map(|rule| rule.name).unwrap_or_default(), ..command.done })
     }
@@ -73,7 +80,9 @@ pub(super) struct Command<'a> {
     pulled: BucketSettings,
     /// The settings that the local bucket will have, including the contents of those that are offered to the peer.
     offered: BucketSettings,
-    pub done: Replicated,
+    /// The history window that the peer sets if it creates the bucket.
+history_days: Option<u32>,
+pub done: Replicated,
 }
 
 impl<'a> Command<'a> {
@@ -107,7 +116,7 @@ impl<'a> Command<'a> {
         if pulled.texts.contains_key(&Copyable::Lifecycle) {
             offered.transition_minimum.clone_from(&pulled.transition_minimum);
         }
-        Ok(Command { half, terms, here, there, pulled, offered, done: Replicated::default() })
+        Ok(Command { half, terms, here, there, pulled, offered, history_days: None, done: Replicated::default() })
     }
 
     /// Checks that the two buckets can be replicated with each other, if the peer has disclosed its bucket.
@@ -179,7 +188,9 @@ impl<'a> Command<'a> {
         let Half { joining, peer, bucket } = &self.half;
         let proposal = self.proposal(self.offered.clone());
         let offer = Question::Offer { bucket: (*bucket).into(), object_lock: self.offered.object_lock, proposal };
-        match joining.ask(peer, &offer).await? {
+        let mut offer = serde_json::json!(offer);
+if let Some(days) = self.history_days { offer["offer"][HISTORY_FIELD] = days.into(); }
+match read(&joining.exchange(peer, offer.to_string().into_bytes()).await?, &peer.name)? {
             Answer::Done { files } => self.done.there = files,
             Answer::NeedsConsent { known_as } => return Err(Error::Denied(self.wait_for_peer(&known_as).await?)),
             _ => return Err(Error::unexpected_response(&peer.name)),

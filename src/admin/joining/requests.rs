@@ -1,6 +1,7 @@
 //! The admin socket's routes for `invite`, `join`, `replicate`, `leave` and resources, and their JSON responses.
 //! An error is returned as plain text with status 400.
 use super::error::Error;
+use super::group::{Introductions, SiteRequest};
 use super::migrate::Change;
 use super::settings::{PeerSettings, RuleSettings};
 use super::terms::{Terms, copyable};
@@ -14,13 +15,16 @@ use axum::response::Response;
 use axum::{Json, Router};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 /// The rows of the route table whose responses are types of this module.
 pub(crate) mod setup {
     use super::{Invited, Joined, LeaveReport, Replicated};
     use crate::admin_routes::{Operation, operations};
-    use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
+    use crate::joining::finish::BucketReach;
+use crate::joining::group::{SiteOutcome, SiteStopped};
+use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
 
     operations! {
         GET_PEER_ACCESS: GET "/peer-access" => Vec<PeerAccess>;
@@ -29,6 +33,9 @@ pub(crate) mod setup {
         JOIN_SITE: POST "/join" => Joined;
         LEAVE_PEER: POST "/leave" => LeaveReport;
         SET_UP_REPLICATION: POST "/replicate" => Replicated;
+        FINISH_REPLICATION_SETUP: POST "/replicate/finish" => BucketReach;
+        SET_UP_SITE_REPLICATION: POST "/site-replication" => SiteOutcome;
+        STOP_SITE_REPLICATION: DELETE "/site-replication" => SiteStopped;
         CHANGE_MIGRATION: POST "/migrate" => Changed;
         GET_FAILOVER_READINESS: GET "/readiness" => Readiness;
     }
@@ -112,6 +119,9 @@ struct JoiningQuery {
     /// Names of settings, separated by commas.
     #[serde(default)]
     copy_settings: String,
+history_days: Option<NonZeroU32>,
+/// Names of peers, separated by commas.
+peers: Option<String>,
 }
 
 /// The query parameter that names a rule.
@@ -126,7 +136,9 @@ pub fn routes(joining: Arc<Joining>) -> Router {
         .serve(setup::INVITE_SITE, invite)
         .serve(setup::JOIN_SITE, join)
         .serve(setup::SET_UP_REPLICATION, replicate)
-        .serve(setup::GET_REPLICATION_SETUP, read_back)
+        .serve(setup::FINISH_REPLICATION_SETUP, finish)
+.serve(setup::SET_UP_SITE_REPLICATION, replicate_site)
+.serve(setup::GET_REPLICATION_SETUP, read_back)
         .serve(setup::GET_PEER_ACCESS, peer_access)
         .serve(setup::GET_FAILOVER_READINESS, readiness)
         .serve(api::LIST_RESOURCES, resources)
@@ -137,6 +149,11 @@ pub fn routes(joining: Arc<Joining>) -> Router {
         .serve(api::CHANGE_RULE, change_rule)
         .serve(api::CHANGE_PEER, change_peer)
         .with_state(joining)
+}
+
+/// Returns the routes that also talk to the members of a SiteReplication.
+pub(crate) fn group_routes(introductions: Arc<Introductions>) -> Router {
+Router::new().serve(setup::STOP_SITE_REPLICATION, stop_site).with_state(introductions)
 }
 
 fn answer<T: Serialize>(result: Result<T, Error>) -> Response {
@@ -160,7 +177,20 @@ async fn replicate(State(joining): State<Arc<Joining>>, Query(query): Query<Join
     let (send, receive) = (query.from.is_none(), query.both || query.from.is_some());
     let terms = Terms { send, receive, version_deletes: query.version_deletes, copy };
     let (bucket, peer) = (query.bucket.unwrap_or_default(), query.from.or(query.peer).unwrap_or_default());
-    answer(joining.replicate(&bucket, &peer, &terms).await)
+    answer(joining.replicate(&bucket, &peer, &terms, query.history_days.map(NonZeroU32::get)).await)
+}
+
+async fn finish(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {
+answer(joining.finish_bucket(&query.bucket.unwrap_or_default()).await)
+}
+
+async fn replicate_site(State(joining): State<Arc<Joining>>, Json(request): Json<SiteRequest>) -> Response {
+answer(joining.replicate_site(&request).await)
+}
+
+async fn stop_site(State(introductions): State<Arc<Introductions>>, Query(query): Query<JoiningQuery>) -> Response {
+let peers = Vec::from_iter(query.peers.iter().flat_map(|peers| peers.split(',')).map(String::from));
+answer(introductions.stop(&peers).await)
 }
 
 async fn read_back(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {

@@ -72,7 +72,11 @@ impl Joining {
             Err(Error::Denied(_)) if command.done.run_at_peer.is_some() => false,
             Err(error) => return Err(error),
         };
-        Ok(RuleOutcome {
+        if applied {
+let problems = self.complete_relays(&bucket).await.problems;
+command.done.peer_error = command.done.peer_error.take().or(problems.into_iter().next());
+}
+Ok(RuleOutcome {
             applied,
             run_at_peer: command.done.run_at_peer,
             peer_error: command.done.peer_error,

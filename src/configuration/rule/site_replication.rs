@@ -138,7 +138,7 @@ impl SiteGroup {
             Some(_) => Err(("TargetIsSource", format!("Peer {name} is this site itself; remove it from the list"))),
             None => Err((
                 "PeerNotFound",
-                format!("Peer {name} does not exist or is invalid; run: isthmus peer invite {name}"),
+                format!("Peer {name} does not exist or is invalid; connect that site, or remove it from the list"),
             )),
         }
     }

@@ -44,12 +44,11 @@ pub struct View<'a> {
 pub struct ConditionDraft {
     pub(super) kind: &'static str,
     status: &'static str,
-    reason: String,
-    message: String,
+    pub(super) reason: String, pub(super) message: String,
 }
 
 impl ConditionDraft {
-    fn is_true(&self) -> bool {
+    pub(super) fn is_true(&self) -> bool {
         self.status == "True"
     }
 
@@ -429,7 +428,7 @@ fn lag(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
 
 /// The condition Ready of a rule or of one destination. It is True only while no link leaves anything out and every backlog is
 /// known, so that the times and numbers in the same status say which versions are at the peers.
-fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&LinkReport]) -> ConditionDraft {
+pub(super) fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&LinkReport]) -> ConditionDraft {
     let ready = ready(all, suspended, "Replicating");
     if !ready.is_true() {
         return ready;

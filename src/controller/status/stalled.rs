@@ -4,6 +4,7 @@ use crate::report::LinkState;
 use crate::report::cause::Causes;
 use crate::report::link::PEER_LOST_DATA;
 use crate::report::{LinkReport, SiteReport};
+use crate::rule::site_replication::is_generated;
 
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
 const FAILING_AFTER_SECONDS: f64 = 60.0;
@@ -18,13 +19,16 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
         return verdict(kind, "True", "JournalUnavailable", &failure.message);
     }
     let named = |of: &dyn Fn(&LinkReport) -> bool| -> Option<String> {
-        let names: Vec<&str> = links.iter().filter(|l| of(l)).map(|l| l.peer.as_str()).collect();
+        let mut names: Vec<&str> = links.iter().filter(|l| of(l)).map(|l| l.peer.as_str()).collect();
+names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     };
     if let Some(peers) = named(&|l| l.braked_since.is_some()) {
-        let message = format!(
-            "the mass-delete brake is holding back deletes to {peers}; increase spec.brakeRelease to replicate them"
-        );
+        let remedy = match links.iter().find(|l| l.braked_since.is_some() && is_generated(&l.rule)) {
+Some(link) => format!("run `isthmus rule release {}`", link.rule),
+None => "increase spec.brakeRelease".into(),
+};
+let message = format!("the mass-delete brake is holding back deletes to {peers}; {remedy} to replicate them");
         return verdict(kind, "True", "BrakeEngaged", message);
     }
     if let Some(peers) = named(&LinkReport::waits_for_room) {

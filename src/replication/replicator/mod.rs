@@ -465,7 +465,7 @@ impl Replicator {
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
         let guarantees = self.coordination.reports();
-        let of_members = self.members.report().conditions();
+        let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
         let snapshot = self.rules.borrow();
         SiteReport {
             site: self.site_id.clone(),

@@ -22,6 +22,8 @@ pub enum PeerDirection {
 
 /// A site that this one replicates with.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct SitePeer {
     /// Name of a Peer of type Replicator. A Peer can be in only one SiteReplication of a Site.
     #[schemars(length(min = 1, max = 253))]

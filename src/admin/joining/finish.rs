@@ -1,0 +1,70 @@
+//! The last step of `isthmus replicate BUCKET`, at both sites: the history window, and the relays to further sites.
+use super::Joining;
+use super::error::Error;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use storage_engine::shared_buckets::{Request, Response};
+
+/// The field of an offer that has the history window in days. Earlier releases ignore it.
+pub(super) const HISTORY_FIELD: &str = "history_days";
+
+/// What is left to say about a bucket once its peers are set up.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BucketReach {
+    /// The peers to which this site relays the versions of other sites.
+    pub relayed_to: Vec<String>,
+    /// The objects that may not reach a peer, each with the remedy.
+    pub problems: Vec<String>,
+    /// Whether nothing expires some of the bucket's noncurrent versions at this site.
+    pub has_unbounded_history: bool,
+    /// The ID of this site.
+    pub site: String,
+}
+
+/// Returns how a list of changes names a bucket's history window.
+pub(crate) fn history_change(bucket: &str) -> String {
+    format!("history window of bucket {bucket}")
+}
+
+impl Joining {
+    async fn ask_about_history(&self, request: Request) -> Result<Response, Error> {
+        let why = "--history-window needs the bundled store in its current version; set a lifecycle rule instead";
+        let store = self.provisioning.as_ref().ok_or_else(|| Error::Unsupported(why.into()))?;
+        store.share_buckets(request).await?.ok_or_else(|| Error::Unsupported(why.into()))
+    }
+
+    /// Returns the buckets in which some noncurrent versions never expire.
+    pub(super) async fn buckets_without_window(&self) -> Result<Vec<String>, Error> {
+        let answer = self.ask_about_history(Request::UnboundedHistory).await?;
+        Ok(if let Response::Buckets(buckets) = answer { buckets } else { Vec::new() })
+    }
+
+    pub(super) async fn set_history(&self, bucket: &str, days: u32) -> Result<String, Error> {
+        self.ask_about_history(Request::SetHistory { bucket: bucket.into(), days: Some(days) }).await?;
+        Ok(history_change(bucket))
+    }
+
+    /// Completes the relays of a bucket, and reports on them and on its history.
+    pub(super) async fn finish_bucket(&self, bucket: &str) -> Result<BucketReach, Error> {
+        let relays = self.complete_relays(bucket).await;
+        let has_unbounded_history = self.buckets_without_window().await.is_ok_and(|all| all.iter().any(|it| it == bucket));
+        Ok(BucketReach { relayed_to: relays.peers, problems: relays.problems, has_unbounded_history, site: self.own()?.site_id })
+    }
+
+    /// Finishes a peer's request that made the changes in `files`, and so had this site's consent.
+    pub(super) async fn finish_for_peer(&self, request: &[u8], files: &mut Vec<String>) {
+        let request: Json = serde_json::from_slice(request).unwrap_or_default();
+        let Some(bucket) = request["offer"]["bucket"].as_str().or(request["send_back"]["bucket"].as_str()) else { return };
+        let days = request["offer"][HISTORY_FIELD].as_u64().and_then(|days| u32::try_from(days).ok());
+        // A peer may not expire the history of a bucket that was here before. It sees in `files` whether the window was set.
+        if let Some(days) = days.filter(|days| *days > 0 && files.contains(&format!("bucket {bucket}"))) {
+            files.extend(self.set_history(bucket, days).await.ok());
+        }
+        let relays = self.complete_relays(bucket).await;
+        files.extend(relays.files);
+        for why in relays.problems {
+            tracing::warn!(bucket, why, "Cannot relay a bucket between two peers.");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Runs `isthmus replicate --all`: adds peers to the site's SiteReplication resources, and removes them.
+//!
+//! `edit` computes the new specs, and `introductions` connects the members with each other. A resource that Git or another
+//! tool manages is never changed. The replicator does the replication, and reports whether it works.
+mod edit;
+mod introductions;
+
+pub(crate) use introductions::Introductions;
+
+use super::Joining;
+use super::error::Error;
+use super::stored::{Inventory, StoredResource, manifest};
+use crate::report::Kind;
+use crate::rule::PeerDoc;
+use crate::rule::extension;
+use crate::rule::resource::site_replication::SitePeer;
+use crate::rule::site_replication::{self, Member, SiteGroup};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
+
+const KIND: &str = Kind::SiteReplication.word();
+
+/// A request to replicate the whole site with some peers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct SiteRequest {
+    pub peers: Vec<SitePeer>,
+    /// A JSON merge patch for the spec of the SiteReplication that has these peers. A new resource for the direction Both
+    /// begins with settings, accounts and introductions enabled.
+    pub spec: Map<String, Json>,
+    /// Changes nothing, and only returns the resources.
+    pub dry_run: bool,
+    /// Waits with the change until the one named site joins with its pending token.
+    pub on_join: bool,
+}
+
+/// The response to a request that sets up site replication.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SiteOutcome {
+    /// The ID of this site.
+    pub site: String,
+    /// The files or objects that were written.
+    pub files: Vec<String>,
+    pub resources: Vec<SharedSite>,
+}
+
+/// A SiteReplication after a change.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SharedSite {
+    pub yaml: String,
+    /// What the resource allows, and its warnings, in sentences.
+    pub notes: Vec<String>,
+    /// For each peer, the options of `isthmus replicate --all` with which it agrees to the same.
+    pub options: std::collections::BTreeMap<String, String>,
+}
+
+/// The response to a request that stops site replication.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SiteStopped {
+    /// The ID of this site.
+    pub site: String,
+    pub peers: Vec<String>,
+    /// The files or objects that were changed or removed.
+    pub files: Vec<String>,
+    /// The peers that still list this site, each with the reason.
+    pub not_notified: std::collections::BTreeMap<String, String>,
+}
+
+fn writer_error(error: anyhow::Error) -> Error {
+    Error::Resources(format!("{error:#}"))
+}
+
+fn validate(resource: &StoredResource) -> Result<SiteGroup, Error> {
+    extension::validate(&manifest(KIND, &resource.name, &resource.spec))
+        .map_err(|error| Error::Invalid(format!("{KIND} {}: {error}", resource.name)))
+}
+
+/// Checks that isthmus may change a resource. `remedy` says what an operator must do otherwise.
+fn check_unmanaged(resource: &StoredResource, remedy: &str) -> Result<(), Error> {
+    let Some(manager) = &resource.managed_by else { return Ok(()) };
+    Err(Error::Conflict(format!("{KIND} {} is managed by {manager}; {remedy}", resource.name)))
+}
+
+impl Joining {
+    fn group_members(&self) -> Vec<Member> {
+        site_replication::members(&self.rules.borrow(), &self.site)
+    }
+
+    fn active_groups(&self) -> Vec<SiteGroup> {
+        extension::accepted(&self.rules.borrow(), &self.site)
+    }
+
+    async fn stored_groups(&self) -> Result<Inventory, Error> {
+        self.documents.resources_of(KIND).await.map_err(writer_error)
+    }
+
+    /// Returns the stored form of an active resource.
+    async fn stored_group(&self, name: &str) -> Result<StoredResource, Error> {
+        let stored = self.stored_groups().await?.find(KIND, name).filter(|it| it.fits_schema()).cloned();
+        stored.ok_or_else(|| Error::Conflict(format!("{KIND} {name} has become invalid; run `isthmus status` to see why")))
+    }
+
+    /// Writes a resource, and waits until it is active.
+    async fn write_group(&self, resource: &StoredResource) -> Result<String, Error> {
+        let wanted = validate(resource)?;
+        let file = self.documents.put_resource(KIND, &resource.name, &resource.spec).await.map_err(writer_error)?;
+        let is_wanted = |group: &SiteGroup| group.name == wanted.name && group.spec == wanted.spec;
+        self.in_force(|now| extension::accepted::<SiteGroup>(now, &self.site).iter().any(is_wanted)).await?;
+        Ok(file)
+    }
+
+    /// Records this site's consent to replicate with some peers. It contacts none of them.
+    pub(super) async fn replicate_site(&self, request: &SiteRequest) -> Result<SiteOutcome, Error> {
+        let own = self.own()?;
+        if own.external.is_some() {
+            let why = "site replication needs the bundled store; replicate each bucket with `isthmus replicate BUCKET`";
+            return Err(Error::Unsupported(why.into()));
+        }
+        edit::check(request)?;
+        let _turn = self.turn.lock().await;
+        let mut site_ids = Vec::new();
+        for peer in &request.peers {
+            site_ids.push(if request.on_join { peer.name.clone() } else { self.peer(&peer.name)?.site_id });
+        }
+        let stored = self.stored_groups().await?;
+        let mut outcome = SiteOutcome { site: own.site_id, ..SiteOutcome::default() };
+        let mut changed = Vec::new();
+        for resource in edit::plan(&stored, &self.site, request, &site_ids)? {
+            let group = validate(&resource)?;
+            let options = group.spec.peers.iter().map(|it| (it.name.clone(), group.options_for_peer(it.direction))).collect();
+            outcome.resources.push(SharedSite { yaml: resource.yaml(), notes: edit::describe(&group.spec), options });
+            let is_same = stored.find(KIND, &resource.name).is_some_and(|old| edit::is_same(&old.spec, &resource.spec));
+            if !is_same && !request.dry_run {
+                check_unmanaged(&resource, "change it there; `isthmus replicate --all --dry-run` prints the new resource")?;
+                changed.push(resource);
+            }
+        }
+        if !request.on_join {
+            for resource in &changed {
+                outcome.files.push(self.write_group(resource).await?);
+            }
+        } else if !request.dry_run {
+            self.replicate_on_join(&site_ids[0], SiteRequest { on_join: false, ..request.clone() })?;
+        }
+        Ok(outcome)
+    }
+
+    /// Withdraws the consent for some peers, or removes all resources if none is named.
+    async fn stop_site(&self, peers: &[String]) -> Result<SiteStopped, Error> {
+        let _turn = self.turn.lock().await;
+        let mut groups = self.active_groups();
+        if let Some(other) = peers.iter().find(|peer| !groups.iter().any(|group| group.has(peer))) {
+            return Err(Error::NotFound(format!("no {KIND} of this site lists {other}")));
+        }
+        groups.retain(|group| peers.is_empty() || peers.iter().any(|peer| group.has(peer)));
+        if groups.is_empty() {
+            return Err(Error::NotFound(format!("this site has no {KIND}")));
+        }
+        let mut stored = Vec::new();
+        for group in &groups {
+            let resource = self.stored_group(&group.name).await?;
+            check_unmanaged(&resource, "remove the peers from spec.peers there, and add them to spec.removedSites")?;
+            stored.push(resource);
+        }
+        let mut stopped = SiteStopped { site: self.own()?.site_id, ..SiteStopped::default() };
+        for (group, resource) in groups.iter().zip(stored) {
+            let mut leaving = Vec::from_iter(group.spec.peers.iter().map(|peer| peer.name.clone()));
+            leaving.retain(|peer| peers.is_empty() || peers.contains(peer));
+            stopped.files.push(self.remove_members(resource, &leaving, peers.is_empty()).await?);
+            stopped.peers.extend(leaving);
+        }
+        Ok(stopped)
+    }
+
+    /// Takes a Peer that is about to be removed out of the resources that isthmus manages. The caller holds `turn`.
+    pub(super) async fn forget_member(&self, peer: &PeerDoc) -> Result<Vec<String>, Error> {
+        let mut files = Vec::new();
+        for group in self.active_groups() {
+            // A site that is not a member yet must not return through an introduction either.
+            if group.has(&peer.name) || edit::introduces(&group.spec) {
+                let resource = self.stored_group(&group.name).await?;
+                if resource.managed_by.is_none() {
+                    files.push(self.remove_members(resource, std::slice::from_ref(&peer.name), false).await?);
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// Removes peers from a resource, and waits until their generated rules are gone.
+    async fn remove_members(&self, mut resource: StoredResource, peers: &[String], is_dissolved: bool) -> Result<String, Error> {
+        let mut leaving = self.group_members();
+        leaving.retain(|member| member.resource == resource.name && peers.contains(&member.peer));
+        for peer in peers {
+            edit::remove_peer(&mut resource.spec, peer, self.peer(peer).ok().map(|doc| doc.site_id));
+        }
+        let spec = validate(&resource)?.spec;
+        // A group outlives its last peer, so that a replacement joins with the same options.
+        let file = if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
+            let file = self.documents.remove_resource(KIND, &resource.name).await.map_err(writer_error)?;
+            self.in_force(|now| extension::accepted::<SiteGroup>(now, &self.site).iter().all(|it| it.name != resource.name)).await?;
+            file
+        } else {
+            self.write_group(&resource).await?
+        };
+        self.in_force(|now| {
+            let mut generated = now.rules.links_of(&self.site).filter(|(rule, _)| site_replication::is_generated(&rule.name));
+            generated.all(|(_, to)| leaving.iter().all(|member| member.peer != to.peer))
+        })
+        .await?;
+        Ok(file)
+    }
+}

@@ -1,0 +1,193 @@
+//! Makes a site relay a bucket between peers that do not replicate it with each other.
+//!
+//! After `isthmus replicate` has changed a bucket's rules or grants, the site asks each destination whether it receives from
+//! the bucket's other writers. If not, the destination widens its grant, and only then does the rule get `forward: All`.
+use super::error::Error;
+use super::message::{Answer, is_site};
+use super::stored::RULE;
+use super::{Joining, is_unknown_question, read};
+use crate::report::Kind;
+use crate::rule::site_replication::{is_generated, members};
+use crate::rule::watch_directory::Snapshot;
+use crate::rule::{Grant, PeerDoc};
+use crate::store::audit::PendingEntry;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use storage_engine::object::audit::AuditEntry;
+
+/// The most entries in a grant's `origins`.
+const ORIGINS_MAX: usize = 64;
+/// How long a destination has to answer. The peer whose command caused the request may be waiting too.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// An offer to relay. The response is `Some` with the changed files if the destination needs and accepts it.
+#[derive(Serialize, Deserialize)]
+struct Offer {
+    relay_bucket: String,
+    /// The other sites that write the bucket at the offering site.
+    writers: BTreeSet<String>,
+    /// The sites whose versions those may bring.
+    origins: BTreeSet<String>,
+}
+
+/// A rule whose destination may lack the versions of other sites.
+struct Candidate {
+    rule: String,
+    is_relaying: bool,
+    peer: PeerDoc,
+    offer: Offer,
+}
+
+/// The result of [`Joining::complete_relays`].
+#[derive(Default)]
+pub(super) struct Relays {
+    pub files: Vec<String>,
+    /// The peers to which this site relays the bucket.
+    pub peers: Vec<String>,
+    /// The versions that will not arrive, with the remedy.
+    pub problems: Vec<String>,
+}
+
+fn origins_of(peer: &PeerDoc, grant: &Grant) -> BTreeSet<String> {
+    if grant.origins.is_empty() { [peer.site_id.clone()].into() } else { grant.origins.iter().cloned().collect() }
+}
+
+fn candidates(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Candidate> {
+let rules = &snapshot.rules;
+let members = members(snapshot, site);
+    let mut all = Vec::new();
+    for (rule, to) in rules.links_of(site).filter(|(rule, _)| rule.bucket == bucket && !is_generated(&rule.name)) {
+        let Some(peer) = rules.peers.get(&to.peer) else { continue };
+        let mut offer = Offer { relay_bucket: to.bucket.clone(), writers: BTreeSet::new(), origins: BTreeSet::new() };
+        for other in rules.peers.values().filter(|other| other.name != peer.name) {
+            // A pattern does not say that the peer has this bucket.
+            if let Some(grant) = other.grant(bucket).filter(|grant| !grant.is_pattern()) {
+                offer.writers.insert(other.site_id.clone());
+                // A member's grant allows any origin, but it brings only those of present and former members.
+match members.iter().find(|member| member.peer == other.name && member.buckets.contains(bucket)) {
+Some(member) => offer.origins.extend(member.group.spec.removed_sites.iter().chain([&other.site_id]).cloned()),
+None => offer.origins.extend(origins_of(other, grant)),
+}
+            }
+        }
+        offer.origins.remove(&peer.site_id);
+        if !offer.writers.is_empty() {
+            all.push(Candidate { rule: rule.name.clone(), is_relaying: rule.forward_all, peer: peer.without_grants(), offer });
+        }
+    }
+    all
+}
+
+impl Joining {
+    /// Relays a bucket wherever that is needed and allowed. The caller must not hold `turn`.
+    pub(super) async fn complete_relays(&self, bucket: &str) -> Relays {
+        let candidates = candidates(&self.rules.borrow(), &self.site, bucket);
+        let mut relays = Relays::default();
+        for candidate in &candidates {
+            let Candidate { rule, is_relaying, peer, offer } = candidate;
+            match self.relay(candidate, &mut relays.files).await {
+                Ok(is_needed) => relays.peers.extend(is_needed.then(|| peer.name.clone())),
+                // The link reports whether a peer that cannot be asked accepts what is relayed already.
+                Err(Error::Unreachable(_) | Error::Unsupported(_)) if *is_relaying => {}
+                Err(error) => relays.problems.push(format!(
+                    "objects written at {} may not reach {peer}: {error}. Replicate {bucket} between those sites, or set \
+                     origins: [\"*\"] in the inbound entry at {peer} and then forward: All in rule {rule}",
+                    Vec::from_iter(offer.writers.iter().cloned()).join(" and "),
+                    peer = peer.name
+                )),
+            }
+        }
+        relays
+    }
+
+    /// Returns whether the destination needs the relay.
+    async fn relay(&self, candidate: &Candidate, files: &mut Vec<String>) -> Result<bool, Error> {
+        let Candidate { rule, is_relaying, peer, offer } = candidate;
+        let exchange = self.exchange(peer, serde_json::to_vec(offer).map_err(Error::unavailable)?);
+        let answer = tokio::time::timeout(ANSWER_MAX, exchange).await;
+        let answer = answer.map_err(|_| Error::Unreachable(format!("{} did not answer", peer.name)))??;
+        if is_unknown_question(&answer) {
+            return Err(Error::Unsupported(format!("{} runs an older version", peer.name)));
+        }
+        let Ok(accepted) = serde_json::from_slice::<Option<Vec<String>>>(&answer) else {
+            return read(&answer, &peer.name).and(Err(Error::unexpected_response(&peer.name)));
+        };
+        if accepted.is_some() && !is_relaying {
+            let _turn = self.turn.lock().await;
+            self.check_editable(RULE, rule).await?;
+            let written = self.documents.patch_spec(RULE, rule, &json!({"forward": "All"})).await;
+            files.push(written.map_err(|error| Error::Resources(format!("{error:#}")))?);
+            self.in_force(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.forward_all)).await?;
+        }
+        Ok(accepted.is_some())
+    }
+
+    /// Checks that isthmus manages a resource, and that it concerns only one peer.
+    async fn check_editable(&self, kind: &'static str, name: &str) -> Result<(), Error> {
+        let stored = self.documents.resources_of(kind).await.map_err(Error::unavailable)?;
+        let resource = stored.find(kind, name).ok_or_else(|| Error::NotFound(format!("{kind} {name} not found")))?;
+        match &resource.managed_by {
+            Some(manager) => Err(Error::Conflict(format!("{kind} {name} is managed by {manager}"))),
+            None if resource.spec["destinations"][1].is_object() => Err(Error::Conflict(format!("rule {name} also sends to other peers"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Answers a peer's offer to relay. Returns `None` for any other request.
+    pub(super) async fn answer_about_relays(&self, peer: &str, question: &[u8]) -> Option<Vec<u8>> {
+        let offer: Offer = serde_json::from_slice(question).ok()?;
+        match self.accept_relay(peer, &offer).await {
+            Ok(files) => {
+                // The next site of a chain must accept the new origins too.
+                if files.as_ref().is_some_and(|files| !files.is_empty()) && self.is_relaying(&offer.relay_bucket) {
+                    self.complete_relays(&offer.relay_bucket).await;
+                }
+                serde_json::to_vec(&files).ok()
+            }
+            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
+        }
+    }
+
+    fn is_relaying(&self, bucket: &str) -> bool {
+        candidates(&self.rules.borrow(), &self.site, bucket).iter().all(|candidate| candidate.is_relaying)
+    }
+
+    async fn accept_relay(&self, name: &str, offer: &Offer) -> Result<Option<Vec<String>>, Error> {
+        let _turn = self.turn.lock().await;
+        let bucket = &offer.relay_bucket;
+        let half = self.half(name, bucket)?;
+        half.check_active()?;
+        let (peer, own) = (&half.peer, self.own()?.site_id);
+        let grant = peer.grant(bucket).ok_or_else(|| Error::Denied(format!("{name} may not write to bucket {bucket}")))?;
+        let (is_direct, is_sent) = {
+            let snapshot = self.rules.borrow();
+            let writes = |site: &String| snapshot.rules.peers.values().any(|it| it.site_id == *site && it.grant(bucket).is_some());
+            let is_sent = snapshot.rules.links_of(&self.site).any(|(rule, to)| rule.bucket == *bucket && to.peer == name && rule.filter == Default::default());
+            (offer.writers.iter().all(writes), is_sent)
+        };
+        let mut origins = origins_of(peer, grant);
+        if origins.contains("*") || origins.is_superset(&offer.origins) {
+            return Ok((!is_direct).then(Vec::new));
+        }
+        if is_direct {
+            return Ok(None);
+        }
+        origins.extend(offer.origins.iter().cloned());
+        // A peer may read the versions whose origins it may bring. It gets this site's own only if they are sent to it anyway.
+        let names_others = origins.len() <= ORIGINS_MAX && origins.iter().all(|site| is_site(site) && *site != own);
+        if !peer.offers || grant.is_pattern() || !(is_sent || names_others) {
+            return Err(Error::Denied(format!("{name} may not widen its grant for bucket {bucket} at {own}")));
+        }
+        self.check_editable(Kind::Peer.word(), name).await?;
+        let origins = if is_sent { vec!["*".to_owned()] } else { Vec::from_iter(origins) };
+        let entry = AuditEntry::new(&format!("peer {name}"), "AcceptRelay", self.clock.now_millis());
+        let mut line = PendingEntry::begin(self.store.clone(), entry, &format!("bucket={bucket}"));
+        let file = self.documents.put_origins(name, bucket, &origins).await.map_err(|error| Error::Resources(format!("{error:#}")))?;
+        line.changes.push(file.clone());
+        line.finish(200, "");
+        self.in_force(|now| now.rules.peers.get(name).and_then(|it| it.grant(bucket)).is_some_and(|it| it.origins == origins)).await?;
+        Ok(Some(vec![file]))
+    }
+}

@@ -1,0 +1,194 @@
+//! `isthmus replicate --all`: records this site's consent, and reads back from both directions whether replication works.
+use super::{BLOCKED_MAX, INTERVAL, State, TIMEOUT};
+use crate::cli::client::{api, call};
+use crate::cli::invite::say_files;
+use crate::cli::socket::Error;
+use crate::cli::{RequestArgs, output};
+use crate::exit;
+use crate::joining::group::{SiteOutcome, SiteRequest};
+use crate::report::site_replication::{MemberReport, MemberState};
+use crate::report::sites::{Flow, FlowState};
+use crate::rule::resource::site_replication::SitePeer;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// How long to wait for a consent that the peer may have given just now.
+const CONSENT_MAX: Duration = Duration::from_secs(1);
+
+/// How far the replication with one peer has come.
+#[derive(Serialize)]
+struct PeerVerdict {
+    peer: String,
+    verdict: State,
+    message: String,
+    run_at_peer: Option<String>,
+}
+
+/// What the command prints as JSON or YAML.
+#[derive(Serialize)]
+struct Printed<'a> {
+    #[serde(flatten)]
+    outcome: &'a SiteOutcome,
+    peers: &'a [PeerVerdict],
+}
+
+/// Sends a request that changes the site's SiteReplication resources.
+pub(in crate::cli) async fn submit(args: &RequestArgs, request: &SiteRequest) -> Result<SiteOutcome, Error> {
+    call(&args.socket, api::SET_UP_SITE_REPLICATION).json(request).within(TIMEOUT).send().await.map_err(super::explain_old_site)
+}
+
+/// Returns the options with which a peer agrees to the same as this site.
+pub(in crate::cli) fn options_for<'a>(outcome: &'a SiteOutcome, peer: &str) -> &'a str {
+    outcome.resources.iter().find_map(|resource| resource.options.get(peer)).map_or("", String::as_str)
+}
+
+/// Prints what this site has agreed to.
+pub(in crate::cli) fn say_notes(outcome: &SiteOutcome) {
+    for note in outcome.resources.iter().flat_map(|resource| &resource.notes) {
+        say!("{note}");
+    }
+}
+
+/// Sets up the replication. Exit code: 0 if it works with every peer or `waits` is false, and otherwise 1.
+pub(in crate::cli) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool) -> Result<u8, Error> {
+    let outcome = submit(args, request).await?;
+    let peers = if request.dry_run { Vec::new() } else { follow(args, &request.peers, &outcome, waits).await? };
+    if args.output.is_data() {
+        output::data(args.output, &Printed { outcome: &outcome, peers: &peers });
+    } else if request.dry_run {
+        say_all!(Vec::from_iter(outcome.resources.iter().map(|resource| resource.yaml.as_str())).join("---\n"));
+    } else {
+        for PeerVerdict { peer, verdict, message, run_at_peer } in &peers {
+            say!("{}  {peer}: {message}", verdict.word());
+            if let Some(command) = run_at_peer {
+                say!("Unless it has been done, run this at {peer}:\n\n{command}\n");
+            }
+        }
+        say_files("written here", &outcome.files);
+        say_notes(&outcome);
+    }
+    Ok(if !waits || peers.iter().all(|peer| peer.verdict == State::Replicated) { exit::OK } else { exit::DEGRADED })
+}
+
+/// Reads the state back until it is final for every peer.
+async fn follow(args: &RequestArgs, peers: &[SitePeer], outcome: &SiteOutcome, waits: bool) -> Result<Vec<PeerVerdict>, Error> {
+    let verdict_of = |peer: &SitePeer, (verdict, message): (State, String), has_agreed: bool| {
+        let (direction, options) = (peer.direction.mirrored().preposition(), options_for(outcome, &peer.name));
+        let run_at_peer = (!has_agreed).then(|| format!("isthmus replicate --all --{direction} {}{options}", outcome.site));
+        PeerVerdict { peer: peer.name.clone(), verdict, message, run_at_peer }
+    };
+    if !waits {
+        let message = "the command did not wait for the result; to follow it: isthmus status";
+        return Ok(peers.iter().map(|peer| verdict_of(peer, (State::Started, message.into()), false)).collect());
+    }
+    let began = Instant::now();
+let mut progress = (0, began);
+loop {
+let waited = began.elapsed();
+        let report = call(&args.socket, api::GET_SITE_REPLICATION).query(&[("fresh", "true")]).within(TIMEOUT).send().await?;
+        let flows = call(&args.socket, api::GET_SITES).within(TIMEOUT).send().await?.flows;
+        let verdicts = Vec::from_iter(peers.iter().map(|peer| {
+            let member = report.member(&peer.name).cloned().unwrap_or_default();
+            verdict_of(peer, judge(&outcome.site, &member, &flows, waited), has_agreed(&member))
+        }));
+        let buckets = report.members.iter().map(|it| it.shared.len()).chain(flows.iter().map(|it| it.buckets.len())).sum::<usize>();
+        let copying = verdicts.iter().find(|it| it.verdict == State::Started);
+        if buckets > progress.0 || copying.is_some() {
+            progress = (buckets, Instant::now());
+        }
+        let is_final = |it: &PeerVerdict| match it.verdict {
+            State::Replicated | State::Partial => true,
+            State::Waiting => progress.1.elapsed() >= CONSENT_MAX,
+            _ => progress.1.elapsed() >= BLOCKED_MAX,
+        };
+        output::progress(&copying.map(|it| format!("{} (Ctrl-C does not stop replication)", it.message)).unwrap_or_default());
+        if verdicts.iter().all(is_final) {
+            return Ok(verdicts);
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Whether the peer allows each direction that this site wants.
+fn has_agreed(member: &MemberReport) -> bool {
+    let agreed = member.agreed();
+    member.there.is_some() && (agreed.sends, agreed.receives) == (member.here.sends, member.here.receives)
+}
+
+/// Decides the state of one member. `own` is this site's ID.
+fn judge(own: &str, member: &MemberReport, flows: &[Flow], waited: Duration) -> (State, String) {
+    let is_ready = member.state == MemberState::Ready;
+    if member.state == MemberState::AwaitingConsent || is_ready && !has_agreed(member) {
+        return (State::Waiting, "this site has agreed, but the peer has not".into());
+    }
+    if !member.is_in_sync() {
+        let mut reasons = Vec::from_iter(member.conditions().into_iter().map(|condition| condition.message));
+        if reasons.is_empty() {
+            reasons.push("buckets, settings or accounts still differ; see: isthmus status".into());
+        }
+        let state = match member.state {
+            MemberState::Ready if !member.conflicts.is_empty() && member.pending.is_empty() => State::Partial,
+            MemberState::Unsupported | MemberState::Suspended => State::Waiting,
+            _ => State::Held,
+        };
+        return (state, reasons.join("; "));
+    }
+    let directions = [(member.here.sends, own, &*member.site), (member.here.receives, &*member.site, own)];
+    for (_, from, to) in directions.into_iter().filter(|(is_wanted, ..)| *is_wanted && !member.shared.is_empty()) {
+        let has_links = |flow: &&Flow| BTreeSet::from_iter(&flow.buckets).is_superset(&BTreeSet::from_iter(&member.shared));
+        match flows.iter().find(|flow| flow.from == from && flow.to == to).filter(has_links) {
+            Some(Flow { state: FlowState::Current, backlog_versions: Some(0), .. }) => {}
+            // A busy link always has a backlog. It is enough that nothing in it is older than the command.
+Some(Flow { state: FlowState::Current, lag_seconds: Some(lag), .. }) if *lag > 0.0 && *lag < waited.as_secs_f64() => {}
+Some(Flow { state: FlowState::Current |  FlowState::Behind, backlog_versions: Some(versions), .. }) => {
+                return (State::Started, format!("{} left from {from} to {to}", output::count(versions, "version")));
+            }
+            _ => return (State::Held, format!("not every link from {from} to {to} is current; run `isthmus status` at {from}")),
+        }
+    }
+    let agreed = member.agreed();
+    let mut parts = vec![output::count(member.shared.len(), "bucket")];
+    parts.extend(agreed.settings.then(|| "settings".to_owned()));
+    parts.extend(agreed.accounts.then(|| "accounts".to_owned()));
+    let skipped = Vec::from_iter(member.skipped.iter().map(|note| format!("{} ({})", note.bucket, note.message)));
+    let skipped = if skipped.is_empty() { String::new() } else { format!("; left out: {}", crate::words::some_of(&skipped, ", ")) };
+    (State::Replicated, format!("in sync ({}), and new buckets follow{skipped}", parts.join(", ")))
+}
+
+/// Returns the site's members, or none if it cannot tell.
+pub(in crate::cli) async fn members(args: &RequestArgs) -> Vec<MemberReport> {
+call(&args.socket, api::GET_SITE_REPLICATION).send().await.map(|report| report.members).unwrap_or_default()
+}
+
+/// Warns that a removed member can still exchange everything with this site through the others of its group.
+pub(in crate::cli) fn warn_of_relays(removed: &[String], members: &[MemberReport]) {
+let (gone, staying): (Vec<&MemberReport>, Vec<&MemberReport>) = members.iter().partition(|it| removed.contains(&it.peer));
+for MemberReport { peer, resources, .. } in gone {
+let others = Vec::from_iter(staying.iter().filter(|it| it.resources == *resources).map(|it| it.peer.as_str())).join(", ");
+if !others.is_empty() {
+say!("WARNING  Other members relay between {peer} and this site until you remove it there too: {others}");
+}
+}
+}
+
+/// Stops the replication with these peers, or with all. Exit code: 1 if a peer still lists this site.
+pub(super) async fn stop(args: &RequestArgs, peers: &[SitePeer]) -> Result<u8, Error> {
+    let members = members(args).await;
+let names = Vec::from_iter(peers.iter().map(|peer| peer.name.as_str())).join(",");
+    let query = Vec::from_iter((!peers.is_empty()).then_some(("peers", names.as_str())));
+    let request = call(&args.socket, api::STOP_SITE_REPLICATION).query(&query).within(TIMEOUT);
+    let stopped = request.send().await.map_err(super::explain_old_site)?;
+    if args.output.is_data() {
+        output::data(args.output, &stopped);
+    } else {
+        say!("STOPPED  site replication. Buckets and objects stay at every site, and ReplicationRule resources still apply.");
+        say_files("former members", &stopped.peers);
+        say_files("changed here", &stopped.files);
+warn_of_relays(&stopped.peers, &members);
+        for (peer, why) in &stopped.not_notified {
+            say!("{peer} may still list this site: {why}. Run this at {peer}: isthmus replicate --all --stop --with {}", stopped.site);
+        }
+    }
+    Ok(if stopped.not_notified.is_empty() { exit::OK } else { exit::DEGRADED })
+}

@@ -1,0 +1,118 @@
+//! The options that describe what a whole site shares. `replicate`, `peer invite` and `peer join` all take them.
+use crate::joining::group::SiteRequest;
+use crate::rule::resource::site_replication::SitePeer;
+use serde_json::{Map, Value as Json, json};
+
+/// The heading of these options in the help text.
+const HEADING: &str = "Options for --all";
+
+// An option that is not given leaves the resource's field as it is.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct SiteOptions {
+    /// Replicate all present and future buckets. In both directions, also share their settings and all users.
+    #[arg(long)]
+    pub all: bool,
+    /// Expire overwritten and deleted versions after this many days, such as 30d. With --all, `none` removes the window.
+    #[arg(long, value_name = "DAYS", value_parser = parse_window)]
+    pub history_window: Option<Window>,
+    /// Also replicate permanent deletes of versions, including those made before this command.
+    #[arg(long)]
+    pub version_deletes: bool,
+    /// Stop replicating permanent deletes.
+    #[arg(long, conflicts_with = "version_deletes", help_heading = HEADING)]
+    no_version_deletes: bool,
+    /// Replicate only these buckets: names, or patterns such as 'team-*'.
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', help_heading = HEADING)]
+    include: Vec<String>,
+    /// Leave out these buckets. The list replaces the earlier one, and '' clears it.
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', help_heading = HEADING)]
+    exclude: Vec<String>,
+    /// Share bucket settings, including policies.
+    #[arg(long, help_heading = HEADING)]
+    settings: bool,
+    /// Do not share bucket settings.
+    #[arg(long, conflicts_with = "settings", help_heading = HEADING)]
+    no_settings: bool,
+    /// Share users, groups, policies and keys.
+    #[arg(long, help_heading = HEADING)]
+    accounts: bool,
+    /// Do not share users, groups, policies and keys.
+    #[arg(long, conflicts_with = "accounts", help_heading = HEADING)]
+    no_accounts: bool,
+    /// Let the peers introduce further sites.
+    #[arg(long, help_heading = HEADING)]
+    introductions: bool,
+    /// Do not let the peers introduce further sites.
+    #[arg(long, conflicts_with = "introductions", help_heading = HEADING)]
+    no_introductions: bool,
+    /// Set each bucket's recovery point objective, such as 5m, or `none`.
+    #[arg(long, value_name = "DURATION", help_heading = HEADING)]
+    rpo: Option<String>,
+    /// Limit the bytes per second for each bucket and peer, such as 10Mi, or `none`.
+    #[arg(long, value_name = "RATE", help_heading = HEADING)]
+    bandwidth_limit: Option<String>,
+}
+
+/// The value of `--history-window`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum Window {
+    Days(u32),
+    Unlimited,
+}
+
+impl Window {
+    pub fn days(self) -> Option<u32> {
+        if let Window::Days(days) = self { Some(days) } else { None }
+    }
+}
+
+fn parse_window(text: &str) -> Result<Window, &'static str> {
+    if text == "none" {
+        return Ok(Window::Unlimited);
+    }
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()).filter(|days| (1..=99_999).contains(days));
+    days.map(Window::Days).ok_or("expected a number of days such as 30d")
+}
+
+fn switch(on: bool, off: bool) -> Option<Json> {
+    (on || off).then(|| json!(if on { "Enabled" } else { "Disabled" }))
+}
+
+impl SiteOptions {
+    /// Returns the path and new value of each field that the options set. Null removes a field.
+    fn fields(&self) -> Vec<(&'static str, Json)> {
+        let text = |text: &String| if text == "none" { Json::Null } else { json!(text) };
+        let list = |list: &[String]| (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))));
+        let fields = [
+            ("buckets.include", list(&self.include)),
+            ("buckets.exclude", list(&self.exclude)),
+            ("settings", switch(self.settings, self.no_settings)),
+            ("accounts", switch(self.accounts, self.no_accounts)),
+            ("introductions", switch(self.introductions, self.no_introductions)),
+            ("historyWindow", self.history_window.map(|window| json!(window.days().map(|days| format!("{days}d"))))),
+            ("template.replicate.versionDeletes", switch(self.version_deletes, self.no_version_deletes)),
+            ("template.recoveryPointObjective", self.rpo.as_ref().map(text)),
+            ("template.bandwidthLimit", self.bandwidth_limit.as_ref().map(text)),
+        ];
+        fields.into_iter().filter_map(|(path, value)| Some((path, value?))).collect()
+    }
+
+    /// Whether any option other than `--all` is given.
+    pub fn are_given(&self) -> bool {
+        !self.fields().is_empty()
+    }
+
+    /// Whether all given options also apply to a single bucket.
+    pub fn suit_one_bucket(&self) -> bool {
+        let has_days = self.history_window.and_then(Window::days).is_some();
+        self.fields().len() == usize::from(has_days) + usize::from(self.version_deletes)
+    }
+
+    pub fn request(&self, peers: Vec<SitePeer>) -> SiteRequest {
+        let mut spec = Json::Object(Map::new());
+        for (path, value) in self.fields() {
+            *path.split('.').fold(&mut spec, |parent, name| &mut parent[name]) = value;
+        }
+        SiteRequest { peers, spec: spec.as_object().cloned().unwrap_or_default(), ..SiteRequest::default() }
+    }
+}

@@ -1,0 +1,51 @@
+//! Computes the status of a SiteReplication resource, without I/O.
+use super::replication::{ConditionDraft, View, conditions, first_failing, replicating, verdict};
+use super::stalled::stalled;
+use crate::report::cause::Causes;
+use crate::report::site_replication::{MemberReport, SiteReplicationReport};
+use crate::rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
+use crate::rule::site_replication::{SiteGroup, is_generated};
+use crate::rule::watch_kube::Object;
+
+/// The longest message in characters. It may name many links, and the API server limits its size.
+const MESSAGE_CHARS_MAX: usize = 2_000;
+
+/// Returns the status of a resource whose active version is among `groups`. It is Ready once every peer has agreed, both
+/// directions were read back, and no link is stalled.
+pub(crate) fn status(view: &View<'_>, object: &Object, groups: &[SiteGroup], report: &SiteReplicationReport, causes: &Causes) -> SiteReplicationStatus {
+    let spec = groups.iter().find(|group| group.name == object.name).map(|group| &group.spec);
+    let names = Vec::from_iter(spec.iter().flat_map(|spec| &spec.peers).map(|peer| &peer.name));
+    let mut states = Vec::from_iter(names.iter().map(|name| of_peer(view, report.member(name), causes)));
+    states.iter_mut().for_each(|state| state.message = state.message.chars().take(MESSAGE_CHARS_MAX).collect());
+    let resource = format!("{}/{}", object.kind, object.name);
+    let other = view.report.problems.iter().find(|problem| problem.is_condition() && problem.document == resource);
+    let mut all = view.documents(object);
+    all.push(first_failing(&all).or_else(|| first_failing(&states)).unwrap_or_else(|| match other {
+        Some(problem) => verdict("Ready", "False", &problem.reason, &problem.message),
+        None if names.is_empty() => verdict("Ready", "False", "NoPeers", "spec.peers is empty"),
+        None => verdict("Ready", "True", "Replicating", ""),
+    }));
+    all.push(if spec.is_some_and(|spec| spec.history_window.is_some()) {
+        verdict("HistoryBounded", "True", "HistoryWindow", "")
+    } else {
+        let message = "only a bucket's own lifecycle rules expire its old versions; set spec.historyWindow";
+        verdict("HistoryBounded", "False", "NoHistoryWindow", message)
+    });
+    let peers_ready = format!("{}/{}", states.iter().filter(|state| state.is_true()).count(), states.len());
+    let peers = names.into_iter().zip(states).map(|(name, state)| SitePeerStatus { name: name.clone(), reason: state.reason, message: state.message });
+    SiteReplicationStatus {
+        observed_generation: i64::try_from(object.generation).ok(),
+        conditions: conditions(all, object, view.now),
+        peers_ready,
+        peers: peers.collect(),
+    }
+}
+
+fn of_peer(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> ConditionDraft {
+    let Some(member) = member else { return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member") };
+    if let Some(problem) = member.conditions().first() {
+        return verdict("Ready", "False", &problem.reason, &problem.message);
+    }
+    let links = Vec::from_iter(view.report.links.iter().filter(|link| link.peer == member.peer && is_generated(&link.rule)));
+    replicating(&[stalled(&links, view.report, causes)], false, &links)
+}
