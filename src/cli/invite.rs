@@ -6,11 +6,11 @@ use super::output;
 use super::replicate::all;
 use super::replicate::options::SiteOptions;
 use super::socket;
-use crate::joining::group::SiteRequest;
-use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
 use crate::exit;
+use crate::joining::group::SiteRequest;
 use crate::joining::requests::{Invited, Joined, LeaveReport};
 use crate::joining::token::Token;
+use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -30,8 +30,8 @@ pub struct InviteArgs {
     /// Tell the invited site to connect to this address [default: advertisedEndpoint in the Site resource].
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
-#[command(flatten)]
-options: SiteOptions,
+    #[command(flatten)]
+    options: SiteOptions,
 }
 
 /// Arguments of `isthmus peer join`.
@@ -42,8 +42,8 @@ pub struct JoinArgs {
     /// Join token printed by `isthmus peer invite` at the other site.
     #[arg(value_name = "TOKEN")]
     token: String,
-#[command(flatten)]
-options: SiteOptions,
+    #[command(flatten)]
+    options: SiteOptions,
 }
 
 /// Arguments of `isthmus peer remove`.
@@ -58,40 +58,49 @@ pub struct LeaveArgs {
 
 /// Returns the request that `--all` makes for the other site, once the running site has checked it.
 async fn consent(args: &RequestArgs, options: &SiteOptions, site: &str) -> Result<Option<SiteRequest>, socket::Error> {
-if !options.all {
-return if options.are_given() { Err(socket::Error::Refused("these options need --all".into())) } else { Ok(None) };
-}
-let request = options.request(vec![SitePeer { name: site.into(), direction: PeerDirection::Both }]);
-all::submit(args, &SiteRequest { dry_run: true, on_join: true, ..request.clone() }).await?;
-Ok(Some(request))
+    if !options.all {
+        return if options.are_given() {
+            Err(socket::Error::Refused("these options need --all".into()))
+        } else {
+            Ok(None)
+        };
+    }
+    let request = options.request(vec![SitePeer { name: site.into(), direction: PeerDirection::Both }]);
+    all::submit(args, &SiteRequest { dry_run: true, on_join: true, ..request.clone() }).await?;
+    Ok(Some(request))
 }
 
 /// Prints a join token. Exit code: 0 on success, 2 if the site is unreachable, 64 if the request was refused.
 pub async fn invite(args: &InviteArgs) -> u8 {
-create_token(args).await.map_or_else(|error| error.report(), |()| exit::OK)
+    create_token(args).await.map_or_else(|error| error.report(), |()| exit::OK)
 }
 
 async fn create_token(args: &InviteArgs) -> Result<(), socket::Error> {
-let consent = consent(&args.request, &args.options, &args.site).await?;
+    let consent = consent(&args.request, &args.options, &args.site).await?;
     let address = args.address.as_deref().map(|address| ("address", address));
     let query: Vec<_> = [("site", args.site.as_str())].into_iter().chain(address).collect();
     let invited = call(&args.request.socket, api::INVITE_SITE).query(&query).send().await?;
-let outcome = match consent {
-Some(request) => Some(all::submit(&args.request, &SiteRequest { on_join: true, ..request }).await?),
-None => None,
-};
-let Invited { site, token, until_millis, endpoint } = &invited;
-let head = format!("{site}, which will connect to {endpoint}. The token is valid once, until {}.", output::utc(*until_millis));
-if args.request.output.is_data() {
-output::data(args.request.output, &invited);
-} else if let Some(outcome) = outcome {
-say!("INVITED  {head}");
-all::say_notes(&outcome);
-say!("Run this at {site}:\n\nisthmus peer join {token} --all{}", all::options_for(&outcome, site));
-} else {
-say!("INVITED  {head} Run this at {site} (before release 0.2, without the word `peer`):\n\nisthmus peer join {token}");
-}
-Ok(())
+    let outcome = match consent {
+        Some(request) => Some(all::submit(&args.request, &SiteRequest { on_join: true, ..request }).await?),
+        None => None,
+    };
+    let Invited { site, token, until_millis, endpoint } = &invited;
+    let head = format!(
+        "{site}, which will connect to {endpoint}. The token is valid once, until {}.",
+        output::utc(*until_millis)
+    );
+    if args.request.output.is_data() {
+        output::data(args.request.output, &invited);
+    } else if let Some(outcome) = outcome {
+        say!("INVITED  {head}");
+        all::say_notes(&outcome);
+        say!("Run this at {site}:\n\nisthmus peer join {token} --all{}", all::options_for(&outcome, site));
+    } else {
+        say!(
+            "INVITED  {head} Run this at {site} (before release 0.2, without the word `peer`):\n\nisthmus peer join {token}"
+        );
+    }
+    Ok(())
 }
 
 /// Joins another site. Exit code: 0 if joined and connected, 1 if joined but not connected yet, 2 if the local site is
@@ -112,10 +121,10 @@ pub async fn join(args: &JoinArgs) -> u8 {
         return exit::UNKNOWN;
     }
     let consent = match consent(&args.request, &args.options, &token.from).await {
-Ok(consent) => consent,
-Err(error) => return error.report(),
-};
-// Proxies log URLs, so the token crosses the network in the body.
+        Ok(consent) => consent,
+        Err(error) => return error.report(),
+    };
+    // Proxies log URLs, so the token crosses the network in the body.
     let answer = if is_remote {
         call(socket, api::JOIN_SITE).json(&serde_json::json!({ "token": args.token })).within(TIMEOUT).send().await
     } else {
@@ -131,7 +140,9 @@ Err(error) => return error.report(),
     } else {
         let Joined { peer, files, there, reached_at } = joined;
         let next = format!("isthmus replicate BUCKET --to {peer}, or --with {peer} for both ways");
-        let state = if is_up && consent.is_some() { format!("JOINED  {peer}.") } else if is_up {
+        let state = if is_up && consent.is_some() {
+            format!("JOINED  {peer}.")
+        } else if is_up {
             format!("JOINED  {peer}. Next: {next}")
         } else {
             format!("JOINED  {peer}, but it is not connected yet. Next: isthmus peer explain {peer}")
@@ -142,9 +153,9 @@ Err(error) => return error.report(),
         say!("{peer} connects to this site at {reached_at}");
     }
     if let Some(request) = consent {
-return all::run(&args.request, &request, true).await.unwrap_or_else(|error| error.report());
-}
-if is_up { exit::OK } else { exit::DEGRADED }
+        return all::run(&args.request, &request, true).await.unwrap_or_else(|error| error.report());
+    }
+    if is_up { exit::OK } else { exit::DEGRADED }
 }
 
 /// Waits until the new peer is connected.
@@ -164,7 +175,7 @@ async fn connected(args: &JoinArgs, peer: &str) -> bool {
 /// site is unreachable, 64 if the request was refused.
 pub async fn leave(args: &LeaveArgs) -> u8 {
     let members = all::members(&args.request).await;
-let left =
+    let left =
         match call(&args.request.socket, api::LEAVE_PEER).query(&[("peer", &args.peer)]).within(TIMEOUT).send().await {
             Ok(left) => left,
             Err(e) => return e.report(),
@@ -177,7 +188,7 @@ let left =
     let LeaveReport { peer, own, files, there, trouble } = left;
     say!("LEFT  {peer}. No objects were deleted.\n");
     say_files("removed here", &files);
-all::warn_of_relays(std::slice::from_ref(&args.peer), &members);
+    all::warn_of_relays(std::slice::from_ref(&args.peer), &members);
     match trouble {
         None => say_files(&format!("removed at {peer}"), &there),
         Some(why) => {

@@ -11,17 +11,17 @@ use super::invite::say_files;
 use super::output;
 use super::socket;
 use crate::exit;
+use crate::joining::finish::{BucketReach, history_change};
 use crate::joining::requests::Replicated;
 use crate::joining::terms::{Copyable, Terms, copyable};
 use crate::joining::verdict::{ReadBack, Verdict};
 use crate::report::resources::RuleRequest;
-use clap::ArgGroup;
-use crate::joining::finish::{BucketReach, history_change};
 use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
 use anyhow::anyhow;
+use clap::ArgGroup;
 use options::{SiteOptions, Window};
-use std::collections::BTreeSet;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// The peer creates the bucket, and both sites wait until their resources are active.
@@ -40,25 +40,25 @@ pub struct Args {
     request: RequestArgs,
     /// Name of the bucket.
     #[arg(value_name = "BUCKET", required_unless_present = "all", conflicts_with = "all")]
-bucket: Option<String>,
-/// Send to this peer. Repeat an option for several peers.
-#[arg(long, value_name = "PEER", group = "direction")]
-to: Vec<String>,
-/// Receive from this peer.
-#[arg(long, value_name = "PEER", group = "direction")]
-from: Vec<String>,
-/// Replicate with this peer in both directions: clients may write at both sites.
-#[arg(long, value_name = "PEER", group = "direction")]
-with: Vec<String>,
-#[command(flatten)]
-options: SiteOptions,
-/// With --all, stop replicating with the named peers, or with every peer. No data is deleted.
-#[arg(long, group = "direction", conflicts_with_all = ["bucket", "dry_run", "no_wait"])]
-stop: bool,
+    bucket: Option<String>,
+    /// Send to this peer. Repeat an option for several peers.
+    #[arg(long, value_name = "PEER", group = "direction")]
+    to: Vec<String>,
+    /// Receive from this peer.
+    #[arg(long, value_name = "PEER", group = "direction")]
+    from: Vec<String>,
+    /// Replicate with this peer in both directions: clients may write at both sites.
+    #[arg(long, value_name = "PEER", group = "direction")]
+    with: Vec<String>,
+    #[command(flatten)]
+    options: SiteOptions,
+    /// With --all, stop replicating with the named peers, or with every peer. No data is deleted.
+    #[arg(long, group = "direction", conflicts_with_all = ["bucket", "dry_run", "no_wait"])]
+    stop: bool,
     /// Copy these bucket settings once: policy, lifecycle, cors, tags. Without a value, copy all four.
     #[arg(long, value_name = "SETTINGS", num_args = 0.., require_equals = true, value_delimiter = ',', value_parser = copyable)]
     #[arg(conflicts_with = "all")]
-copy_settings: Option<Vec<Copyable>>,
+    copy_settings: Option<Vec<Copyable>>,
     /// Do not wait until the existing objects are replicated.
     #[arg(long)]
     no_wait: bool,
@@ -68,35 +68,52 @@ copy_settings: Option<Vec<Copyable>>,
 }
 
 impl Args {
-    fn bucket(&self) -> &str { self.bucket.as_deref().unwrap_or_default() }
+    fn bucket(&self) -> &str {
+        self.bucket.as_deref().unwrap_or_default()
+    }
 
-fn history_days(&self) -> Option<u32> { self.options.history_window.and_then(Window::days) }
+    fn history_days(&self) -> Option<u32> {
+        self.options.history_window.and_then(Window::days)
+    }
 
-/// Returns the peers. Those that write come first, because one of them may have to create the bucket here.
-fn peers(&self) -> Vec<SitePeer> {
-let lists = [(&self.from, PeerDirection::Receive), (&self.with, PeerDirection::Both), (&self.to, PeerDirection::Send)];
-lists.into_iter().flat_map(|(names, direction)| names.iter().map(move |name| SitePeer { name: name.clone(), direction })).collect()
-}
+    /// Returns the peers. Those that write come first, because one of them may have to create the bucket here.
+    fn peers(&self) -> Vec<SitePeer> {
+        let lists =
+            [(&self.from, PeerDirection::Receive), (&self.with, PeerDirection::Both), (&self.to, PeerDirection::Send)];
+        lists
+            .into_iter()
+            .flat_map(|(names, direction)| names.iter().map(move |name| SitePeer { name: name.clone(), direction }))
+            .collect()
+    }
 
-/// Returns why the options do not fit together, if they do not.
-fn objection(&self, peers: &[SitePeer]) -> Option<&'static str> {
-let is_one_bucket = !self.options.all;
-let has_one_rule = peers.len() == 1 && self.from.is_empty() && self.history_days().is_none();
-let checks = [
-(BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len(), "name each peer only once; --with replicates in both directions"),
-(self.stop && self.options.are_given(), "--stop takes only the names of peers"),
-(is_one_bucket && !self.options.suit_one_bucket(), "one of these options needs --all; see: isthmus replicate --help"),
-(is_one_bucket && self.dry_run && !has_one_rule, "for a bucket, --dry-run takes one --to or --with, and no --history-window"),
-];
-checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
-}
+    /// Returns why the options do not fit together, if they do not.
+    fn objection(&self, peers: &[SitePeer]) -> Option<&'static str> {
+        let is_one_bucket = !self.options.all;
+        let has_one_rule = peers.len() == 1 && self.from.is_empty() && self.history_days().is_none();
+        let checks = [
+            (
+                BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len(),
+                "name each peer only once; --with replicates in both directions",
+            ),
+            (self.stop && self.options.are_given(), "--stop takes only the names of peers"),
+            (
+                is_one_bucket && !self.options.suit_one_bucket(),
+                "one of these options needs --all; see: isthmus replicate --help",
+            ),
+            (
+                is_one_bucket && self.dry_run && !has_one_rule,
+                "for a bucket, --dry-run takes one --to or --with, and no --history-window",
+            ),
+        ];
+        checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
+    }
 
-/// Adds the history window to the command for a peer.
-fn with_window(&self, command: &str) -> String {
-self.history_days().map_or_else(|| command.into(), |days| format!("{command} --history-window {days}d"))
-}
+    /// Adds the history window to the command for a peer.
+    fn with_window(&self, command: &str) -> String {
+        self.history_days().map_or_else(|| command.into(), |days| format!("{command} --history-window {days}d"))
+    }
 
-fn terms(&self, peer: &SitePeer) -> Terms {
+    fn terms(&self, peer: &SitePeer) -> Terms {
         let copy = match self.copy_settings.as_deref() {
             None => &[],
             Some([]) => &Copyable::ALL[..],
@@ -114,9 +131,21 @@ fn terms(&self, peer: &SitePeer) -> Terms {
 /// How far the replication has come. Its name in capitals begins the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-enum State { Replicated, Sent, Started, Waiting, Partial, Held, Unknown, }
+enum State {
+    Replicated,
+    Sent,
+    Started,
+    Waiting,
+    Partial,
+    Held,
+    Unknown,
+}
 
-impl State { fn word(self) -> String { format!("{self:?}").to_uppercase() } }
+impl State {
+    fn word(self) -> String {
+        format!("{self:?}").to_uppercase()
+    }
+}
 
 /// What the command prints as JSON or YAML.
 #[derive(Serialize)]
@@ -132,106 +161,120 @@ struct Outcome<'a> {
 /// for the matching command at the peer; 2 if the local site is unreachable; 64 if the request was refused.
 pub async fn run(args: &Args) -> u8 {
     let peers = args.peers();
-let result = if let Some(why) = args.objection(&peers) {
-Err(socket::Error::Refused(why.into()))
-} else if args.stop {
-all::stop(&args.request, &peers).await
-} else if args.options.all {
-let mut request = args.options.request(peers);
-request.dry_run = args.dry_run;
-all::run(&args.request, &request, !args.no_wait).await
-} else if args.dry_run {
-preview(args, &peers[0]).await
-} else {
-replicate_bucket(args, &peers).await
-};
-result.unwrap_or_else(|error| error.report())
+    let result = if let Some(why) = args.objection(&peers) {
+        Err(socket::Error::Refused(why.into()))
+    } else if args.stop {
+        all::stop(&args.request, &peers).await
+    } else if args.options.all {
+        let mut request = args.options.request(peers);
+        request.dry_run = args.dry_run;
+        all::run(&args.request, &request, !args.no_wait).await
+    } else if args.dry_run {
+        preview(args, &peers[0]).await
+    } else {
+        replicate_bucket(args, &peers).await
+    };
+    result.unwrap_or_else(|error| error.report())
 }
 
 /// Sets up all peers before it waits for any, and returns the highest of their exit codes.
 async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket::Error> {
-let mut code = exit::OK;
-let mut started = Vec::new();
-for peer in peers {
-match set_up(args, peer).await {
-Ok(done) => started.push((peer, done)),
-Err(socket::Error::Refused(why)) => code = report_refusal(&why, args),
-Err(error) => code = code.max(error.report()),
-}
-}
-if started.is_empty() { return Ok(code); }
-let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
-let reach = match finish.within(TIMEOUT).send().await {
-// A process of an earlier version can still set up a single peer.
-Err(socket::Error::Refused(_)) if peers.len() == 1 && args.history_days().is_none() => BucketReach::default(),
-reach => reach.map_err(explain_old_site)?,
-};
-for (peer, done) in &started { code = code.max(report(args, peer, done, &reach).await); }
-Ok(code)
+    let mut code = exit::OK;
+    let mut started = Vec::new();
+    for peer in peers {
+        match set_up(args, peer).await {
+            Ok(done) => started.push((peer, done)),
+            Err(socket::Error::Refused(why)) => code = report_refusal(&why, args),
+            Err(error) => code = code.max(error.report()),
+        }
+    }
+    if started.is_empty() {
+        return Ok(code);
+    }
+    let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
+    let reach = match finish.within(TIMEOUT).send().await {
+        // A process of an earlier version can still set up a single peer.
+        Err(socket::Error::Refused(_)) if peers.len() == 1 && args.history_days().is_none() => BucketReach::default(),
+        reach => reach.map_err(explain_old_site)?,
+    };
+    for (peer, done) in &started {
+        code = code.max(report(args, peer, done, &reach).await);
+    }
+    Ok(code)
 }
 
 /// Explains the empty refusal of a process that does not know a route.
 fn explain_old_site(error: socket::Error) -> socket::Error {
-match error {
-socket::Error::Refused(why) if why.is_empty() => socket::Error::Refused("the running site is an older version; restart it with this version of isthmus".into()),
-other => other,
-}
+    match error {
+        socket::Error::Refused(why) if why.is_empty() => socket::Error::Refused(
+            "the running site is an older version; restart it with this version of isthmus".into(),
+        ),
+        other => other,
+    }
 }
 
 async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Error> {
-let terms = args.terms(peer);
-let flag = |is_set: bool| if is_set { "true" } else { "false" };
-let copied = terms.copy_list();
-let days = args.history_days().map(|days| days.to_string());
-let mut query = vec![
-("bucket", args.bucket()),
-// A process of an earlier version finds no `peer` and refuses, instead of sending the bucket.
-(if terms.send { "peer" } else { "from" }, peer.name.as_str()),
-("both", flag(terms.send && terms.receive)),
-("version_deletes", flag(terms.version_deletes)),
-("copy_settings", copied.as_str()),
-];
-query.extend(days.as_deref().map(|days| ("history_days", days)));
-let mut done = call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await?;
-done.run_at_peer = done.run_at_peer.map(|command| args.with_window(&command));
-Ok(done)
+    let terms = args.terms(peer);
+    let flag = |is_set: bool| if is_set { "true" } else { "false" };
+    let copied = terms.copy_list();
+    let days = args.history_days().map(|days| days.to_string());
+    let mut query = vec![
+        ("bucket", args.bucket()),
+        // A process of an earlier version finds no `peer` and refuses, instead of sending the bucket.
+        (if terms.send { "peer" } else { "from" }, peer.name.as_str()),
+        ("both", flag(terms.send && terms.receive)),
+        ("version_deletes", flag(terms.version_deletes)),
+        ("copy_settings", copied.as_str()),
+    ];
+    query.extend(days.as_deref().map(|days| ("history_days", days)));
+    let mut done = call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await?;
+    done.run_at_peer = done.run_at_peer.map(|command| args.with_window(&command));
+    Ok(done)
 }
 
 /// Returns the notes on relaying and on the bucket's history.
 fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &BucketReach) -> Vec<String> {
-let (bucket, peer) = (args.bucket(), &target.name);
-let mut notes = Vec::new();
-if reach.relayed_to.contains(peer) {
-notes.push(format!("This site relays to {peer} what other sites write to {bucket}."));
-}
-match args.history_days() {
-Some(days) if done.there.contains(&history_change(bucket)) => notes.push(format!("Overwritten and deleted versions expire after {days}d, here and at {peer}.")),
-Some(days) => {
-let command = args.with_window(&args.terms(target).mirrored().command(bucket, &reach.site));
-notes.push(format!("Overwritten and deleted versions expire after {days}d here. For the same at {peer}, run there: {command}"));
-}
-None if reach.has_unbounded_history => notes.push(format!("WARNING  {bucket} is versioned, so overwrites and deletes free no space. Add --history-window 30d.")),
-None => {}
-}
-notes
+    let (bucket, peer) = (args.bucket(), &target.name);
+    let mut notes = Vec::new();
+    if reach.relayed_to.contains(peer) {
+        notes.push(format!("This site relays to {peer} what other sites write to {bucket}."));
+    }
+    match args.history_days() {
+        Some(days) if done.there.contains(&history_change(bucket)) => {
+            notes.push(format!("Overwritten and deleted versions expire after {days}d, here and at {peer}."))
+        }
+        Some(days) => {
+            let command = args.with_window(&args.terms(target).mirrored().command(bucket, &reach.site));
+            notes.push(format!("Overwritten and deleted versions expire after {days}d here. For the same at {peer}, run there: {command}"));
+        }
+        None if reach.has_unbounded_history => notes.push(format!(
+            "WARNING  {bucket} is versioned, so overwrites and deletes free no space. Add --history-window 30d."
+        )),
+        None => {}
+    }
+    notes
 }
 
 /// Waits for one peer, prints its verdict, and returns its exit code.
 async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &BucketReach) -> u8 {
-let (peer, terms) = (target.name.as_str(), args.terms(target));
-let is_data = args.request.output.is_data();
+    let (peer, terms) = (target.name.as_str(), args.terms(target));
+    let is_data = args.request.output.is_data();
     if !is_data {
         say_files("written here", &done.files);
         say_files(&format!("created at {peer}"), &done.there);
     }
-    let ((state, code, message), mut notes) = match follow(args, peer, &terms, !args.no_wait && done.run_at_peer.is_none()).await
-    {
-        Ok((Verdict::Replicated | Verdict::Sent | Verdict::Copying { .. }, state)) if !reach.problems.is_empty() => ((State::Partial, exit::DEGRADED, reach.problems.join("; ")), state.notes(&terms)),
-Ok((verdict, state)) => (summary(args, target, done, verdict), state.notes(&terms)),
-        Err(why) => ((State::Unknown, exit::UNKNOWN, format!("cannot confirm the result: {why:#}")), Vec::new()),
-    };
+    let ((state, code, message), mut notes) =
+        match follow(args, peer, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
+            Ok((Verdict::Replicated | Verdict::Sent | Verdict::Copying { .. }, state))
+                if !reach.problems.is_empty() =>
+            {
+                ((State::Partial, exit::DEGRADED, reach.problems.join("; ")), state.notes(&terms))
+            }
+            Ok((verdict, state)) => (summary(args, target, done, verdict), state.notes(&terms)),
+            Err(why) => ((State::Unknown, exit::UNKNOWN, format!("cannot confirm the result: {why:#}")), Vec::new()),
+        };
     notes.extend(further_notes(args, target, done, reach));
-let word = state.word();
+    let word = state.word();
     if is_data {
         output::data(args.request.output, &Outcome { done, verdict: word, message, notes });
         return code;
@@ -251,7 +294,10 @@ let word = state.word();
 
 async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
     let rule = RuleRequest {
-        bucket: args.bucket().into(), peer: peer.name.clone(), both: peer.direction == PeerDirection::Both, version_deletes: args.options.version_deletes,
+        bucket: args.bucket().into(),
+        peer: peer.name.clone(),
+        both: peer.direction == PeerDirection::Both,
+        version_deletes: args.options.version_deletes,
         dry_run: true,
     };
     let outcome = call(&args.request.socket, api::CREATE_RULE).json(&rule).within(TIMEOUT).send().await?;
@@ -321,14 +367,19 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
             )
         }
         Verdict::Replicated => {
-            let message = match target.direction { PeerDirection::Send => {
+            let message = match target.direction {
+                PeerDirection::Send => {
                     format!("{bucket} is replicated to {peer}, and new writes at this site replicate there")
                 }
                 PeerDirection::Receive => {
                     format!("{bucket} is replicated from {peer} to this site, and new writes at {peer} replicate here")
                 }
-                PeerDirection::Both if args.peers().len() > 1 => format!("{bucket} is in sync with {peer}, and new writes replicate in both directions"),
-PeerDirection::Both => format!("{bucket} is in sync at both sites, and new writes at either site replicate to the other"),
+                PeerDirection::Both if args.peers().len() > 1 => {
+                    format!("{bucket} is in sync with {peer}, and new writes replicate in both directions")
+                }
+                PeerDirection::Both => {
+                    format!("{bucket} is in sync at both sites, and new writes at either site replicate to the other")
+                }
             };
             (State::Replicated, exit::OK, message)
         }

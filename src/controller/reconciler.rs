@@ -11,9 +11,9 @@ use crate::report::cause::Causes;
 use crate::rule::accept::parse_duration;
 use crate::rule::extension::{self, Extension};
 use crate::rule::resource::shared::Duration as Ttl;
+use crate::rule::site_replication::SiteGroup;
 use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::{Object, Objects};
-use crate::rule::site_replication::SiteGroup;
 use async_trait::async_trait;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -40,7 +40,7 @@ pub(super) trait Reconciler: Send + Sync {
 /// Creates the reconcilers for one term of leadership.
 pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
     let users = services.users.clone();
-let site = services.site.clone();
+    let site = services.site.clone();
     vec![
         status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.causes))),
         status_only(Kind::Site, |pass, site| {
@@ -56,10 +56,18 @@ let site = services.site.clone();
             is_ours.then(|| status::migration::status(&pass.view, migration))
         }),
         status_only(Kind::SiteReplication, move |pass, group| {
-let is_ours = pass.writer.may_write(Kind::SiteReplication) && pass.view.is_ours(group);
-is_ours.then(|| status::site_replication::status(&pass.view, group, &pass.accepted::<SiteGroup>(), &site.members(), &pass.causes))
-}),
-Box::new(rule::RuleReconciler::new(services.site.clone())),
+            let is_ours = pass.writer.may_write(Kind::SiteReplication) && pass.view.is_ours(group);
+            is_ours.then(|| {
+                status::site_replication::status(
+                    &pass.view,
+                    group,
+                    &pass.accepted::<SiteGroup>(),
+                    &site.members(),
+                    &pass.causes,
+                )
+            })
+        }),
+        Box::new(rule::RuleReconciler::new(services.site.clone())),
     ]
 }
 

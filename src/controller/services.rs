@@ -37,7 +37,7 @@ pub(super) trait SiteState: Send + Sync {
     fn now_millis(&self) -> u64;
     fn report(&self) -> SiteReport;
     fn causes(&self) -> Causes;
-fn members(&self) -> SiteReplicationReport;
+    fn members(&self) -> SiteReplicationReport;
     async fn others(&self) -> Vec<LinkReport>;
     async fn has_left(&self, rule_uid: &str) -> bool;
 }
@@ -56,8 +56,10 @@ impl SiteState for Replicator {
     fn causes(&self) -> Causes {
         Replicator::causes(self)
     }
-    fn members(&self) -> SiteReplicationReport { self.members.report() }
-async fn others(&self) -> Vec<LinkReport> {
+    fn members(&self) -> SiteReplicationReport {
+        self.members.report()
+    }
+    async fn others(&self) -> Vec<LinkReport> {
         Replicator::others(self).await
     }
     async fn has_left(&self, rule_uid: &str) -> bool {

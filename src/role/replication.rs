@@ -361,9 +361,9 @@ impl Bound {
             workers.scope(stop.clone().run_until_cancelled_owned(async move { following.follow_users().await })),
         );
         let introductions = joining::group::Introductions::new(joining.clone(), replicator.channel.clone());
-let introducing = introductions.clone().run(replicator.members.group_conditions.clone());
-tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(introducing)));
-if let Some(file) = settings.join_token_file.clone() {
+        let introducing = introductions.clone().run(replicator.members.group_conditions.clone());
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(introducing)));
+        if let Some(file) = settings.join_token_file.clone() {
             let joining = joining.clone();
             let joined = async move { joining.join_by_file(&file).await };
             tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(joined)));
@@ -403,7 +403,7 @@ if let Some(file) = settings.join_token_file.clone() {
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
         let listeners = AdminListeners { public, local, commands, node };
         let joining = joining::requests::routes(joining).merge(joining::requests::group_routes(introductions));
-tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
+        tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
         replicator.run(stop).await;
         drained.cancel();
         if let Some(watching) = watching {
@@ -456,7 +456,8 @@ async fn serve_admin(
     AdminListeners { public, local, commands, node }: AdminListeners,
     replicator: Arc<Replicator>,
     accounts: Option<Arc<dyn Administration>>,
-    joining: axum::Router, workers: Workers,
+    joining: axum::Router,
+    workers: Workers,
     door: Door,
     stop: CancellationToken,
 ) {

@@ -10,6 +10,7 @@ pub mod recorder;
 mod roles;
 mod rules;
 mod services;
+mod site_replication;
 mod store;
 
 use crate::local::site::{Site, TRUST_DOMAIN};

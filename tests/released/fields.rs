@@ -4,6 +4,7 @@
 //! The fields come from the schemas, and `fields.txt` names the tests. A new field without an entry fails here.
 mod no_effect;
 mod settings;
+mod template;
 
 use isthmus::config::Role;
 use isthmus::rule::resource::{crd, spec_schema};

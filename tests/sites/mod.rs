@@ -2,6 +2,7 @@
 //!
 //! The proxies run on the test's runtime, so give it worker threads.
 mod following;
+mod membership;
 mod outages;
 mod site;
 mod traffic;

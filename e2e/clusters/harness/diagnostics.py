@@ -6,7 +6,7 @@ from .expect import Failure, log
 from .process import run
 from .site import Site
 
-RESOURCES = "sites,peers,replicationrules,replicationjobs,failoverdrills,storeusers"
+RESOURCES = "isthmus"  # The category of all our CRDs.
 QUERIES = {
     "events.txt": ("get", "events", "--all-namespaces", "--sort-by=.lastTimestamp"),
     "overview.txt": ("get", "nodes,pods,pvc,services,endpointslices", "--all-namespaces", "-o", "wide"),

@@ -20,7 +20,7 @@ class Scenario:
     function: Callable[[Mesh], None]
     # The scenario installs the sites itself.
     installs: bool = False
-    # The scenario removes the sites, so they cannot be checked afterwards.
+    # The scenario removes the sites or their rules, so they cannot be checked afterwards.
     uninstalls: bool = False
     # The scenario also works on sites that an earlier scenario has switched to `ha`.
     allows_ha: bool = False

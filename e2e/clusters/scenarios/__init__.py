@@ -17,6 +17,7 @@ from . import (
     nodes,
     outages,
     pools,
+    site_replication,
     volumes,
 )
 
@@ -47,6 +48,7 @@ ALL = [
     Scenario(lifecycle.uninstall, uninstalls=True, allows_ha=True),
     Scenario(volumes.node_replacement),
     Scenario(external.migration),
+    Scenario(site_replication.site_replication, uninstalls=True),
     Scenario(external.external_store, installs=True),
     Scenario(endpoint.one_endpoint, installs=True),
     Scenario(pools.pools, installs=True),

@@ -86,19 +86,19 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             unchanged
         }
         Handler::ReplicateSite => {
-let request: SiteRequest = parse_body(&body, unknown)?;
-// Without the field, the peers may join a resource that shares accounts.
-if !request.dry_run && request.spec.get("accounts").is_none_or(|value| value != "Disabled") {
-intent.actions.extend(["admin:ExportIAM", "admin:ImportIAM"]);
-}
-let spec = serde_json::json!(request.spec).to_string();
-let peers = request.peers.iter().map(|peer| (peer.direction.preposition(), peer.name.as_str()));
-let options = [("dry_run", request.dry_run), ("on_join", request.on_join)];
-let options = options.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "true")));
-intent.target = encode(peers.chain(options).chain([("spec", spec.as_str())]));
-unchanged
-}
-Handler::ListAccounts => Work::ListAccounts,
+            let request: SiteRequest = parse_body(&body, unknown)?;
+            // Without the field, the peers may join a resource that shares accounts.
+            if !request.dry_run && request.spec.get("accounts").is_none_or(|value| value != "Disabled") {
+                intent.actions.extend(["admin:ExportIAM", "admin:ImportIAM"]);
+            }
+            let spec = serde_json::json!(request.spec).to_string();
+            let peers = request.peers.iter().map(|peer| (peer.direction.preposition(), peer.name.as_str()));
+            let options = [("dry_run", request.dry_run), ("on_join", request.on_join)];
+            let options = options.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "true")));
+            intent.target = encode(peers.chain(options).chain([("spec", spec.as_str())]));
+            unchanged
+        }
+        Handler::ListAccounts => Work::ListAccounts,
         Handler::ChangeAccounts => {
             let request = parse_body(&body, unknown)?;
             intent = accounts::intent(&request);

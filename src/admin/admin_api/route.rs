@@ -55,7 +55,7 @@ pub enum Handler {
     Migrate,
     CreateRule,
     ChangePeer,
-ReplicateSite,
+    ReplicateSite,
     Store,
     Locations,
     ListPools,

@@ -63,14 +63,20 @@ impl Documents for Objects {
     }
 
     async fn put_origins(&self, peer: &str, bucket: &str, origins: &[String]) -> anyhow::Result<String> {
-let edit = |inbound: &mut Vec<Json>| {
-inbound.iter_mut().filter(|entry| entry["bucket"] == bucket).for_each(|entry| entry["origins"] = json!(origins));
-};
-self.cluster.edit_list("Peer", peer, &["spec", "replicator", "inbound"], edit).await.map_err(anyhow::Error::msg)?;
-Ok(format!("Peer/{peer}"))
-}
+        let edit = |inbound: &mut Vec<Json>| {
+            inbound
+                .iter_mut()
+                .filter(|entry| entry["bucket"] == bucket)
+                .for_each(|entry| entry["origins"] = json!(origins));
+        };
+        self.cluster
+            .edit_list("Peer", peer, &["spec", "replicator", "inbound"], edit)
+            .await
+            .map_err(anyhow::Error::msg)?;
+        Ok(format!("Peer/{peer}"))
+    }
 
-async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
+    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
         const KIND: &str = "ReplicationRule";
         let mut taken: Vec<String> = Vec::new();
         let (name, spec) = loop {

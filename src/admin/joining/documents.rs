@@ -118,10 +118,10 @@ pub trait Documents: Send + Sync {
         Err("cannot list the resources: this resource writer does not implement inventory".into())
     }
     /// Sets the `origins` of a peer's inbound entry for a bucket. The caller checks who manages the Peer.
-async fn put_origins(&self, peer: &str, _bucket: &str, _origins: &[String]) -> anyhow::Result<String> {
-anyhow::bail!("cannot change Peer {peer}: this resource writer does not implement put_origins")
-}
-/// Reads the resources of one kind, which is much faster than [`Documents::inventory`] at a site with many rules.
+    async fn put_origins(&self, peer: &str, _bucket: &str, _origins: &[String]) -> anyhow::Result<String> {
+        anyhow::bail!("cannot change Peer {peer}: this resource writer does not implement put_origins")
+    }
+    /// Reads the resources of one kind, which is much faster than [`Documents::inventory`] at a site with many rules.
     async fn resources_of(&self, kind: &'static str) -> anyhow::Result<Inventory> {
         let mut inventory = self.inventory().await.map_err(anyhow::Error::msg)?;
         inventory.resources.retain(|resource| resource.kind == kind);

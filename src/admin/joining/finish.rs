@@ -48,14 +48,22 @@ impl Joining {
     /// Completes the relays of a bucket, and reports on them and on its history.
     pub(super) async fn finish_bucket(&self, bucket: &str) -> Result<BucketReach, Error> {
         let relays = self.complete_relays(bucket).await;
-        let has_unbounded_history = self.buckets_without_window().await.is_ok_and(|all| all.iter().any(|it| it == bucket));
-        Ok(BucketReach { relayed_to: relays.peers, problems: relays.problems, has_unbounded_history, site: self.own()?.site_id })
+        let has_unbounded_history =
+            self.buckets_without_window().await.is_ok_and(|all| all.iter().any(|it| it == bucket));
+        Ok(BucketReach {
+            relayed_to: relays.peers,
+            problems: relays.problems,
+            has_unbounded_history,
+            site: self.own()?.site_id,
+        })
     }
 
     /// Finishes a peer's request that made the changes in `files`, and so had this site's consent.
     pub(super) async fn finish_for_peer(&self, request: &[u8], files: &mut Vec<String>) {
         let request: Json = serde_json::from_slice(request).unwrap_or_default();
-        let Some(bucket) = request["offer"]["bucket"].as_str().or(request["send_back"]["bucket"].as_str()) else { return };
+        let Some(bucket) = request["offer"]["bucket"].as_str().or(request["send_back"]["bucket"].as_str()) else {
+            return;
+        };
         let days = request["offer"][HISTORY_FIELD].as_u64().and_then(|days| u32::try_from(days).ok());
         // A peer may not expire the history of a bucket that was here before. It sees in `files` whether the window was set.
         if let Some(days) = days.filter(|days| *days > 0 && files.contains(&format!("bucket {bucket}"))) {

@@ -83,13 +83,13 @@ impl Documents for Folder {
         self.told(self.write_grant(peer, bucket, version_deletes, mode))
     }
     async fn put_origins(&self, peer: &str, bucket: &str, origins: &[String]) -> anyhow::Result<String> {
-let file = self.peer(peer).map_err(anyhow::Error::msg)?.file;
-let changed = grant::widen(&read_text(&file)?, peer, bucket, false, Some(origins));
-let changed = changed.ok_or_else(|| anyhow::anyhow!("cannot edit `inbound` in {} safely", shown(&file)))?;
-self.told(write(&file, &changed)).map_err(anyhow::Error::msg)?;
-Ok(shown(&file))
-}
-async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
+        let file = self.peer(peer).map_err(anyhow::Error::msg)?.file;
+        let changed = grant::widen(&read_text(&file)?, peer, bucket, false, Some(origins));
+        let changed = changed.ok_or_else(|| anyhow::anyhow!("cannot edit `inbound` in {} safely", shown(&file)))?;
+        self.told(write(&file, &changed)).map_err(anyhow::Error::msg)?;
+        Ok(shown(&file))
+    }
+    async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
         let (name, file) = match rule.existing {
             Some(name) if let Some(place) = self.rule(name).ok().filter(Place::is_patched) => {
                 let text = place.patched(&rule.patch()).map_err(|e| format!("{e:#}"))?;

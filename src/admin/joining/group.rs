@@ -98,7 +98,9 @@ impl Joining {
     /// Returns the stored form of an active resource.
     async fn stored_group(&self, name: &str) -> Result<StoredResource, Error> {
         let stored = self.stored_groups().await?.find(KIND, name).filter(|it| it.fits_schema()).cloned();
-        stored.ok_or_else(|| Error::Conflict(format!("{KIND} {name} has become invalid; run `isthmus status` to see why")))
+        stored.ok_or_else(|| {
+            Error::Conflict(format!("{KIND} {name} has become invalid; run `isthmus status` to see why"))
+        })
     }
 
     /// Writes a resource, and waits until it is active.
@@ -128,11 +130,15 @@ impl Joining {
         let mut changed = Vec::new();
         for resource in edit::plan(&stored, &self.site, request, &site_ids)? {
             let group = validate(&resource)?;
-            let options = group.spec.peers.iter().map(|it| (it.name.clone(), group.options_for_peer(it.direction))).collect();
+            let options =
+                group.spec.peers.iter().map(|it| (it.name.clone(), group.options_for_peer(it.direction))).collect();
             outcome.resources.push(SharedSite { yaml: resource.yaml(), notes: edit::describe(&group.spec), options });
             let is_same = stored.find(KIND, &resource.name).is_some_and(|old| edit::is_same(&old.spec, &resource.spec));
             if !is_same && !request.dry_run {
-                check_unmanaged(&resource, "change it there; `isthmus replicate --all --dry-run` prints the new resource")?;
+                check_unmanaged(
+                    &resource,
+                    "change it there; `isthmus replicate --all --dry-run` prints the new resource",
+                )?;
                 changed.push(resource);
             }
         }
@@ -189,7 +195,12 @@ impl Joining {
     }
 
     /// Removes peers from a resource, and waits until their generated rules are gone.
-    async fn remove_members(&self, mut resource: StoredResource, peers: &[String], is_dissolved: bool) -> Result<String, Error> {
+    async fn remove_members(
+        &self,
+        mut resource: StoredResource,
+        peers: &[String],
+        is_dissolved: bool,
+    ) -> Result<String, Error> {
         let mut leaving = self.group_members();
         leaving.retain(|member| member.resource == resource.name && peers.contains(&member.peer));
         for peer in peers {
@@ -199,13 +210,17 @@ impl Joining {
         // A group outlives its last peer, so that a replacement joins with the same options.
         let file = if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
             let file = self.documents.remove_resource(KIND, &resource.name).await.map_err(writer_error)?;
-            self.in_force(|now| extension::accepted::<SiteGroup>(now, &self.site).iter().all(|it| it.name != resource.name)).await?;
+            self.in_force(|now| {
+                extension::accepted::<SiteGroup>(now, &self.site).iter().all(|it| it.name != resource.name)
+            })
+            .await?;
             file
         } else {
             self.write_group(&resource).await?
         };
         self.in_force(|now| {
-            let mut generated = now.rules.links_of(&self.site).filter(|(rule, _)| site_replication::is_generated(&rule.name));
+            let mut generated =
+                now.rules.links_of(&self.site).filter(|(rule, _)| site_replication::is_generated(&rule.name));
             generated.all(|(_, to)| leaving.iter().all(|member| member.peer != to.peer))
         })
         .await?;

@@ -266,10 +266,12 @@ impl Half<'_> {
 
     async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
         if change.existing.is_some_and(is_generated) {
-let (bucket, peer) = (self.bucket, &self.peer.name);
-return Err(Error::Conflict(format!("a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand")));
-}
-let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
+            let (bucket, peer) = (self.bucket, &self.peer.name);
+            return Err(Error::Conflict(format!(
+                "a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand"
+            )));
+        }
+        let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);
             let is_wanted = |rule: &crate::rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;

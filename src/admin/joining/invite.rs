@@ -32,9 +32,9 @@ struct Invitation {
     /// The hash of the CA of the site that used the invitation. Only that site may retry, in case it missed the
     /// response.
     used_by: Option<Vec<u8>>,
-/// The consent of `isthmus peer invite --all`, until the site has joined.
-#[serde(default, skip_serializing_if = "Option::is_none")]
-replication: Option<SiteRequest>,
+    /// The consent of `isthmus peer invite --all`, until the site has joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replication: Option<SiteRequest>,
 }
 
 impl Joining {
@@ -48,14 +48,15 @@ impl Joining {
     }
 
     /// Attaches a request to the pending invitation of a site, to be run when that site joins.
-pub(super) fn replicate_on_join(&self, site: &str, request: SiteRequest) -> Result<(), Error> {
-let kept = std::fs::read(self.invitation(site)).ok().and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
-let pending = kept.filter(|invitation| invitation.used_by.is_none());
-let pending = pending.ok_or_else(|| Error::NotFound(format!("there is no pending invitation for {site}")))?;
-self.keep(site, &Invitation { replication: Some(request), ..pending })
-}
+    pub(super) fn replicate_on_join(&self, site: &str, request: SiteRequest) -> Result<(), Error> {
+        let kept =
+            std::fs::read(self.invitation(site)).ok().and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
+        let pending = kept.filter(|invitation| invitation.used_by.is_none());
+        let pending = pending.ok_or_else(|| Error::NotFound(format!("there is no pending invitation for {site}")))?;
+        self.keep(site, &Invitation { replication: Some(request), ..pending })
+    }
 
-/// Issues a join token for one site, which invalidates any earlier token for it. `address` overrides the advertised
+    /// Issues a join token for one site, which invalidates any earlier token for it. `address` overrides the advertised
     /// endpoint.
     pub(super) async fn invite(&self, site: &str, address: Option<&str>) -> Result<Invited, Error> {
         self.documents.check().await.map_err(Error::Resources)?;
@@ -193,10 +194,10 @@ self.keep(site, &Invitation { replication: Some(request), ..pending })
         };
         self.in_force(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
         if let Some(request) = invitation.replication.take() {
-files.extend(self.replicate_site(&request).await?.files);
-self.keep(&site, &invitation)?;
-}
-tracing::info!(site, endpoint, "Another site joined as a peer.");
+            files.extend(self.replicate_site(&request).await?.files);
+            self.keep(&site, &invitation)?;
+        }
+        tracing::info!(site, endpoint, "Another site joined as a peer.");
         let proof = proof(&invitation.secret, HOST, &visitor.channel);
         Ok(Answer::Welcome { proof, me, you_at: endpoint, files })
     }

@@ -42,7 +42,7 @@ impl Joining {
         let _ = durable::remove_file(&self.invitations.join(format!("{}.json", doc.site_id)));
         self.consents().remove(&doc.name, None, self.clock.now_millis())?;
         let mut removed = self.forget_member(doc).await?;
-removed.extend(self.documents.remove_peer(&doc.name).await.map_err(Error::Resources)?);
+        removed.extend(self.documents.remove_peer(&doc.name).await.map_err(Error::Resources)?);
         self.in_force(|now| !now.rules.peers.contains_key(&doc.name)).await?;
         Ok(removed)
     }

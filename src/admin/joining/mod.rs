@@ -209,9 +209,13 @@ impl Reception for Joining {
         {
             return answer;
         }
-        if let Some(peer) = &visitor.peer && let Some(answer) = self.answer_about_relays(&peer.peer, &question).await { return answer; }
-let request = question;
-let question = serde_json::from_slice(&request);
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_relays(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        let request = question;
+        let question = serde_json::from_slice(&request);
         let line = question.as_ref().ok().and_then(|question| audit::begin(self, &visitor, question));
         let answer = match (question, &visitor.peer) {
             (Ok(Question::Join { proof, me, clock_millis }), None) => {
@@ -240,8 +244,12 @@ let question = serde_json::from_slice(&request);
             tracing::info!(from = %visitor.from, why, "Refused a request from another site.");
             Answer::Refused(why)
         });
-        if let Answer::Done { files } = &mut answer && !files.is_empty() { self.finish_for_peer(&request, files).await; }
-if let Some(line) = line {
+        if let Answer::Done { files } = &mut answer
+            && !files.is_empty()
+        {
+            self.finish_for_peer(&request, files).await;
+        }
+        if let Some(line) = line {
             audit::finish(line, &answer);
         }
         serde_json::to_vec(&answer).expect("an answer has plain fields")

@@ -55,8 +55,8 @@ fn origins_of(peer: &PeerDoc, grant: &Grant) -> BTreeSet<String> {
 }
 
 fn candidates(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Candidate> {
-let rules = &snapshot.rules;
-let members = members(snapshot, site);
+    let rules = &snapshot.rules;
+    let members = members(snapshot, site);
     let mut all = Vec::new();
     for (rule, to) in rules.links_of(site).filter(|(rule, _)| rule.bucket == bucket && !is_generated(&rule.name)) {
         let Some(peer) = rules.peers.get(&to.peer) else { continue };
@@ -66,15 +66,22 @@ let members = members(snapshot, site);
             if let Some(grant) = other.grant(bucket).filter(|grant| !grant.is_pattern()) {
                 offer.writers.insert(other.site_id.clone());
                 // A member's grant allows any origin, but it brings only those of present and former members.
-match members.iter().find(|member| member.peer == other.name && member.buckets.contains(bucket)) {
-Some(member) => offer.origins.extend(member.group.spec.removed_sites.iter().chain([&other.site_id]).cloned()),
-None => offer.origins.extend(origins_of(other, grant)),
-}
+                match members.iter().find(|member| member.peer == other.name && member.buckets.contains(bucket)) {
+                    Some(member) => {
+                        offer.origins.extend(member.group.spec.removed_sites.iter().chain([&other.site_id]).cloned())
+                    }
+                    None => offer.origins.extend(origins_of(other, grant)),
+                }
             }
         }
         offer.origins.remove(&peer.site_id);
         if !offer.writers.is_empty() {
-            all.push(Candidate { rule: rule.name.clone(), is_relaying: rule.forward_all, peer: peer.without_grants(), offer });
+            all.push(Candidate {
+                rule: rule.name.clone(),
+                is_relaying: rule.forward_all,
+                peer: peer.without_grants(),
+                offer,
+            });
         }
     }
     all
@@ -130,7 +137,9 @@ impl Joining {
         let resource = stored.find(kind, name).ok_or_else(|| Error::NotFound(format!("{kind} {name} not found")))?;
         match &resource.managed_by {
             Some(manager) => Err(Error::Conflict(format!("{kind} {name} is managed by {manager}"))),
-            None if resource.spec["destinations"][1].is_object() => Err(Error::Conflict(format!("rule {name} also sends to other peers"))),
+            None if resource.spec["destinations"][1].is_object() => {
+                Err(Error::Conflict(format!("rule {name} also sends to other peers")))
+            }
             None => Ok(()),
         }
     }
@@ -160,11 +169,17 @@ impl Joining {
         let half = self.half(name, bucket)?;
         half.check_active()?;
         let (peer, own) = (&half.peer, self.own()?.site_id);
-        let grant = peer.grant(bucket).ok_or_else(|| Error::Denied(format!("{name} may not write to bucket {bucket}")))?;
+        let grant =
+            peer.grant(bucket).ok_or_else(|| Error::Denied(format!("{name} may not write to bucket {bucket}")))?;
         let (is_direct, is_sent) = {
             let snapshot = self.rules.borrow();
-            let writes = |site: &String| snapshot.rules.peers.values().any(|it| it.site_id == *site && it.grant(bucket).is_some());
-            let is_sent = snapshot.rules.links_of(&self.site).any(|(rule, to)| rule.bucket == *bucket && to.peer == name && rule.filter == Default::default());
+            let writes = |site: &String| {
+                snapshot.rules.peers.values().any(|it| it.site_id == *site && it.grant(bucket).is_some())
+            };
+            let is_sent = snapshot
+                .rules
+                .links_of(&self.site)
+                .any(|(rule, to)| rule.bucket == *bucket && to.peer == name && rule.filter == Default::default());
             (offer.writers.iter().all(writes), is_sent)
         };
         let mut origins = origins_of(peer, grant);
@@ -184,10 +199,17 @@ impl Joining {
         let origins = if is_sent { vec!["*".to_owned()] } else { Vec::from_iter(origins) };
         let entry = AuditEntry::new(&format!("peer {name}"), "AcceptRelay", self.clock.now_millis());
         let mut line = PendingEntry::begin(self.store.clone(), entry, &format!("bucket={bucket}"));
-        let file = self.documents.put_origins(name, bucket, &origins).await.map_err(|error| Error::Resources(format!("{error:#}")))?;
+        let file = self
+            .documents
+            .put_origins(name, bucket, &origins)
+            .await
+            .map_err(|error| Error::Resources(format!("{error:#}")))?;
         line.changes.push(file.clone());
         line.finish(200, "");
-        self.in_force(|now| now.rules.peers.get(name).and_then(|it| it.grant(bucket)).is_some_and(|it| it.origins == origins)).await?;
+        self.in_force(|now| {
+            now.rules.peers.get(name).and_then(|it| it.grant(bucket)).is_some_and(|it| it.origins == origins)
+        })
+        .await?;
         Ok(Some(vec![file]))
     }
 }

@@ -7,18 +7,18 @@
 //! The peer agrees (`decide.rs`) if it can create the bucket, is already set up, or has its administrator's consent
 //! (`consent.rs`). Otherwise this site records its own consent. The command then polls both sites until `verdict.rs`
 //! reaches a final verdict.
-use super::finish::HISTORY_FIELD;
-use super::{Joining, read};
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
 use super::documents::Mode;
 use super::error::Error;
+use super::finish::HISTORY_FIELD;
 use super::half::Half;
 use super::message::{Answer, Proposal, Question, is_resource_name};
 use super::requests::Replicated;
 use super::side::{Remote, Side};
 use super::terms::{Copyable, Terms};
 use super::verdict::ReadBack;
+use super::{Joining, read};
 use crate::rule::PeerDoc;
 use crate::store::Store;
 use storage_engine::s3::provision::settings::BucketSettings;
@@ -48,22 +48,30 @@ impl Joining {
     }
 
     /// Sets up the replication of a bucket with a peer, as far as the peer agrees.
-    pub(super) async fn replicate(&self, bucket: &str, peer: &str, terms: &Terms, history_days: Option<u32>) -> Result<Replicated, Error> {
+    pub(super) async fn replicate(
+        &self,
+        bucket: &str,
+        peer: &str,
+        terms: &Terms,
+        history_days: Option<u32>,
+    ) -> Result<Replicated, Error> {
         let half = self.half(peer, bucket)?;
         half.check_active()?;
         half.check_not_reserved().await?;
         if history_days.is_some() {
-// This fails before anything has changed if the store has no history windows.
-self.buckets_without_window().await?;
-}
-let state = self.read_back(bucket, peer).await?;
+            // This fails before anything has changed if the store has no history windows.
+            self.buckets_without_window().await?;
+        }
+        let state = self.read_back(bucket, peer).await?;
         let mut command = Command { history_days, ..Command::new(half, terms, &state)? };
         // Resources that cover only a part are an administrator's decision. The read-back reports them.
         if state.limits(terms).is_empty() {
             command.run().await?;
-command.done.files.extend(self.complete_relays(bucket).await.files);
-}
-if let Some(days) = history_days { command.done.files.push(self.set_history(bucket, days).await?); }
+            command.done.files.extend(self.complete_relays(bucket).await.files);
+        }
+        if let Some(days) = history_days {
+            command.done.files.push(self.set_history(bucket, days).await?);
+        }
         let rule = command.half.read().await?.rules.into_iter().next().filter(|_| terms.send);
         Ok(Replicated { rule: rule.map(|rule| rule.name).unwrap_or_default(), ..command.done })
     }
@@ -81,8 +89,8 @@ pub(super) struct Command<'a> {
     /// The settings that the local bucket will have, including the contents of those that are offered to the peer.
     offered: BucketSettings,
     /// The history window that the peer sets if it creates the bucket.
-history_days: Option<u32>,
-pub done: Replicated,
+    history_days: Option<u32>,
+    pub done: Replicated,
 }
 
 impl<'a> Command<'a> {
@@ -189,8 +197,10 @@ impl<'a> Command<'a> {
         let proposal = self.proposal(self.offered.clone());
         let offer = Question::Offer { bucket: (*bucket).into(), object_lock: self.offered.object_lock, proposal };
         let mut offer = serde_json::json!(offer);
-if let Some(days) = self.history_days { offer["offer"][HISTORY_FIELD] = days.into(); }
-match read(&joining.exchange(peer, offer.to_string().into_bytes()).await?, &peer.name)? {
+        if let Some(days) = self.history_days {
+            offer["offer"][HISTORY_FIELD] = days.into();
+        }
+        match read(&joining.exchange(peer, offer.to_string().into_bytes()).await?, &peer.name)? {
             Answer::Done { files } => self.done.there = files,
             Answer::NeedsConsent { known_as } => return Err(Error::Denied(self.wait_for_peer(&known_as).await?)),
             _ => return Err(Error::unexpected_response(&peer.name)),

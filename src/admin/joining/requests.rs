@@ -23,8 +23,8 @@ pub(crate) mod setup {
     use super::{Invited, Joined, LeaveReport, Replicated};
     use crate::admin_routes::{Operation, operations};
     use crate::joining::finish::BucketReach;
-use crate::joining::group::{SiteOutcome, SiteStopped};
-use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
+    use crate::joining::group::{SiteOutcome, SiteStopped};
+    use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
 
     operations! {
         GET_PEER_ACCESS: GET "/peer-access" => Vec<PeerAccess>;
@@ -119,9 +119,9 @@ struct JoiningQuery {
     /// Names of settings, separated by commas.
     #[serde(default)]
     copy_settings: String,
-history_days: Option<NonZeroU32>,
-/// Names of peers, separated by commas.
-peers: Option<String>,
+    history_days: Option<NonZeroU32>,
+    /// Names of peers, separated by commas.
+    peers: Option<String>,
 }
 
 /// The query parameter that names a rule.
@@ -137,8 +137,8 @@ pub fn routes(joining: Arc<Joining>) -> Router {
         .serve(setup::JOIN_SITE, join)
         .serve(setup::SET_UP_REPLICATION, replicate)
         .serve(setup::FINISH_REPLICATION_SETUP, finish)
-.serve(setup::SET_UP_SITE_REPLICATION, replicate_site)
-.serve(setup::GET_REPLICATION_SETUP, read_back)
+        .serve(setup::SET_UP_SITE_REPLICATION, replicate_site)
+        .serve(setup::GET_REPLICATION_SETUP, read_back)
         .serve(setup::GET_PEER_ACCESS, peer_access)
         .serve(setup::GET_FAILOVER_READINESS, readiness)
         .serve(api::LIST_RESOURCES, resources)
@@ -153,7 +153,7 @@ pub fn routes(joining: Arc<Joining>) -> Router {
 
 /// Returns the routes that also talk to the members of a SiteReplication.
 pub(crate) fn group_routes(introductions: Arc<Introductions>) -> Router {
-Router::new().serve(setup::STOP_SITE_REPLICATION, stop_site).with_state(introductions)
+    Router::new().serve(setup::STOP_SITE_REPLICATION, stop_site).with_state(introductions)
 }
 
 fn answer<T: Serialize>(result: Result<T, Error>) -> Response {
@@ -181,16 +181,16 @@ async fn replicate(State(joining): State<Arc<Joining>>, Query(query): Query<Join
 }
 
 async fn finish(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {
-answer(joining.finish_bucket(&query.bucket.unwrap_or_default()).await)
+    answer(joining.finish_bucket(&query.bucket.unwrap_or_default()).await)
 }
 
 async fn replicate_site(State(joining): State<Arc<Joining>>, Json(request): Json<SiteRequest>) -> Response {
-answer(joining.replicate_site(&request).await)
+    answer(joining.replicate_site(&request).await)
 }
 
 async fn stop_site(State(introductions): State<Arc<Introductions>>, Query(query): Query<JoiningQuery>) -> Response {
-let peers = Vec::from_iter(query.peers.iter().flat_map(|peers| peers.split(',')).map(String::from));
-answer(introductions.stop(&peers).await)
+    let peers = Vec::from_iter(query.peers.iter().flat_map(|peers| peers.split(',')).map(String::from));
+    answer(introductions.stop(&peers).await)
 }
 
 async fn read_back(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {

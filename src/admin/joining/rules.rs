@@ -73,10 +73,10 @@ impl Joining {
             Err(error) => return Err(error),
         };
         if applied {
-let problems = self.complete_relays(&bucket).await.problems;
-command.done.peer_error = command.done.peer_error.take().or(problems.into_iter().next());
-}
-Ok(RuleOutcome {
+            let problems = self.complete_relays(&bucket).await.problems;
+            command.done.peer_error = command.done.peer_error.take().or(problems.into_iter().next());
+        }
+        Ok(RuleOutcome {
             applied,
             run_at_peer: command.done.run_at_peer,
             peer_error: command.done.peer_error,

@@ -50,7 +50,7 @@ impl Token {
         // The whole command may have been pasted, in the spelling of any release.
         let text = text.split_once(" join ").map_or(text, |(_, token)| token);
         let text = text.split_once(" --all").map_or(text, |(token, _)| token);
-let plain: String = text.chars().filter(|c| !c.is_whitespace() && !"'\"`".contains(*c)).collect();
+        let plain: String = text.chars().filter(|c| !c.is_whitespace() && !"'\"`".contains(*c)).collect();
         let coded = plain.strip_prefix(BEGIN).ok_or("invalid join token: expected text that starts with isthmus1-")?;
         let cut = "the join token is cut off or altered; copy the whole line that `isthmus peer invite` printed";
         let bytes = BASE64.decode(coded).map_err(|_| cut)?;

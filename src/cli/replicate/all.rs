@@ -35,7 +35,12 @@ struct Printed<'a> {
 
 /// Sends a request that changes the site's SiteReplication resources.
 pub(in crate::cli) async fn submit(args: &RequestArgs, request: &SiteRequest) -> Result<SiteOutcome, Error> {
-    call(&args.socket, api::SET_UP_SITE_REPLICATION).json(request).within(TIMEOUT).send().await.map_err(super::explain_old_site)
+    call(&args.socket, api::SET_UP_SITE_REPLICATION)
+        .json(request)
+        .within(TIMEOUT)
+        .send()
+        .await
+        .map_err(super::explain_old_site)
 }
 
 /// Returns the options with which a peer agrees to the same as this site.
@@ -72,10 +77,16 @@ pub(in crate::cli) async fn run(args: &RequestArgs, request: &SiteRequest, waits
 }
 
 /// Reads the state back until it is final for every peer.
-async fn follow(args: &RequestArgs, peers: &[SitePeer], outcome: &SiteOutcome, waits: bool) -> Result<Vec<PeerVerdict>, Error> {
+async fn follow(
+    args: &RequestArgs,
+    peers: &[SitePeer],
+    outcome: &SiteOutcome,
+    waits: bool,
+) -> Result<Vec<PeerVerdict>, Error> {
     let verdict_of = |peer: &SitePeer, (verdict, message): (State, String), has_agreed: bool| {
         let (direction, options) = (peer.direction.mirrored().preposition(), options_for(outcome, &peer.name));
-        let run_at_peer = (!has_agreed).then(|| format!("isthmus replicate --all --{direction} {}{options}", outcome.site));
+        let run_at_peer =
+            (!has_agreed).then(|| format!("isthmus replicate --all --{direction} {}{options}", outcome.site));
         PeerVerdict { peer: peer.name.clone(), verdict, message, run_at_peer }
     };
     if !waits {
@@ -83,16 +94,22 @@ async fn follow(args: &RequestArgs, peers: &[SitePeer], outcome: &SiteOutcome, w
         return Ok(peers.iter().map(|peer| verdict_of(peer, (State::Started, message.into()), false)).collect());
     }
     let began = Instant::now();
-let mut progress = (0, began);
-loop {
-let waited = began.elapsed();
-        let report = call(&args.socket, api::GET_SITE_REPLICATION).query(&[("fresh", "true")]).within(TIMEOUT).send().await?;
+    let mut progress = (0, began);
+    loop {
+        let waited = began.elapsed();
+        let report =
+            call(&args.socket, api::GET_SITE_REPLICATION).query(&[("fresh", "true")]).within(TIMEOUT).send().await?;
         let flows = call(&args.socket, api::GET_SITES).within(TIMEOUT).send().await?.flows;
         let verdicts = Vec::from_iter(peers.iter().map(|peer| {
             let member = report.member(&peer.name).cloned().unwrap_or_default();
             verdict_of(peer, judge(&outcome.site, &member, &flows, waited), has_agreed(&member))
         }));
-        let buckets = report.members.iter().map(|it| it.shared.len()).chain(flows.iter().map(|it| it.buckets.len())).sum::<usize>();
+        let buckets = report
+            .members
+            .iter()
+            .map(|it| it.shared.len())
+            .chain(flows.iter().map(|it| it.buckets.len()))
+            .sum::<usize>();
         let copying = verdicts.iter().find(|it| it.verdict == State::Started);
         if buckets > progress.0 || copying.is_some() {
             progress = (buckets, Instant::now());
@@ -102,7 +119,9 @@ let waited = began.elapsed();
             State::Waiting => progress.1.elapsed() >= CONSENT_MAX,
             _ => progress.1.elapsed() >= BLOCKED_MAX,
         };
-        output::progress(&copying.map(|it| format!("{} (Ctrl-C does not stop replication)", it.message)).unwrap_or_default());
+        output::progress(
+            &copying.map(|it| format!("{} (Ctrl-C does not stop replication)", it.message)).unwrap_or_default(),
+        );
         if verdicts.iter().all(is_final) {
             return Ok(verdicts);
         }
@@ -136,15 +155,22 @@ fn judge(own: &str, member: &MemberReport, flows: &[Flow], waited: Duration) -> 
     }
     let directions = [(member.here.sends, own, &*member.site), (member.here.receives, &*member.site, own)];
     for (_, from, to) in directions.into_iter().filter(|(is_wanted, ..)| *is_wanted && !member.shared.is_empty()) {
-        let has_links = |flow: &&Flow| BTreeSet::from_iter(&flow.buckets).is_superset(&BTreeSet::from_iter(&member.shared));
+        let has_links =
+            |flow: &&Flow| BTreeSet::from_iter(&flow.buckets).is_superset(&BTreeSet::from_iter(&member.shared));
         match flows.iter().find(|flow| flow.from == from && flow.to == to).filter(has_links) {
             Some(Flow { state: FlowState::Current, backlog_versions: Some(0), .. }) => {}
             // A busy link always has a backlog. It is enough that nothing in it is older than the command.
-Some(Flow { state: FlowState::Current, lag_seconds: Some(lag), .. }) if *lag > 0.0 && *lag < waited.as_secs_f64() => {}
-Some(Flow { state: FlowState::Current |  FlowState::Behind, backlog_versions: Some(versions), .. }) => {
+            Some(Flow { state: FlowState::Current, lag_seconds: Some(lag), .. })
+                if *lag > 0.0 && *lag < waited.as_secs_f64() => {}
+            Some(Flow { state: FlowState::Current | FlowState::Behind, backlog_versions: Some(versions), .. }) => {
                 return (State::Started, format!("{} left from {from} to {to}", output::count(versions, "version")));
             }
-            _ => return (State::Held, format!("not every link from {from} to {to} is current; run `isthmus status` at {from}")),
+            _ => {
+                return (
+                    State::Held,
+                    format!("not every link from {from} to {to} is current; run `isthmus status` at {from}"),
+                );
+            }
         }
     }
     let agreed = member.agreed();
@@ -152,42 +178,53 @@ Some(Flow { state: FlowState::Current |  FlowState::Behind, backlog_versions: So
     parts.extend(agreed.settings.then(|| "settings".to_owned()));
     parts.extend(agreed.accounts.then(|| "accounts".to_owned()));
     let skipped = Vec::from_iter(member.skipped.iter().map(|note| format!("{} ({})", note.bucket, note.message)));
-    let skipped = if skipped.is_empty() { String::new() } else { format!("; left out: {}", crate::words::some_of(&skipped, ", ")) };
+    let skipped = if skipped.is_empty() {
+        String::new()
+    } else {
+        format!("; left out: {}", crate::words::some_of(&skipped, ", "))
+    };
     (State::Replicated, format!("in sync ({}), and new buckets follow{skipped}", parts.join(", ")))
 }
 
 /// Returns the site's members, or none if it cannot tell.
 pub(in crate::cli) async fn members(args: &RequestArgs) -> Vec<MemberReport> {
-call(&args.socket, api::GET_SITE_REPLICATION).send().await.map(|report| report.members).unwrap_or_default()
+    call(&args.socket, api::GET_SITE_REPLICATION).send().await.map(|report| report.members).unwrap_or_default()
 }
 
 /// Warns that a removed member can still exchange everything with this site through the others of its group.
 pub(in crate::cli) fn warn_of_relays(removed: &[String], members: &[MemberReport]) {
-let (gone, staying): (Vec<&MemberReport>, Vec<&MemberReport>) = members.iter().partition(|it| removed.contains(&it.peer));
-for MemberReport { peer, resources, .. } in gone {
-let others = Vec::from_iter(staying.iter().filter(|it| it.resources == *resources).map(|it| it.peer.as_str())).join(", ");
-if !others.is_empty() {
-say!("WARNING  Other members relay between {peer} and this site until you remove it there too: {others}");
-}
-}
+    let (gone, staying): (Vec<&MemberReport>, Vec<&MemberReport>) =
+        members.iter().partition(|it| removed.contains(&it.peer));
+    for MemberReport { peer, resources, .. } in gone {
+        let others = Vec::from_iter(staying.iter().filter(|it| it.resources == *resources).map(|it| it.peer.as_str()))
+            .join(", ");
+        if !others.is_empty() {
+            say!("WARNING  Other members relay between {peer} and this site until you remove it there too: {others}");
+        }
+    }
 }
 
 /// Stops the replication with these peers, or with all. Exit code: 1 if a peer still lists this site.
 pub(super) async fn stop(args: &RequestArgs, peers: &[SitePeer]) -> Result<u8, Error> {
     let members = members(args).await;
-let names = Vec::from_iter(peers.iter().map(|peer| peer.name.as_str())).join(",");
+    let names = Vec::from_iter(peers.iter().map(|peer| peer.name.as_str())).join(",");
     let query = Vec::from_iter((!peers.is_empty()).then_some(("peers", names.as_str())));
     let request = call(&args.socket, api::STOP_SITE_REPLICATION).query(&query).within(TIMEOUT);
     let stopped = request.send().await.map_err(super::explain_old_site)?;
     if args.output.is_data() {
         output::data(args.output, &stopped);
     } else {
-        say!("STOPPED  site replication. Buckets and objects stay at every site, and ReplicationRule resources still apply.");
+        say!(
+            "STOPPED  site replication. Buckets and objects stay at every site, and ReplicationRule resources still apply."
+        );
         say_files("former members", &stopped.peers);
         say_files("changed here", &stopped.files);
-warn_of_relays(&stopped.peers, &members);
+        warn_of_relays(&stopped.peers, &members);
         for (peer, why) in &stopped.not_notified {
-            say!("{peer} may still list this site: {why}. Run this at {peer}: isthmus replicate --all --stop --with {}", stopped.site);
+            say!(
+                "{peer} may still list this site: {why}. Run this at {peer}: isthmus replicate --all --stop --with {}",
+                stopped.site
+            );
         }
     }
     Ok(if stopped.not_notified.is_empty() { exit::OK } else { exit::DEGRADED })

@@ -70,7 +70,8 @@ fn parse_window(text: &str) -> Result<Window, &'static str> {
     if text == "none" {
         return Ok(Window::Unlimited);
     }
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()).filter(|days| (1..=99_999).contains(days));
+    let days =
+        text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()).filter(|days| (1..=99_999).contains(days));
     days.map(Window::Days).ok_or("expected a number of days such as 30d")
 }
 
@@ -82,7 +83,9 @@ impl SiteOptions {
     /// Returns the path and new value of each field that the options set. Null removes a field.
     fn fields(&self) -> Vec<(&'static str, Json)> {
         let text = |text: &String| if text == "none" { Json::Null } else { json!(text) };
-        let list = |list: &[String]| (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))));
+        let list = |list: &[String]| {
+            (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))))
+        };
         let fields = [
             ("buckets.include", list(&self.include)),
             ("buckets.exclude", list(&self.exclude)),

@@ -18,8 +18,10 @@ pub fn between(kind: &str, before: &Json, after: &Json) -> Vec<NewEvent> {
         Some(Kind::Site) => of_site(before, after),
         Some(Kind::Drill) => of_drill(before, after),
         Some(Kind::User) => of_user(before, after),
-        Some(Kind::SiteReplication) => on_failure(before, after, "Ready", "SiteReplicationNotReady", "SiteReplicationReady").into_iter().collect(),
-Some(Kind::Migration) => {
+        Some(Kind::SiteReplication) => {
+            on_failure(before, after, "Ready", "SiteReplicationNotReady", "SiteReplicationReady").into_iter().collect()
+        }
+        Some(Kind::Migration) => {
             on_failure(before, after, "Healthy", "MigrationDegraded", "MigrationHealthy").into_iter().collect()
         }
         _ => Vec::new(),

@@ -44,7 +44,8 @@ pub struct View<'a> {
 pub struct ConditionDraft {
     pub(super) kind: &'static str,
     status: &'static str,
-    pub(super) reason: String, pub(super) message: String,
+    pub(super) reason: String,
+    pub(super) message: String,
 }
 
 impl ConditionDraft {

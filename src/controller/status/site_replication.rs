@@ -12,7 +12,13 @@ const MESSAGE_CHARS_MAX: usize = 2_000;
 
 /// Returns the status of a resource whose active version is among `groups`. It is Ready once every peer has agreed, both
 /// directions were read back, and no link is stalled.
-pub(crate) fn status(view: &View<'_>, object: &Object, groups: &[SiteGroup], report: &SiteReplicationReport, causes: &Causes) -> SiteReplicationStatus {
+pub(crate) fn status(
+    view: &View<'_>,
+    object: &Object,
+    groups: &[SiteGroup],
+    report: &SiteReplicationReport,
+    causes: &Causes,
+) -> SiteReplicationStatus {
     let spec = groups.iter().find(|group| group.name == object.name).map(|group| &group.spec);
     let names = Vec::from_iter(spec.iter().flat_map(|spec| &spec.peers).map(|peer| &peer.name));
     let mut states = Vec::from_iter(names.iter().map(|name| of_peer(view, report.member(name), causes)));
@@ -32,7 +38,11 @@ pub(crate) fn status(view: &View<'_>, object: &Object, groups: &[SiteGroup], rep
         verdict("HistoryBounded", "False", "NoHistoryWindow", message)
     });
     let peers_ready = format!("{}/{}", states.iter().filter(|state| state.is_true()).count(), states.len());
-    let peers = names.into_iter().zip(states).map(|(name, state)| SitePeerStatus { name: name.clone(), reason: state.reason, message: state.message });
+    let peers = names.into_iter().zip(states).map(|(name, state)| SitePeerStatus {
+        name: name.clone(),
+        reason: state.reason,
+        message: state.message,
+    });
     SiteReplicationStatus {
         observed_generation: i64::try_from(object.generation).ok(),
         conditions: conditions(all, object, view.now),
@@ -42,10 +52,13 @@ pub(crate) fn status(view: &View<'_>, object: &Object, groups: &[SiteGroup], rep
 }
 
 fn of_peer(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> ConditionDraft {
-    let Some(member) = member else { return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member") };
+    let Some(member) = member else {
+        return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
+    };
     if let Some(problem) = member.conditions().first() {
         return verdict("Ready", "False", &problem.reason, &problem.message);
     }
-    let links = Vec::from_iter(view.report.links.iter().filter(|link| link.peer == member.peer && is_generated(&link.rule)));
+    let links =
+        Vec::from_iter(view.report.links.iter().filter(|link| link.peer == member.peer && is_generated(&link.rule)));
     replicating(&[stalled(&links, view.report, causes)], false, &links)
 }

@@ -20,15 +20,15 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
     }
     let named = |of: &dyn Fn(&LinkReport) -> bool| -> Option<String> {
         let mut names: Vec<&str> = links.iter().filter(|l| of(l)).map(|l| l.peer.as_str()).collect();
-names.dedup();
+        names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     };
     if let Some(peers) = named(&|l| l.braked_since.is_some()) {
         let remedy = match links.iter().find(|l| l.braked_since.is_some() && is_generated(&l.rule)) {
-Some(link) => format!("run `isthmus rule release {}`", link.rule),
-None => "increase spec.brakeRelease".into(),
-};
-let message = format!("the mass-delete brake is holding back deletes to {peers}; {remedy} to replicate them");
+            Some(link) => format!("run `isthmus rule release {}`", link.rule),
+            None => "increase spec.brakeRelease".into(),
+        };
+        let message = format!("the mass-delete brake is holding back deletes to {peers}; {remedy} to replicate them");
         return verdict(kind, "True", "BrakeEngaged", message);
     }
     if let Some(peers) = named(&LinkReport::waits_for_room) {

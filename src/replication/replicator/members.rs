@@ -98,8 +98,8 @@ pub(crate) struct Members {
     /// Notified when a peer may have confirmed a setting.
     pub(super) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `joining/group/introductions.rs` publishes it.
-pub group_conditions: watch::Sender<Vec<ProblemReport>>,
-/// What the store was last told to share. It is locked during that request.
+    pub group_conditions: watch::Sender<Vec<ProblemReport>>,
+    /// What the store was last told to share. It is locked during that request.
     configured: tokio::sync::Mutex<Option<BTreeMap<String, Vec<Scope>>>>,
 }
 
@@ -111,7 +111,19 @@ pub(super) fn allowed(member: &Member) -> Allowed {
 impl Members {
     pub(super) fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         let (provisioning, all, has_any, is_loading, store_error, listings, progress, configured) = Default::default();
-        Members { store, clock, group_conditions: Default::default(), provisioning, all, has_any, is_loading, store_error, listings, progress, configured }
+        Members {
+            store,
+            clock,
+            group_conditions: Default::default(),
+            provisioning,
+            all,
+            has_any,
+            is_loading,
+            store_error,
+            listings,
+            progress,
+            configured,
+        }
     }
 
     /// Reports on all members, without I/O.

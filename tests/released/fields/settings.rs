@@ -155,6 +155,7 @@ pub fn is_changed(field: &str) -> bool {
         || has(JOB, field)
         || has(DRILL, field)
         || has(STORE, field)
+        || field.strip_prefix("SiteReplication spec.template.").is_some_and(|it| has(super::template::CASES, it))
 }
 
 /// Checks each case. `load` takes the field and the changes, and returns the runtime settings.

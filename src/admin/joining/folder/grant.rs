@@ -13,36 +13,52 @@ pub fn entry(bucket: &str, version_deletes: bool) -> String {
 /// Returns the Peer manifest with an `inbound` entry for `bucket`, which replaces an entry generated earlier for that
 /// bucket. Returns `None` if the text cannot be edited safely.
 pub fn put(text: &str, peer: &str, bucket: &str, version_deletes: bool) -> Option<String> {
-widen(text, peer, bucket, version_deletes, None)
+    widen(text, peer, bucket, version_deletes, None)
 }
 
 /// Does the same as [`put`], and can also set the entry's `origins`. The options of an earlier entry are kept.
-pub fn widen(text: &str, peer: &str, bucket: &str, version_deletes: bool, origins: Option<&[String]>) -> Option<String> {
+pub fn widen(
+    text: &str,
+    peer: &str,
+    bucket: &str,
+    version_deletes: bool,
+    origins: Option<&[String]>,
+) -> Option<String> {
     let mut sections: Vec<&str> = section::split(text).iter().map(|section| section.text).collect();
     let has_peer = |text: &&str| {
         super::has_word(text, "Peer")
             && document::parse(text).is_ok_and(|nodes| nodes.iter().any(|it| is_peer(it, peer)))
     };
     let index = sections.iter().position(has_peer)?;
-    let edited = put_in_section(sections[index], peer, bucket, version_deletes, origins)?; sections[index] = &edited;
+    let edited = put_in_section(sections[index], peer, bucket, version_deletes, origins)?;
+    sections[index] = &edited;
     Some(sections.concat())
 }
 
-fn put_in_section(text: &str, peer: &str, bucket: &str, version_deletes: bool, origins: Option<&[String]>) -> Option<String> {
+fn put_in_section(
+    text: &str,
+    peer: &str,
+    bucket: &str,
+    version_deletes: bool,
+    origins: Option<&[String]>,
+) -> Option<String> {
     let before = document::parse(text).ok()?;
     let index = before.iter().position(|node| is_peer(node, peer))?;
     let replicator = before[index].get("spec")?.get("replicator")?;
     let mut lines: Vec<String> = text.lines().map(String::from).collect();
     let at = |line: u64| usize::try_from(line).ok()?.checked_sub(1);
     let is_generated = |item: &Json| {
-let is_ours = |(name, value): (&String, &Json)| name == "bucket" || name == "origins" || name == "versionDeletes" && value == "Enabled";
-item["bucket"] == bucket && item.as_object().is_some_and(|fields| fields.iter().all(is_ours))
-};
-let earlier = inbound(&mut before[index].to_json())?.iter().find(|item| is_generated(item)).cloned().unwrap_or_default();
-let mut entry = entry(bucket, version_deletes || earlier["versionDeletes"] == "Enabled");
-if let Some(origins) = origins.map(Json::from).or_else(|| earlier.get("origins").cloned()) {
-entry.insert_str(entry.len() - 1, &format!(", origins: {origins}"));
-}
+        let is_ours = |(name, value): (&String, &Json)| {
+            name == "bucket" || name == "origins" || name == "versionDeletes" && value == "Enabled"
+        };
+        item["bucket"] == bucket && item.as_object().is_some_and(|fields| fields.iter().all(is_ours))
+    };
+    let earlier =
+        inbound(&mut before[index].to_json())?.iter().find(|item| is_generated(item)).cloned().unwrap_or_default();
+    let mut entry = entry(bucket, version_deletes || earlier["versionDeletes"] == "Enabled");
+    if let Some(origins) = origins.map(Json::from).or_else(|| earlier.get("origins").cloned()) {
+        entry.insert_str(entry.len() - 1, &format!(", origins: {origins}"));
+    }
     match replicator.get("inbound").map(|inbound| &inbound.value) {
         Some(Value::List(items)) if items.is_empty() => {
             let line = at(replicator.line_of("inbound"))?;

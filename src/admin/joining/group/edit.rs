@@ -49,7 +49,12 @@ fn peers_of(resource: &StoredResource) -> Vec<SitePeer> {
 ///
 /// The options apply to the resource of each named peer. A new peer joins the resource of another named one, or else a two-way
 /// resource that the options would not change. So options never affect a resource of which the command names no peer.
-pub(super) fn plan(stored: &Inventory, site: &str, request: &SiteRequest, site_ids: &[String]) -> Result<Vec<StoredResource>, Error> {
+pub(super) fn plan(
+    stored: &Inventory,
+    site: &str,
+    request: &SiteRequest,
+    site_ids: &[String],
+) -> Result<Vec<StoredResource>, Error> {
     let mut own = Vec::from_iter(stored.resources.iter().filter(|it| it.spec["siteRef"]["name"] == site));
     own.sort_by(|a, b| a.name.cmp(&b.name));
     if let Some(invalid) = own.iter().find(|resource| !resource.fits_schema()) {
@@ -78,10 +83,12 @@ pub(super) fn plan(stored: &Inventory, site: &str, request: &SiteRequest, site_i
         }
     }
     for (peer, site_id) in new_peers {
-        let has_direction = |resource: &StoredResource| peers_of(resource).iter().all(|it| it.direction == peer.direction);
+        let has_direction =
+            |resource: &StoredResource| peers_of(resource).iter().all(|it| it.direction == peer.direction);
         let position = planned.iter().position(has_direction).unwrap_or(planned.len());
         if position == planned.len() {
-            let mut groups = own.iter().copied().filter(|it| peer.direction == PeerDirection::Both && has_direction(it));
+            let mut groups =
+                own.iter().copied().filter(|it| peer.direction == PeerDirection::Both && has_direction(it));
             let group = groups.find(|it| is_same(&it.spec, &patched(it).spec)).cloned();
             planned.push(group.unwrap_or_else(|| patched(&create(stored, site, peer))));
         }
@@ -134,9 +141,16 @@ pub(super) fn describe(spec: &SiteReplicationSpec) -> Vec<String> {
     let (include, exclude) = (spec.buckets.include.join(", "), spec.buckets.exclude.join(", "));
     let matching = if include == "*" { String::new() } else { format!(" that match {include}") };
     let except = if exclude.is_empty() { exclude } else { format!(", except {exclude},") };
-    let mut notes = vec![format!("This site agrees to replicate all present and future buckets{matching}{except} {}.", peers.join(" and "))];
+    let mut notes = vec![format!(
+        "This site agrees to replicate all present and future buckets{matching}{except} {}.",
+        peers.join(" and ")
+    )];
     let switches = [
-        (&spec.settings, "Bucket settings are shared, including policies.", "Bucket settings are not shared; add --settings."),
+        (
+            &spec.settings,
+            "Bucket settings are shared, including policies.",
+            "Bucket settings are not shared; add --settings.",
+        ),
         (
             &spec.accounts,
             "Users and keys are shared, so a site's administrators have full access wherever it sends them.",
@@ -154,9 +168,11 @@ pub(super) fn describe(spec: &SiteReplicationSpec) -> Vec<String> {
     }
     notes.push(match &spec.history_window {
         Some(window) => format!("Overwritten and deleted versions expire at this site after {window}."),
-        None => "WARNING  Replication turns versioning on, so overwrites and deletes free no space unless a lifecycle rule \
+        None => {
+            "WARNING  Replication turns versioning on, so overwrites and deletes free no space unless a lifecycle rule \
                  expires old versions. Add --history-window 30d at each site."
-            .into(),
+                .into()
+        }
     });
     notes
 }

@@ -121,7 +121,10 @@ impl Introductions {
             let Some(roster) = heard.get(&member.peer) else { continue };
             let resource = format!("{KIND}/{}", member.resource);
             if member.sends && member.version_deletes && roster.refuses_version_deletes {
-                let message = format!("{} refuses permanent deletes; use --version-deletes at both sites or at neither", member.peer);
+                let message = format!(
+                    "{} refuses permanent deletes; use --version-deletes at both sites or at neither",
+                    member.peer
+                );
                 conditions.push(ProblemReport::condition(&resource, "MemberNotReady", message));
             }
             for other in &roster.others {
@@ -147,7 +150,9 @@ impl Introductions {
 
     async fn answer(self: Arc<Self>, caller: Caller, roster: Roster) -> Result<Roster, CallError> {
         let members = self.joining.group_members();
-        let Some(member) = members.iter().find(|member| member.peer == caller.peer) else { return Ok(Roster::default()) };
+        let Some(member) = members.iter().find(|member| member.peer == caller.peer) else {
+            return Ok(Roster::default());
+        };
         self.hear(&caller.peer, Some(roster));
         Ok(self.roster_for(member, &members).await)
     }
@@ -162,7 +167,8 @@ impl Introductions {
     }
 
     async fn roster_for(&self, member: &Member, members: &[Member]) -> Roster {
-        let mut roster = Roster { refuses_version_deletes: member.receives && !member.version_deletes, ..Roster::default() };
+        let mut roster =
+            Roster { refuses_version_deletes: member.receives && !member.version_deletes, ..Roster::default() };
         if !member.introductions || member.is_suspended {
             return roster;
         }
@@ -211,7 +217,11 @@ impl Introductions {
         let known = self.find_peer(other).await?;
         let name = known.clone().unwrap_or_else(|| site.clone());
         let mut resource = joining.stored_group(&member.resource).await?;
-        let connect = if known.is_none() { format!("create a Peer {site} for https://{} with its CA, and ", other.endpoint) } else { String::new() };
+        let connect = if known.is_none() {
+            format!("create a Peer {site} for https://{} with its CA, and ", other.endpoint)
+        } else {
+            String::new()
+        };
         check_unmanaged(&resource, &format!("{connect}add {{name: {name}}} to spec.peers there"))?;
         edit::add_peer(&mut resource.spec, &SitePeer { name: name.clone(), direction: PeerDirection::Both }, site);
         super::validate(&resource)?;
@@ -228,7 +238,9 @@ impl Introductions {
 
     /// Returns the name of the Peer for an introduced site, if there is one. An unrelated Peer must gain and lose nothing.
     async fn find_peer(&self, other: &Introduction) -> Result<Option<String>, Error> {
-        let resembles = |peer: &&PeerDoc| peer.site_id == other.site || peer.name == other.site || peer.identities.contains(&other.identity);
+        let resembles = |peer: &&PeerDoc| {
+            peer.site_id == other.site || peer.name == other.site || peer.identities.contains(&other.identity)
+        };
         let found = self.joining.rules.borrow().rules.peers.values().find(resembles).map(PeerDoc::without_grants);
         let Some(peer) = found else { return Ok(None) };
         let authorities = self.describe(&peer).await.map(|known| known.authorities()).unwrap_or_default();
@@ -237,7 +249,9 @@ impl Introductions {
             return Ok(Some(peer.name));
         }
         let name = peer.name;
-        Err(Error::Conflict(format!("Peer {name} has another CA, site ID or identity; correct it, or run: isthmus peer remove {name}")))
+        Err(Error::Conflict(format!(
+            "Peer {name} has another CA, site ID or identity; correct it, or run: isthmus peer remove {name}"
+        )))
     }
 
     /// Stops replicating with some peers, or with all, and then asks them to stop too.
@@ -248,7 +262,11 @@ impl Introductions {
             calls.push(self.channel.call::<(), ()>(peer, LEAVE_TOPIC, &(), CALL_MAX));
         }
         let answers = join_all(calls).await;
-        let failed = stopped.peers.iter().zip(answers).filter_map(|(peer, answer)| Some((peer.clone(), answer.err()?.to_string())));
+        let failed = stopped
+            .peers
+            .iter()
+            .zip(answers)
+            .filter_map(|(peer, answer)| Some((peer.clone(), answer.err()?.to_string())));
         stopped.not_notified = failed.collect();
         Ok(stopped)
     }
