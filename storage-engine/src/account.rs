@@ -9,6 +9,9 @@
 //! changed (`stored`) and audits them (`describe`). `sharing` and `import` bring the accounts of other sites, whose names
 //! `source` keeps apart from local ones. `namesakes` finds the user names that mean somebody else at another site.
 //!
+//! Among `members`, any site can change any account. Their `ledger` is a CRDT, which `reconcile` keeps in step with the table.
+//! A `mark` identifies a user in the bucket settings that they share.
+//!
 //! `assume` issues temporary credentials (`session`), also for web identities (`issuer`, `jwt`). `history` and `recreated`
 //! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
 //! whose behalf long-running work runs. Authorization is in `access`.
@@ -26,11 +29,16 @@ mod history;
 mod import;
 mod issuer;
 mod jwt;
+mod ledger;
 mod list;
 mod managed;
+mod mark;
+#[doc(hidden)]
+pub mod members;
 mod namesakes;
 mod policy_warnings;
 mod principal;
+mod reconcile;
 mod recreated;
 mod roster;
 mod scope;
@@ -51,6 +59,7 @@ pub use managed::{
     ACCOUNTS_BYTES_MAX, ACCOUNTS_CAPACITY_BYTES, KeyRestriction, ManagedAccounts, ManagedGroup, ManagedKey,
     ManagedPolicy, ManagedUser, Secret,
 };
+pub(crate) use mark::{Recognition, UserMark};
 pub(crate) use principal::{Credentials, Principal};
 pub(crate) use recreated::{RecreatedUsers, mark_grantees};
 pub use roster::{Declaration, Roster};
@@ -113,6 +122,9 @@ pub struct Accounts {
     /// One change at a time: the state must not go back.
     changing: tokio::sync::Mutex<()>,
     sharing: sharing::State,
+    members: members::State,
+    /// Signals each new roster.
+    changed: tokio::sync::watch::Sender<()>,
 }
 
 /// What the present state is made of.
@@ -155,6 +167,8 @@ impl Accounts {
             read_url: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
             sharing: sharing::State::default(),
+members: members::State::default(),
+changed: tokio::sync::watch::Sender::new(()),
         }
     }
 
@@ -239,6 +253,15 @@ impl Accounts {
     fn snapshot(&self) -> (Declaration, Table) {
         let parts = self.parts.lock();
         (parts.declared.clone(), parts.active.table.clone())
+    }
+
+    fn table(&self) -> Table {
+        self.parts.lock().active.table.clone()
+    }
+
+    /// Returns a receiver that is woken by each later change of the accounts.
+    pub(crate) fn changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.changed.subscribe()
     }
 
     /// Keeps why the configuration was not taken. Returns what was kept before.

@@ -43,6 +43,7 @@ impl Accounts {
         let Some(stored) = stored else { return Ok(()) };
         if let Some(Stored { table: before, .. }) = known.as_deref() {
             let source = unconfirmed.unwrap_or_else(|| "an earlier request".into());
+self.members.committed(&before.ledger, &stored.table.ledger, self.objects.now_millis());
             self.audit(&source, before, &stored.table, &(&before.ids() | &stored.table.ids()));
         }
         let mut parts = self.parts.lock();
@@ -89,7 +90,7 @@ impl Accounts {
         let before = self.parts.lock().made.clone().unwrap_or_default();
         draft.changed.retain(|id| before.table.get(id) != draft.table.get(id));
         let mut stored = before.clone();
-        if !draft.changed.is_empty() {
+        if !draft.changed.is_empty() || !draft.changed_slots.is_empty() {
             if draft.table.common().is_none_or(|common| common.id.is_none()) {
                 draft.edit([Id::COMMON].into(), |common| common.id = Some(entropy::id().to_string()));
             }
@@ -100,6 +101,7 @@ impl Accounts {
         } else if self.parts.lock().active.changed.is_empty() {
             return Ok(true);
         }
+self.members.committed(&before.table.ledger, &draft.table.ledger, self.objects.now_millis());
         self.audit(source, &before.table, &draft.table, &draft.changed);
         let mut parts = self.parts.lock();
         parts.made = Some(stored);
@@ -154,6 +156,7 @@ impl Accounts {
             parts.bulk_revision = parts.revision;
         }
         *self.now.write() = Arc::new(roster);
+self.changed.send_replace(());
     }
 
     /// Deletes unused pages once after each compaction. `cleaned` is the snapshot for which that was last done.

@@ -73,7 +73,7 @@ fn properties(entry: &Entry) -> Option<Vec<(&'static str, String)>> {
             ("name", key.name.clone().unwrap_or_default()),
             ("description", key.description.clone().unwrap_or_default()),
         ],
-        Entry::Common(_) | Entry::History(_) | Entry::ConfiguredUser(_) => return None,
+        Entry::Common(_) | Entry::History(_) | Entry::ConfiguredUser(_) | Entry::Shared(_) => return None,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Splits the managed accounts into entries, which are stored, compared and sent one by one. Pure.
 use super::added_keys::AddedKeys;
 use super::history::NameHistory;
+use super::ledger::Slot;
 use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy, ManagedUser};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -66,6 +67,8 @@ pub(super) enum Entry {
     ConfiguredUser(AddedKeys),
     User(ManagedUser),
     Key(ManagedKey),
+    /// The ledger's slot for an account. It occurs only in the stored log.
+    Shared(Box<Slot>),
 }
 
 impl Entry {
@@ -140,6 +143,7 @@ pub(super) fn join<'a>(entries: impl IntoIterator<Item = (&'a Id, &'a Entry)>) -
     for (id, entry) in entries {
         let name = id.name.clone();
         match entry.clone() {
+Entry::Shared(_) => {}
             Entry::Common(common) => all = *common,
             Entry::History(history) => all.history.insert_name(name, history),
             Entry::Policy(policy) => _ = all.policies.insert(name, policy),

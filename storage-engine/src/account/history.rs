@@ -68,6 +68,10 @@ impl NameHistory {
         self.namesakes.iter().filter(|(_, it)| **it == Namesake::Separate).map(|(site, _)| site.clone()).collect()
     }
 
+    pub fn removed_millis(&self) -> Option<u64> {
+        self.removed.as_ref().map(|removed| removed.millis)
+    }
+
     pub fn is_removed(&self) -> bool {
         self.removed.is_some()
     }

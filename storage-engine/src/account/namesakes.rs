@@ -17,15 +17,15 @@ pub struct UserDigests {
     users: BTreeMap<String, UserDigest>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct UserDigest {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UserDigest {
     kind: UserKind,
-    id: Option<String>,
+    pub id: Option<String>,
     /// The digest of each secret by that of its access key, so that one request tests only one guess of a secret.
     keys: Vec<(String, String)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum UserKind {
     /// The first configured user, whose secret each site generates for itself.
@@ -45,7 +45,7 @@ impl UserDigest {
         UserDigest { kind: UserKind::Managed, id: user.id.clone(), keys: keys.collect() }
     }
 
-    fn of(salt: &str, name: &str, declared: &Declaration, managed: &ManagedAccounts) -> Option<UserDigest> {
+    pub fn of(salt: &str, name: &str, declared: &Declaration, managed: &ManagedAccounts) -> Option<UserDigest> {
         let held = managed.users.get(name);
         let configured = declared.users.iter().enumerate().find(|(_, user)| user.name == name);
         // A disabled user in the configuration only blocks the managed one for a while.
@@ -64,7 +64,9 @@ impl UserDigest {
         Some(UserDigest { kind, id: None, keys: keys.map(|(id, secret)| key_digests(salt, id, secret)).collect() })
     }
 
-    fn is_same(&self, theirs: &UserDigest) -> bool {
+pub fn is_managed(&self) -> bool { self.kind == UserKind::Managed }
+
+    pub fn is_same(&self, theirs: &UserDigest) -> bool {
         let kinds = [self.kind, theirs.kind];
         let their_keys = BTreeMap::from_iter(theirs.keys.iter().cloned());
         kinds == [UserKind::Administrator; 2]

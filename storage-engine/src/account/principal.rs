@@ -44,7 +44,7 @@ impl Roster {
     pub(crate) fn principal(&self, credentials: &Credentials, now_millis: u64) -> Option<Principal> {
         let user = self.holder(credentials, now_millis)?;
         let session = self.mint.as_ref().zip(credentials.token.as_ref());
-        let session = session.and_then(|(mint, token)| mint.open(&credentials.access_key, token));
+        let session = session.and_then(|(mint, token)| self.shared_mints.open(mint, &credentials.access_key, token));
         Some(match session.map(|session| session.owner) {
             Some(SessionOwner::Web { issuer, subject, claimed, .. }) => Principal::Web { issuer, subject, claimed },
             Some(SessionOwner::Key(_)) | None => Principal::User(user.name.clone()),

@@ -8,7 +8,7 @@ use super::commands::{AccountRequest, Holder};
 use super::entry::{Id, Kind};
 use super::managed::{ManagedAccounts, Secret};
 use super::recreated::RecreatedUsers;
-use super::session::{Mint, PREFIX};
+use super::session::{Mint, PREFIX, SharedMints};
 use super::table::Table;
 use crate::access::{NamedPolicy, Users, canned_policies};
 use crate::config::{Group, PolicySettings, Settings, User, WebIdentity, users_of};
@@ -113,6 +113,7 @@ pub struct Roster {
     pub web_identities: Vec<WebIdentity>,
     /// The generator of temporary credentials, or `None` until the first session is issued.
     pub mint: Option<Mint>,
+pub(super) shared_mints: SharedMints,
     /// Messages about the managed accounts that are invalid or conflict with the configuration.
     pub misfits: Vec<String>,
     pub(crate) recreated: Arc<RecreatedUsers>,
@@ -185,7 +186,10 @@ impl Roster {
     /// Returns the secret key for an access key, or `None` if the key is unknown or expired, or its user is disabled. For
     /// temporary credentials it does not validate the session; [`Roster::signer`] does that.
     pub fn secret(&self, access_key: &str, now_millis: u64) -> Option<String> {
-        let of_session = || Some(self.mint.as_ref()?.secret_key(access_key)).filter(|_| access_key.starts_with(PREFIX));
+        let of_session = || {
+let own = self.mint.as_ref().filter(|_| access_key.starts_with(PREFIX))?;
+Some(self.shared_mints.mint(own, access_key).secret_key(access_key))
+};
         self.secret_of_key(access_key, now_millis).map(str::to_owned).or_else(of_session)
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The secret key is derived from the access key and a secret of the store. The session token holds the owner, expiry and
 //! session policy under an HMAC. Nothing is stored per session, so sessions survive restarts.
+//!
+//! A store that shares its accounts signs with a derived secret that the members know, and whose tag is in the access key. It
+//! appends a second HMAC under its own secret, by which it still recognises its sessions after the shared one is retired.
 use super::managed::Secret;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -9,10 +12,14 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::Sha256;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The prefix of every temporary access key.
 pub const PREFIX: &str = "ISTS";
+
+/// The length of the random part of a temporary access key, which follows the prefix and the tag.
+const RANDOM_CHARS: usize = 16;
 
 /// The contents of a session token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -83,6 +90,17 @@ impl Mint {
         serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(said).ok()?).ok()
     }
 
+    /// Derives the secret that other sites know under this tag.
+    pub(super) fn shared_secret(&self, tag: &str) -> Secret {
+        Secret(hex::encode(self.mac("shared secret", tag, "").finalize().into_bytes()))
+    }
+
+    /// Appends the proof that this store has issued a token.
+    pub(super) fn countersign(&self, access_key: &str, token: &str) -> String {
+        let mac = self.mac("issuer", access_key, token).finalize().into_bytes();
+        format!("{token}.{}", BASE64_URL_SAFE_NO_PAD.encode(mac))
+    }
+
     /// `what` keeps the uses of the secret apart, and the lengths the texts.
     fn mac(&self, what: &str, access_key: &str, said: &str) -> Hmac<Sha256> {
         let mut mac = Hmac::<Sha256>::new_from_slice(self.0.0.as_bytes()).expect("a key of any length will do");
@@ -92,6 +110,56 @@ impl Mint {
         }
         mac
     }
+}
+
+/// The session secrets of the member sites. Each method takes the store's `own` mint.
+#[derive(Clone, Default)]
+pub(super) struct SharedMints {
+    /// The tag of the secret with which this store signs new sessions.
+    pub own_tag: Option<String>,
+    others: BTreeMap<String, Mint>,
+}
+
+impl SharedMints {
+    pub fn new(own: Option<&Mint>, secrets: Vec<(String, String)>) -> SharedMints {
+        let mut mints = SharedMints::default();
+        for (tag, secret) in secrets {
+            if own.is_some_and(|own| own.shared_secret(&tag).0 == secret) {
+                mints.own_tag = Some(tag);
+            } else {
+                mints.others.insert(tag, Mint(Secret(secret)));
+            }
+        }
+        mints
+    }
+
+    /// Returns the mint of a temporary access key.
+    pub fn mint<'a>(&'a self, own: &'a Mint, access_key: &str) -> Cow<'a, Mint> {
+        let Some(tag) = tag_of(access_key) else { return Cow::Borrowed(own) };
+        self.others.get(tag).map_or_else(|| Cow::Owned(Mint(own.shared_secret(tag))), Cow::Borrowed)
+    }
+
+    /// Whether another store has issued a temporary access key.
+    pub fn is_foreign(&self, access_key: &str) -> bool {
+        tag_of(access_key).is_some_and(|tag| self.others.contains_key(tag))
+    }
+
+    /// Verifies and decodes a session token of this store or of a member.
+    pub fn open(&self, own: &Mint, access_key: &str, token: &str) -> Option<Session> {
+        if tag_of(access_key).is_none() {
+            return own.open(access_key, token);
+        }
+        let (token, proof) = token.rsplit_once('.')?;
+        if !self.is_foreign(access_key) {
+            own.mac("issuer", access_key, token).verify_slice(&BASE64_URL_SAFE_NO_PAD.decode(proof).ok()?).ok()?;
+        }
+        // Without a binding, a member could issue a session for a configured user whose secret it does not know.
+        self.mint(own, access_key).open(access_key, token).filter(|session| session.binding.is_some())
+    }
+}
+
+fn tag_of(access_key: &str) -> Option<&str> {
+    access_key.get(PREFIX.len()..access_key.len().checked_sub(RANDOM_CHARS)?).filter(|tag| !tag.is_empty())
 }
 
 #[cfg(test)]

@@ -11,8 +11,9 @@ use super::entry::{Id, Kind};
 use super::follow::source_of_peer;
 pub use super::namesakes::{Namesakes, UserDigests};
 pub use super::recreated::grantees_of_policy;
+use super::reconcile::membership::with_homes;
 use super::table::Table;
-use super::{AccountRequest, Accounts, ManagedAccounts};
+use super::{AccountRequest, Accounts, ManagedAccounts, members};
 use crate::entropy;
 use crate::object::Error;
 use crate::sync::Mutex;
@@ -53,6 +54,8 @@ pub enum Request {
     Compare { users: UserDigests },
     /// Records which names mean other users in the object ACLs of a peer.
     Separate { peer: String, namesakes: Namesakes },
+    /// Concerns the accounts that any member of a site replication may change.
+    Members(members::Request),
 }
 
 /// The response to a [`Request`].
@@ -71,6 +74,7 @@ pub enum Response {
     Namesakes(Namesakes),
     /// The users whose namesakes were not known before.
     Separated(Vec<String>),
+Members(members::Response),
 }
 
 #[derive(Default)]
@@ -108,6 +112,7 @@ impl Accounts {
         let State { freshness, copies, offers, .. } = &self.sharing;
         let now = Instant::now();
         let response = match request {
+Request::Members(request) => return Box::pin(members::answer(self, request)).await.map(Response::Members),
             Request::Expect { takes, gives } => {
                 copies.lock().await.retain(|peer, _| takes.contains(peer));
                 offers.lock().retain(|peer, _| gives.contains(peer));
@@ -178,7 +183,7 @@ impl Accounts {
             return own.clone();
         }
         let (declared, table) = self.snapshot();
-        let own = Arc::new(Partitions::of(table.whole().shared(&declared)));
+        let own = Arc::new(Partitions::of(with_homes(&table, self.objects.origin().as_str()).shared(&declared)));
         *self.sharing.own.lock() = Some((revision, own.clone()));
         own
     }
@@ -186,8 +191,8 @@ impl Accounts {
     async fn update_for(&self, poll: &Poll) -> Result<Update, Error> {
         let mut update = self.own_partitions().update_for(poll);
         if update.is_complete && !update.is_empty() {
-            let (_, table) = self.snapshot();
-            let is_shared = |name: &str| table.get(&Id::new(Kind::User, name)).is_some_and(|it| it.source().is_none());
+let users = self.own_partitions().accounts().users;
+let is_shared = |name: &str| users.contains_key(name);
             update.owned_buckets = Some(self.owned_buckets(is_shared).await?);
         }
         Ok(update)

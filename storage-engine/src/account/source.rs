@@ -18,6 +18,8 @@ pub const RESOURCE_SOURCE: &str = "a StoreUser document";
 /// The start of the source of migrated accounts. The old store's URL follows.
 #[doc(hidden)]
 pub const MIGRATION_SOURCE: &str = "MinIO at ";
+/// The start of the source of a member's policies and groups that have qualified names here. Its site ID follows.
+pub(super) const MEMBER_SOURCE: &str = "member site ";
 /// The field of an export with the configured policies and groups that its accounts use. Earlier releases ignore it.
 const CONFIGURED: &str = "configured";
 /// The field of an export with the buckets that each user owns.
@@ -29,7 +31,7 @@ pub(super) type OwnedBuckets = BTreeMap<String, BTreeSet<String>>;
 /// Who chose the names in an account.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// An administrator of this site, with a command or a resource.
+    /// An administrator of this site or of a member, with a command or a resource.
     Local,
     /// A migration, which uses a local policy or group only while its definition equals that at the old store.
     Migration,
@@ -41,6 +43,7 @@ impl Source {
     pub fn of(from: Option<&str>) -> Source {
         match from {
             None | Some(RESOURCE_SOURCE) => Source::Local,
+Some(from) if from.starts_with(MEMBER_SOURCE) => Source::Local,
             Some(from) if from.starts_with(MIGRATION_SOURCE) => Source::Migration,
             Some(_) => Source::OtherSite,
         }

@@ -5,6 +5,7 @@
 //!
 //! The head is encrypted if the store has master keys. It holds the key of each page, so no page depends on a master key.
 use super::entry::{Entry, Id, to_json};
+use super::ledger::Slot;
 use super::managed::{ACCOUNTS_BYTES_MAX, ManagedAccounts};
 use super::table::{Draft, Table};
 use crate::entropy;
@@ -22,6 +23,8 @@ const HEAD: &str = "accounts";
 const PAGES: &str = "account-pages/";
 /// The field of a page's system object.
 const DATA: &str = "data";
+/// The field of a document that has the ledger. Earlier releases preserve it.
+const LEDGER: &str = "ledger";
 /// The size at which a document becomes a log.
 const DOCUMENT_BYTES_MAX: usize = 32 << 10;
 /// The size of the changes in the head at which they move to a page.
@@ -73,8 +76,7 @@ impl Stored {
             let text = text_of(objects.keys(), HEAD, &held.content.fields)?;
             let size_bytes = text.len();
             let Some(head) = text.strip_prefix(LOG_FORMAT) else {
-                let accounts: ManagedAccounts = serde_json::from_str(&text).map_err(corrupt)?;
-                return Ok(Some(Stored { table: Table::of(accounts), order, size_bytes, head: None }));
+                return Ok(Some(Stored { table: parse_document(&text).map_err(corrupt)?, order, size_bytes, head: None }));
             };
             let head: Head = serde_json::from_str(head).map_err(corrupt)?;
             if let Some(table) = head.replay(objects).await? {
@@ -112,7 +114,19 @@ impl Stored {
             return None;
         }
         let limit = if self.size_bytes > DOCUMENT_BYTES_MAX { ACCOUNTS_BYTES_MAX } else { DOCUMENT_BYTES_MAX };
-        Some(to_json(&table.whole())).filter(|text| text.len() <= limit.max(self.size_bytes))
+        if table.ledger.size_bytes > limit {
+            return None;
+        }
+        let mut accounts = table.whole();
+        if !table.ledger.is_empty() {
+            accounts.unknown.insert(LEDGER.into(), serde_json::json!(Vec::from_iter(table.ledger.iter())));
+        }
+        Some(to_json(&accounts)).filter(|text| text.len() <= limit.max(self.size_bytes))
+    }
+
+    /// Whether earlier releases can read and change these accounts.
+    pub fn is_document(&self) -> bool {
+        self.head.is_none()
     }
 
     /// Returns a name that changes with each compaction.
@@ -146,7 +160,10 @@ impl Head {
         let mut table = Table::default();
         for change in serde_json::Deserializer::from_slice(&log).into_iter() {
             let (id, entry): (Id, Option<Entry>) = change.map_err(corrupt)?;
-            table.set(id, entry);
+match entry {
+Some(Entry::Shared(slot)) => table.ledger.set(id, *slot),
+entry => table.set(id, entry),
+}
         }
         Ok(Some(table))
     }
@@ -155,10 +172,13 @@ impl Head {
     async fn append(mut self, objects: &Objects, draft: &Draft) -> Result<Head, Error> {
         self.generation += 1;
         self.recent.extend(draft.changed.iter().map(|id| to_json(&(id, draft.table.get(id)))));
+let ledger = &draft.table.ledger;
+self.recent.extend(draft.changed_slots.iter().filter_map(|id| Some(log_slot(id, ledger.get(id)?))));
         let new_pages =
             if self.recent.len() > RECENT_BYTES_MAX { self.recent.len().div_ceil(PAGE_BYTES_MAX) } else { 0 };
         if self.pages.is_empty() || self.pages.len() + new_pages > self.snapshot_pages + APPENDED_PAGES_MAX {
             self.recent = draft.table.iter().map(|entry| to_json(&entry)).collect();
+self.recent.extend(ledger.iter().map(|(id, slot)| log_slot(id, slot)));
             self.pages.clear();
             self.snapshot_pages = self.recent.len().div_ceil(PAGE_BYTES_MAX);
         } else if new_pages == 0 {
@@ -185,6 +205,18 @@ impl Page {
         let data_key = DataKey::new(BASE64_STANDARD.decode(&self.data_key).ok()?.try_into().ok()?);
         decrypt(&data_key, &BASE64_STANDARD.decode(content.fields.get(DATA)?).ok()?)
     }
+}
+
+fn parse_document(text: &str) -> serde_json::Result<Table> {
+    let mut accounts: ManagedAccounts = serde_json::from_str(text)?;
+    let slots: Option<Vec<(Id, Slot)>> = serde_json::from_value(accounts.unknown.remove(LEDGER).unwrap_or_default())?;
+    let mut table = Table::of(accounts);
+    slots.into_iter().flatten().for_each(|(id, slot)| table.ledger.set(id, slot));
+    Ok(table)
+}
+
+fn log_slot(id: &Id, slot: &Slot) -> String {
+    to_json(&(id, Entry::Shared(Box::new(slot.clone()))))
 }
 
 fn page_prefix(generation: u64) -> String {

@@ -2,6 +2,7 @@
 //!
 //! The maps are persistent: a clone shares its nodes, so a change costs the same however many accounts there are.
 use super::entry::{Entry, Id, Kind, join, split, to_json};
+use super::ledger::{Ledger, SESSION_SECRETS, Slot};
 use super::managed::{ManagedAccounts, ManagedPolicy};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ pub(super) struct Table {
     pub size_bytes: usize,
     /// The number of removed users in the history.
     pub removed_users: usize,
+    pub ledger: Ledger,
 }
 
 impl Table {
@@ -117,11 +119,13 @@ impl Table {
 pub(super) struct Draft {
     pub table: Table,
     pub changed: BTreeSet<Id>,
+    /// The changed slots of the ledger.
+    pub changed_slots: BTreeSet<Id>,
 }
 
 impl Draft {
     pub fn of(table: Table) -> Draft {
-        Draft { table, changed: BTreeSet::new() }
+        Draft { table, ..Draft::default() }
     }
 
     pub fn set(&mut self, id: Id, entry: Option<Entry>) {
@@ -129,6 +133,20 @@ impl Draft {
             self.changed.insert(id.clone());
             self.table.set(id, entry);
         }
+    }
+
+    /// Replaces a slot of the ledger. Returns whether it differs.
+    pub fn set_slot(&mut self, id: &Id, slot: Slot) -> bool {
+        if *self.table.ledger.get(id).unwrap_or(&Slot::default()) == slot {
+            return false;
+        }
+        if *id == SESSION_SECRETS {
+            // The roster reads them together with the store's own secret.
+            self.changed.insert(Id::COMMON);
+        }
+        self.changed_slots.insert(id.clone());
+        self.table.ledger.set(id.clone(), slot);
+        true
     }
 
     /// Runs `change` on a copy of the entries `ids`, and keeps the result.

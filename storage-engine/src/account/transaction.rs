@@ -5,6 +5,7 @@
 use super::commands::check_key;
 use super::entry::{Entry, Id, Kind};
 use super::history::REMOVED_MAX;
+use super::reconcile::{self, membership::Membership};
 use super::recreated::Moment;
 use super::table::{Draft, Table};
 use super::{
@@ -35,6 +36,7 @@ pub struct Transaction<'a> {
     /// Whether all accounts of some source may have changed.
     pub(super) is_bulk: bool,
     pub(super) checks: Checks,
+    pub(super) shared: reconcile::Input,
 }
 
 /// The reasons for which a transaction can be refused at its end.
@@ -72,6 +74,9 @@ impl Accounts {
             now: self.moment(),
             is_bulk: false,
             checks: Checks::All,
+shared: reconcile::Input {
+site: self.objects.origin().to_string(), actor: self.members.actor.clone(),
+compares_all: parts.made.as_ref().is_none_or(|stored| stored.is_document()), records: Vec::new() },
         }
     }
 
@@ -106,6 +111,7 @@ impl Transaction<'_> {
         use AccountRequest::{AddKey, Adopt, Follow, FollowOnly, Replace};
         match &request {
             AddKey { user, key } if self.declared.has_user(user) => return self.add_key(user, key.clone()).map(Some),
+Follow { peer, .. } if Membership::of(&self.draft.table).is_some_and(|it| it.arrived.contains(peer)) => return Ok(None),
             Replace { kept: None, .. } => self.is_bulk = true,
             Replace { .. } | Adopt { .. } | Follow { .. } | FollowOnly { .. } => {
                 self.is_bulk = true;
@@ -202,11 +208,12 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`].
     pub fn disable_group(&mut self, name: &str, disabled: bool) -> Result<(), Error> {
-        let list = self.list_about(&[name]);
-        let current =
-            list.groups.iter().find(|group| group.name == name).and_then(|group| list.disabling_policy(group));
+        let table = &self.draft.table;
+        let attached = table.get(&Id::new(Kind::Group, name)).map(Entry::references).unwrap_or_default();
+        // A group has several of these policies if two sites have disabled it at once.
+        let disables = |name: &String| name.starts_with(DISABLING_PREFIX) && table.policy(name).is_some_and(|it| it.is_generated);
         let group = Holder::Group(name.to_owned());
-        let mut policies = Vec::from_iter(current.cloned());
+        let mut policies = Vec::from_iter(attached.into_iter().map(|id| id.name).filter(disables));
         if !disabled {
             return self.apply(AccountRequest::Detach { from: group, policies, groups: Vec::new() }).map(drop);
         }
@@ -228,11 +235,28 @@ impl Transaction<'_> {
     /// Completes and validates the changes, and returns the roster that has them.
     pub(super) fn finish(&mut self) -> Result<Roster, String> {
         self.drop_unused_generated_policies();
+        self.record_configuration();
+        let roster = self.validate()?;
+        // What other sites have decided cannot be refused, so it comes after the validation.
+        let validated = self.draft.table.clone();
+        if !reconcile::run(&mut self.draft, &self.declared, &self.shared, self.now) {
+            return Ok(roster);
+        }
+        self.record_configuration();
+        let Draft { table, changed, .. } = &self.draft;
+        let changed = changed.iter().filter(|id| id.kind == Kind::Common || validated.get(id) != table.get(id));
+        Ok(roster.updated(table, changed.cloned().collect()))
+    }
+
+    fn record_configuration(&mut self) {
         if self.affects_whole_history() {
             self.draft.edit(self.draft.table.ids(), |all| all.record_configuration(&self.declared, self.declared_at));
         }
+    }
+
+    fn validate(&self) -> Result<Roster, String> {
         let (table, before) = &self.before;
-        let Draft { table: after, changed } = &self.draft;
+        let Draft { table: after, changed, .. } = &self.draft;
         let disables_group = !self.is_bulk
             && changed.iter().any(|id| {
                 id.name.starts_with(DISABLING_PREFIX) && after.policy(&id.name).is_some_and(|it| it.is_generated)

@@ -4,7 +4,7 @@ use crate::access::{self, AccessRequest, NamedPolicy, Owner, Policy, Terms, User
 use crate::account::entry::{Entry, Id, Kind};
 use crate::account::history::NameHistory;
 use crate::account::managed::{ManagedKey, ManagedUser};
-use crate::account::session::Mint;
+use crate::account::session::{Mint, SharedMints};
 use crate::account::source::Source;
 use crate::account::table::Table;
 use anyhow::{anyhow, bail};
@@ -55,7 +55,9 @@ impl Roster {
             return entry.map_or(Ok(()), |_| Err(anyhow!("the {id} {why}")));
         }
         match id.kind {
-            Kind::Common => self.mint = table.common().and_then(|common| common.session_secret.clone()).map(Mint::new),
+            Kind::Common => { self.mint = table.common().and_then(|common| common.session_secret.clone()).map(Mint::new);
+self.shared_mints = SharedMints::new(self.mint.as_ref(), table.ledger.session_secrets());
+}
             Kind::History => self.resolve_history(name, &NameHistory::of(entry)),
             Kind::Policy => self.users.set_policy(name, None),
             Kind::Group => _ = self.groups.remove_mut(name),

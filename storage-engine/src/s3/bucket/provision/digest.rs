@@ -74,8 +74,13 @@ pub fn fingerprints(
     let mut add = |kind: FingerprintKind, name: &str, definition: Option<Value>| {
         all.entry((kind, name.to_owned())).or_insert_with(|| definition.map(|it| of(&json!([salt, kind, name, it]))));
     };
+    // A user of any site can have a policy or group that is named after another one.
+    let of_groups = accounts.groups.iter().map(|group| (&group.name, group.declared_in.as_deref()));
+    let of_policies = accounts.policies.iter().map(|policy| (&policy.name, policy.declared_in.as_deref()));
+    let sources = BTreeMap::from_iter(of_groups.chain(of_policies));
     let sorted = |names: &[String], from: &Option<String>| {
-        json!(BTreeSet::from_iter(names.iter().map(|name| unqualified(name, from.as_deref()))))
+        let source = |name: &String| from.as_deref().or(sources.get(name).copied().flatten());
+        json!(BTreeSet::from_iter(names.iter().map(|name| unqualified(name, source(name)))))
     };
     for user in &accounts.users {
         let is_active = !user.disabled && roster.users.by_name(&user.name).is_some();
