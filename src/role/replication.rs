@@ -19,6 +19,7 @@ use crate::replicator::read::remote_store;
 use crate::replicator::refill;
 use crate::replicator::resources::SiteResources;
 use crate::replicator::send::claim::{Claims, Terms};
+use crate::replicator::shared_accounts::SharedAccounts;
 use crate::replicator::site_sync::SiteSync;
 use crate::replicator::store_users::UserStates;
 use crate::replicator::{Replicator, accepted_documents, admin, migration, store_users};
@@ -314,6 +315,8 @@ impl Bound {
             provisioning.clone(),
         );
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(site_sync.run())));
+        let sharing = SharedAccounts::serving(accounts.clone(), replicator.members.clone(), replicator.channel.clone());
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(sharing.run(rules.clone()))));
         if let Some(end) = store_end {
             replicator.store_ended_at(end);
         }

@@ -167,8 +167,8 @@ impl Accounts {
             read_url: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
             sharing: sharing::State::default(),
-members: members::State::default(),
-changed: tokio::sync::watch::Sender::new(()),
+            members: members::State::default(),
+            changed: tokio::sync::watch::Sender::new(()),
         }
     }
 

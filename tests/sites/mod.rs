@@ -1,6 +1,7 @@
 //! Tests of whole-site replication and failover. [`Sites`] are real processes, connected through one proxy per direction.
 //!
 //! The proxies run on the test's runtime, so give it worker threads.
+mod accounts;
 mod following;
 mod membership;
 mod outages;

@@ -69,6 +69,8 @@ pub(super) struct Contact {
 pub(super) struct Known {
     pub contact: Contact,
     pub exchanges: Arc<Passes>,
+    /// The comparisons of the accounts.
+    pub account_checks: Arc<Passes>,
     /// The store's last list of the buckets.
     pub buckets: Option<Arc<PeerStatus>>,
     pub derivation: Derivation,
@@ -79,6 +81,8 @@ pub(super) struct Known {
     /// When the accounts were last alike, in Unix milliseconds.
     accounts_alike_at: Option<u64>,
     accounts_error: Option<String>,
+    /// Whether the member has yet to confirm a change of the accounts.
+    are_accounts_behind: bool,
 }
 
 /// The members of a site, by the names of their Peer resources.
@@ -134,9 +138,16 @@ impl Members {
         SiteReplicationReport { members: members.collect() }
     }
 
-    /// Reports on a member after an exchange of buckets that begins after this call. The derived rules then match the report.
+    /// Reports on a member after an exchange that begins after this call. The derived rules then match the report.
     pub async fn compare(&self, peer: &str) -> Option<MemberReport> {
-        self.with(peer, |_, known| known.exchanges.clone())?.next().await;
+        let exchanges = self.with(peer, |_, known| known.exchanges.clone())?;
+        let checks = self.with(peer, |member, known| member.accounts.then(|| known.account_checks.clone()))?;
+        let accounts = async {
+            if let Some(checks) = checks {
+                checks.next().await;
+            }
+        };
+        tokio::join!(exchanges.next(), accounts);
         self.listings.next().await;
         self.report().members.into_iter().find(|member| member.peer == peer)
     }
@@ -171,11 +182,14 @@ impl Members {
         })
     }
 
-    /// Records the result of an exchange of accounts. `Ok` means that they are alike.
-    pub fn note_accounts(&self, peer: &str, result: Result<(), String>) {
+    /// Records the result of an exchange of accounts. `Ok` has the milliseconds for which the member has lacked a change.
+    pub fn note_accounts(&self, peer: &str, result: Result<Option<u64>, String>) {
         let now = self.clock.now_millis();
         self.with(peer, |_, known| {
-            known.accounts_alike_at = result.is_ok().then_some(now).or(known.accounts_alike_at);
+            if let Ok(lag_millis) = result {
+                known.accounts_alike_at = Some(now.saturating_sub(lag_millis.map_or(0, |lag| lag.max(1))));
+                known.are_accounts_behind = lag_millis.is_some();
+            }
             known.accounts_error = result.err();
         });
     }
@@ -213,6 +227,7 @@ impl Members {
             all.insert(member.peer.clone(), (Arc::new(member), known));
         }
         former.values().for_each(|(_, known)| known.exchanges.end(u64::MAX));
+        former.values().for_each(|(_, known)| known.account_checks.end(u64::MAX));
         self.has_any.store(!all.is_empty(), Ordering::Release);
         has_changed || !former.is_empty()
     }

@@ -48,6 +48,7 @@ mod restore;
 pub mod run;
 mod scans;
 pub mod send;
+pub(crate) mod shared_accounts;
 mod signals;
 pub(crate) mod site_sync;
 pub mod store_users;

@@ -138,12 +138,12 @@ impl Accounts {
         let own = now.mint.as_ref().ok_or_else(|| {
             Error::Unavailable("the store's session secret is not loaded yet; retry the request".into())
         })?;
-let tag = now.shared_mints.own_tag.as_deref();
-let access_key = entropy::access_key(&format!("{PREFIX}{}", tag.unwrap_or_default()));
-let mint = now.shared_mints.mint(own, &access_key);
+        let tag = now.shared_mints.own_tag.as_deref();
+        let access_key = entropy::access_key(&format!("{PREFIX}{}", tag.unwrap_or_default()));
+        let mint = now.shared_mints.mint(own, &access_key);
         let binding = Some(mint.binding(&access_key, &source));
         let token = mint.token(&access_key, &Session { owner, ends_millis, policy, binding });
-let token = if tag.is_some() { own.countersign(&access_key, &token) } else { token };
+        let token = if tag.is_some() { own.countersign(&access_key, &token) } else { token };
         Ok(SessionKeys { secret_key: Secret(mint.secret_key(&access_key)), access_key, token, ends_millis })
     }
 }
@@ -162,8 +162,9 @@ impl Roster {
             };
         }
         let own = self.mint.as_ref().filter(|_| access_key.starts_with(PREFIX)).ok_or(SignerError::Unknown)?;
-        let session = token.and_then(|token| self.shared_mints.open(own, access_key, token)).ok_or(SignerError::Token)?;
-let mint = self.shared_mints.mint(own, access_key);
+        let session =
+            token.and_then(|token| self.shared_mints.open(own, access_key, token)).ok_or(SignerError::Token)?;
+        let mint = self.shared_mints.mint(own, access_key);
         if now_millis >= session.ends_millis {
             return Err(SignerError::Expired);
         }
@@ -175,11 +176,14 @@ let mint = self.shared_mints.mint(own, access_key);
         let owner = match &session.owner {
             SessionOwner::Key(key) => self.users.by_key(key).filter(|_| self.secret_of_key(key, now_millis).is_some()),
             SessionOwner::Web { issuer, subject, claimed, claims } => {
-// This site's configuration decides whether a token may choose its policies.
-let reads_claim = |known: &WebIdentity| known.name == *issuer && known.policies_claim.is_some();
-if !claimed.is_empty() && self.shared_mints.is_foreign(access_key) && !self.web_identities.iter().any(reads_claim) {
-return Err(SignerError::Ended);
-}
+                // This site's configuration decides whether a token may choose its policies.
+                let reads_claim = |known: &WebIdentity| known.name == *issuer && known.policies_claim.is_some();
+                if !claimed.is_empty()
+                    && self.shared_mints.is_foreign(access_key)
+                    && !self.web_identities.iter().any(reads_claim)
+                {
+                    return Err(SignerError::Ended);
+                }
                 return self
                     .web_user(issuer, subject, claimed)
                     .and_then(|user| narrowed(User { claims: claims.clone(), ..user }, session.policy))

@@ -43,7 +43,7 @@ impl Accounts {
         let Some(stored) = stored else { return Ok(()) };
         if let Some(Stored { table: before, .. }) = known.as_deref() {
             let source = unconfirmed.unwrap_or_else(|| "an earlier request".into());
-self.members.committed(&before.ledger, &stored.table.ledger, self.objects.now_millis());
+            self.members.committed(&before.ledger, &stored.table.ledger, self.objects.now_millis());
             self.audit(&source, before, &stored.table, &(&before.ids() | &stored.table.ids()));
         }
         let mut parts = self.parts.lock();
@@ -101,7 +101,7 @@ self.members.committed(&before.ledger, &stored.table.ledger, self.objects.now_mi
         } else if self.parts.lock().active.changed.is_empty() {
             return Ok(true);
         }
-self.members.committed(&before.table.ledger, &draft.table.ledger, self.objects.now_millis());
+        self.members.committed(&before.table.ledger, &draft.table.ledger, self.objects.now_millis());
         self.audit(source, &before.table, &draft.table, &draft.changed);
         let mut parts = self.parts.lock();
         parts.made = Some(stored);
@@ -156,7 +156,7 @@ self.members.committed(&before.table.ledger, &draft.table.ledger, self.objects.n
             parts.bulk_revision = parts.revision;
         }
         *self.now.write() = Arc::new(roster);
-self.changed.send_replace(());
+        self.changed.send_replace(());
     }
 
     /// Deletes unused pages once after each compaction. `cleaned` is the snapshot for which that was last done.

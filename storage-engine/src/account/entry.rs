@@ -143,7 +143,7 @@ pub(super) fn join<'a>(entries: impl IntoIterator<Item = (&'a Id, &'a Entry)>) -
     for (id, entry) in entries {
         let name = id.name.clone();
         match entry.clone() {
-Entry::Shared(_) => {}
+            Entry::Shared(_) => {}
             Entry::Common(common) => all = *common,
             Entry::History(history) => all.history.insert_name(name, history),
             Entry::Policy(policy) => _ = all.policies.insert(name, policy),

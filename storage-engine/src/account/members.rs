@@ -34,17 +34,17 @@ const RESOURCE: &str = "a SiteReplication resource";
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Request {
-    /// Names the members whose changes this site accepts, and those that may have its accounts. Unless the lists are
-    /// complete, earlier members stay. It also publishes changes of the configuration file, so it must be repeated.
-    Configure { sources: BTreeSet<String>, targets: BTreeSet<String>, is_complete: bool },
+    /// Names the members whose changes this site accepts, and those that may have its accounts. It also publishes
+    /// changes of the configuration file, so it must be repeated.
+    Configure { sources: BTreeSet<String>, targets: BTreeSet<String> },
     /// Returns the poll to send to a member. `round` counts the polls since the last complete update or error.
     Begin { member: String, round: u32, waits: bool },
     /// Returns the update for a member's poll.
     Give { member: String, poll: Poll },
     /// Takes a member's update.
     Take { member: String, update: Update },
-    /// Returns the status of each member.
-    Status,
+    /// Returns the status of a member, for the directions that both sites allow.
+    Status { member: String, sends: bool, receives: bool },
 }
 
 /// The response to a [`Request`].
@@ -57,7 +57,7 @@ pub enum Response {
     Incomplete,
     Poll(Poll),
     Update(Update),
-    Status(BTreeMap<String, MemberStatus>),
+    Status(MemberStatus),
 }
 
 pub(super) struct State {
@@ -95,11 +95,7 @@ pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Resp
     let table = accounts.table();
     let membership = Membership::of(&table).unwrap_or_default();
     match request {
-        Request::Configure { mut sources, mut targets, is_complete } => {
-            if !is_complete {
-                sources.extend(membership.sources.iter().cloned());
-                targets.extend(membership.targets.iter().cloned());
-            }
+        Request::Configure { sources, targets } => {
             configure(accounts, &membership, &sources, &targets).await.map(|()| Response::Done)
         }
         Request::Begin { member, round, waits } => {
@@ -120,16 +116,11 @@ pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Resp
             check(&membership.sources, &member)?;
             take(accounts, member, update).await
         }
-        Request::Status => {
-            let Membership { sources, targets, .. } = &membership;
-            let problems = problems(&table);
+        Request::Status { member, sends, receives } => {
             let now_millis = accounts.objects.now_millis();
-            let mut progress = state.progress.lock();
-            let status = sources.union(targets).map(|site| {
-                let progress = progress.entry(site.clone()).or_default();
-                (site.clone(), progress.status(sources.contains(site), targets.contains(site), &problems, now_millis))
-            });
-            Ok(Response::Status(status.collect()))
+            let status =
+                state.progress.lock().entry(member).or_default().status(receives, sends, &problems(&table), now_millis);
+            Ok(Response::Status(status))
         }
     }
 }
@@ -141,7 +132,8 @@ fn check(members: &BTreeSet<String>, member: &str) -> Result<(), Error> {
 
 fn problems(table: &Table) -> Vec<String> {
     let all = &table.ledger.problems;
-    let more = (all.size() > PROBLEMS_MAX).then(|| format!("{} more accounts have conflicts", all.size() - PROBLEMS_MAX));
+    let more =
+        (all.size() > PROBLEMS_MAX).then(|| format!("{} more accounts have conflicts", all.size() - PROBLEMS_MAX));
     all.values().take(PROBLEMS_MAX).cloned().chain(more).collect()
 }
 

@@ -64,7 +64,9 @@ impl UserDigest {
         Some(UserDigest { kind, id: None, keys: keys.map(|(id, secret)| key_digests(salt, id, secret)).collect() })
     }
 
-pub fn is_managed(&self) -> bool { self.kind == UserKind::Managed }
+    pub fn is_managed(&self) -> bool {
+        self.kind == UserKind::Managed
+    }
 
     pub fn is_same(&self, theirs: &UserDigest) -> bool {
         let kinds = [self.kind, theirs.kind];

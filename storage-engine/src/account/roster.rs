@@ -113,7 +113,7 @@ pub struct Roster {
     pub web_identities: Vec<WebIdentity>,
     /// The generator of temporary credentials, or `None` until the first session is issued.
     pub mint: Option<Mint>,
-pub(super) shared_mints: SharedMints,
+    pub(super) shared_mints: SharedMints,
     /// Messages about the managed accounts that are invalid or conflict with the configuration.
     pub misfits: Vec<String>,
     pub(crate) recreated: Arc<RecreatedUsers>,
@@ -187,9 +187,9 @@ impl Roster {
     /// temporary credentials it does not validate the session; [`Roster::signer`] does that.
     pub fn secret(&self, access_key: &str, now_millis: u64) -> Option<String> {
         let of_session = || {
-let own = self.mint.as_ref().filter(|_| access_key.starts_with(PREFIX))?;
-Some(self.shared_mints.mint(own, access_key).secret_key(access_key))
-};
+            let own = self.mint.as_ref().filter(|_| access_key.starts_with(PREFIX))?;
+            Some(self.shared_mints.mint(own, access_key).secret_key(access_key))
+        };
         self.secret_of_key(access_key, now_millis).map(str::to_owned).or_else(of_session)
     }
 

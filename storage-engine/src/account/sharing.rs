@@ -10,8 +10,8 @@ mod partitions;
 use super::entry::{Id, Kind};
 use super::follow::source_of_peer;
 pub use super::namesakes::{Namesakes, UserDigests};
-pub use super::recreated::grantees_of_policy;
 use super::reconcile::membership::with_homes;
+pub use super::recreated::grantees_of_policy;
 use super::table::Table;
 use super::{AccountRequest, Accounts, ManagedAccounts, members};
 use crate::entropy;
@@ -74,7 +74,7 @@ pub enum Response {
     Namesakes(Namesakes),
     /// The users whose namesakes were not known before.
     Separated(Vec<String>),
-Members(members::Response),
+    Members(members::Response),
 }
 
 #[derive(Default)]
@@ -112,7 +112,7 @@ impl Accounts {
         let State { freshness, copies, offers, .. } = &self.sharing;
         let now = Instant::now();
         let response = match request {
-Request::Members(request) => return Box::pin(members::answer(self, request)).await.map(Response::Members),
+            Request::Members(request) => return Box::pin(members::answer(self, request)).await.map(Response::Members),
             Request::Expect { takes, gives } => {
                 copies.lock().await.retain(|peer, _| takes.contains(peer));
                 offers.lock().retain(|peer, _| gives.contains(peer));
@@ -191,8 +191,8 @@ Request::Members(request) => return Box::pin(members::answer(self, request)).awa
     async fn update_for(&self, poll: &Poll) -> Result<Update, Error> {
         let mut update = self.own_partitions().update_for(poll);
         if update.is_complete && !update.is_empty() {
-let users = self.own_partitions().accounts().users;
-let is_shared = |name: &str| users.contains_key(name);
+            let users = self.own_partitions().accounts().users;
+            let is_shared = |name: &str| users.contains_key(name);
             update.owned_buckets = Some(self.owned_buckets(is_shared).await?);
         }
         Ok(update)

@@ -43,7 +43,7 @@ impl Source {
     pub fn of(from: Option<&str>) -> Source {
         match from {
             None | Some(RESOURCE_SOURCE) => Source::Local,
-Some(from) if from.starts_with(MEMBER_SOURCE) => Source::Local,
+            Some(from) if from.starts_with(MEMBER_SOURCE) => Source::Local,
             Some(from) if from.starts_with(MIGRATION_SOURCE) => Source::Migration,
             Some(_) => Source::OtherSite,
         }

@@ -76,7 +76,12 @@ impl Stored {
             let text = text_of(objects.keys(), HEAD, &held.content.fields)?;
             let size_bytes = text.len();
             let Some(head) = text.strip_prefix(LOG_FORMAT) else {
-                return Ok(Some(Stored { table: parse_document(&text).map_err(corrupt)?, order, size_bytes, head: None }));
+                return Ok(Some(Stored {
+                    table: parse_document(&text).map_err(corrupt)?,
+                    order,
+                    size_bytes,
+                    head: None,
+                }));
             };
             let head: Head = serde_json::from_str(head).map_err(corrupt)?;
             if let Some(table) = head.replay(objects).await? {
@@ -160,10 +165,10 @@ impl Head {
         let mut table = Table::default();
         for change in serde_json::Deserializer::from_slice(&log).into_iter() {
             let (id, entry): (Id, Option<Entry>) = change.map_err(corrupt)?;
-match entry {
-Some(Entry::Shared(slot)) => table.ledger.set(id, *slot),
-entry => table.set(id, entry),
-}
+            match entry {
+                Some(Entry::Shared(slot)) => table.ledger.set(id, *slot),
+                entry => table.set(id, entry),
+            }
         }
         Ok(Some(table))
     }
@@ -172,13 +177,13 @@ entry => table.set(id, entry),
     async fn append(mut self, objects: &Objects, draft: &Draft) -> Result<Head, Error> {
         self.generation += 1;
         self.recent.extend(draft.changed.iter().map(|id| to_json(&(id, draft.table.get(id)))));
-let ledger = &draft.table.ledger;
-self.recent.extend(draft.changed_slots.iter().filter_map(|id| Some(log_slot(id, ledger.get(id)?))));
+        let ledger = &draft.table.ledger;
+        self.recent.extend(draft.changed_slots.iter().filter_map(|id| Some(log_slot(id, ledger.get(id)?))));
         let new_pages =
             if self.recent.len() > RECENT_BYTES_MAX { self.recent.len().div_ceil(PAGE_BYTES_MAX) } else { 0 };
         if self.pages.is_empty() || self.pages.len() + new_pages > self.snapshot_pages + APPENDED_PAGES_MAX {
             self.recent = draft.table.iter().map(|entry| to_json(&entry)).collect();
-self.recent.extend(ledger.iter().map(|(id, slot)| log_slot(id, slot)));
+            self.recent.extend(ledger.iter().map(|(id, slot)| log_slot(id, slot)));
             self.pages.clear();
             self.snapshot_pages = self.recent.len().div_ceil(PAGE_BYTES_MAX);
         } else if new_pages == 0 {

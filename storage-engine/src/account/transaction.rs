@@ -74,9 +74,12 @@ impl Accounts {
             now: self.moment(),
             is_bulk: false,
             checks: Checks::All,
-shared: reconcile::Input {
-site: self.objects.origin().to_string(), actor: self.members.actor.clone(),
-compares_all: parts.made.as_ref().is_none_or(|stored| stored.is_document()), records: Vec::new() },
+            shared: reconcile::Input {
+                site: self.objects.origin().to_string(),
+                actor: self.members.actor.clone(),
+                compares_all: parts.made.as_ref().is_none_or(|stored| stored.is_document()),
+                records: Vec::new(),
+            },
         }
     }
 
@@ -111,7 +114,9 @@ impl Transaction<'_> {
         use AccountRequest::{AddKey, Adopt, Follow, FollowOnly, Replace};
         match &request {
             AddKey { user, key } if self.declared.has_user(user) => return self.add_key(user, key.clone()).map(Some),
-Follow { peer, .. } if Membership::of(&self.draft.table).is_some_and(|it| it.arrived.contains(peer)) => return Ok(None),
+            Follow { peer, .. } if Membership::of(&self.draft.table).is_some_and(|it| it.arrived.contains(peer)) => {
+                return Ok(None);
+            }
             Replace { kept: None, .. } => self.is_bulk = true,
             Replace { .. } | Adopt { .. } | Follow { .. } | FollowOnly { .. } => {
                 self.is_bulk = true;
@@ -211,7 +216,8 @@ Follow { peer, .. } if Membership::of(&self.draft.table).is_some_and(|it| it.arr
         let table = &self.draft.table;
         let attached = table.get(&Id::new(Kind::Group, name)).map(Entry::references).unwrap_or_default();
         // A group has several of these policies if two sites have disabled it at once.
-        let disables = |name: &String| name.starts_with(DISABLING_PREFIX) && table.policy(name).is_some_and(|it| it.is_generated);
+        let disables =
+            |name: &String| name.starts_with(DISABLING_PREFIX) && table.policy(name).is_some_and(|it| it.is_generated);
         let group = Holder::Group(name.to_owned());
         let mut policies = Vec::from_iter(attached.into_iter().map(|id| id.name).filter(disables));
         if !disabled {

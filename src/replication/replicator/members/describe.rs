@@ -49,7 +49,8 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
     }
     report.settings_lag_seconds = oldest.map(seconds_since).or((state == MemberState::Ready).then_some(0.0));
     if report.agreed().accounts {
-        let lag = |at| if known.accounts_error.is_none() && is_current(at) { 0.0 } else { seconds_since(at) };
+        let are_alike = known.accounts_error.is_none() && !known.are_accounts_behind;
+        let lag = |at| if are_alike && is_current(at) { 0.0 } else { seconds_since(at) };
         report.accounts_lag_seconds = known.accounts_alike_at.map(lag);
         report.accounts_error.clone_from(&known.accounts_error);
     }

@@ -106,13 +106,15 @@ impl<'a> View<'a> {
 
     /// Whether the account has concurrent values of which none is known to allow less.
     pub fn is_ambiguous(&self) -> bool {
-        let documents_differ = || self.all::<ManagedPolicy>(DEFINITION).windows(2).any(|two| two[0].document != two[1].document);
+        let documents_differ =
+            || self.all::<ManagedPolicy>(DEFINITION).windows(2).any(|two| two[0].document != two[1].document);
         self.count(SECRET) > 1 || self.count(RESTRICTION) > 1 || (self.count(DEFINITION) > 1 && documents_differ())
     }
 
     /// Returns the secret of a key that is enabled.
     pub fn usable_secret(&self) -> Option<String> {
-        self.least::<String>(SECRET).filter(|secret| !secret.is_empty() && !self.is_set(DISABLED) && !self.is_ambiguous())
+        self.least::<String>(SECRET)
+            .filter(|secret| !secret.is_empty() && !self.is_set(DISABLED) && !self.is_ambiguous())
     }
 
     pub fn policy(&self) -> ManagedPolicy {

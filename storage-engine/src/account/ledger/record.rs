@@ -59,7 +59,8 @@ impl Record {
     /// Returns the distinct concurrent values of each field.
     pub fn fields(&self, identity: &Identity) -> BTreeMap<&str, Vec<&Value>> {
         let mut all: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-        for (field, value) in self.writes.iter().filter(|it| identity.contains(&it.instance)).flat_map(|it| &it.fields) {
+        for (field, value) in self.writes.iter().filter(|it| identity.contains(&it.instance)).flat_map(|it| &it.fields)
+        {
             let values = all.entry(field).or_default();
             if !values.contains(&value) {
                 values.push(value);

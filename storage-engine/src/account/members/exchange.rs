@@ -51,7 +51,8 @@ struct Partition {
 
 impl Poll {
     pub(in crate::account) fn answer(&self, ledger: &Ledger, made_millis: u64) -> Update {
-        let mut update = Update { actor: self.actor.clone(), partitions: BTreeMap::new(), is_complete: true, made_millis };
+        let mut update =
+            Update { actor: self.actor.clone(), partitions: BTreeMap::new(), is_complete: true, made_millis };
         let mut free_bytes = FIRST_UPDATE_BYTES << self.round.min(3);
         for (&number, &digest) in ledger.digests.iter().filter(|(_, digest)| !self.digests.contains(digest)) {
             if free_bytes == 0 {

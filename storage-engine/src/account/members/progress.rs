@@ -13,11 +13,7 @@ const PROBLEM_CHARS_MAX: usize = 600;
 #[serde(default)]
 #[non_exhaustive]
 pub struct MemberStatus {
-    /// Whether a recent comparison found nothing missing in any allowed direction, and nothing has changed here since.
-    pub is_verified: bool,
-    /// Whether this store has merged all of the member's accounts since it started, or accepts none.
-    pub has_received: bool,
-    /// The age of the oldest change here that the member has not confirmed. `None` if that is unknown.
+    /// The age of the oldest change here that the member has not confirmed, if there is one.
     pub lag_millis: Option<u64>,
     /// Why the accounts are not known to be exchanged.
     pub error: Option<String>,
@@ -60,9 +56,7 @@ impl Progress {
         let behind_millis = self.behind_millis.filter(|_| is_target);
         let theirs = self.problems.iter().filter(|problem| is_target && !problems.contains(problem));
         MemberStatus {
-            is_verified: error.is_none() && behind_millis.is_none(),
-            has_received: !is_source || self.received_millis.is_some(),
-            lag_millis: behind_millis.map(|since| now_millis.saturating_sub(since)).or(error.is_none().then_some(0)),
+            lag_millis: behind_millis.map(|since| now_millis.saturating_sub(since)),
             error,
             problems: problems.iter().chain(theirs).cloned().collect(),
         }

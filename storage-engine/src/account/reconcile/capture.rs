@@ -127,7 +127,8 @@ fn differences(pass: &mut Pass<'_>, id: &Id, record: &Record, identity: &Identit
                 changed.insert(fields::attachment(kind, &reference(pass, kind, name)), json!(true));
             }
             (Some((kind, name)), None) => {
-                let detached = view.attachments().into_iter().filter(|it| it.0 == kind && pass.resolve(kind, it.1) == name);
+                let detached =
+                    view.attachments().into_iter().filter(|it| it.0 == kind && pass.resolve(kind, it.1) == name);
                 let detached = detached.flat_map(|(_, reference)| synonyms(pass, kind, reference));
                 changed.extend(detached.map(|reference| (fields::attachment(kind, &reference), Value::Null)));
             }

@@ -47,7 +47,9 @@ fn project(pass: &mut Pass<'_>, id: &Id) -> bool {
     let had_name = |instance: &String| old_names.get(instance) == Some(&id.name);
     let mut bound = candidates.iter().find(|identity| identity.iter().any(had_name));
     let mut is_replaced = false;
-    if bound.is_none() && let Some(instance) = old_names.keys().find(|instance| had_name(instance)) {
+    if bound.is_none()
+        && let Some(instance) = old_names.keys().find(|instance| had_name(instance))
+    {
         is_replaced = true;
         slot.predecessor = (id.kind == Kind::User).then(|| instance.clone());
         if pass.draft.table.source(id).is_none() {
@@ -56,7 +58,9 @@ fn project(pass: &mut Pass<'_>, id: &Id) -> bool {
     }
     slot.problem = (candidates.len() > 1).then(|| collision(id, &slot.record, &candidates));
     let preferred = candidates.iter().find(|identity| is_from_here(pass, &slot.record, identity));
-    if bound.is_none() && let Some(identity) = preferred.or(candidates.first().filter(|_| candidates.len() == 1)) {
+    if bound.is_none()
+        && let Some(identity) = preferred.or(candidates.first().filter(|_| candidates.len() == 1))
+    {
         match obstacle(pass, id, identity) {
             None => {
                 remove(pass, id);
@@ -66,7 +70,8 @@ fn project(pass: &mut Pass<'_>, id: &Id) -> bool {
             Some(_) if id.kind < Kind::User => {}
             Some(why) => {
                 slot.predecessor = None;
-                slot.problem = Some(format!("the {id} of {} is not valid at {}: {why}", home(&slot.record, identity), pass.site));
+                slot.problem =
+                    Some(format!("the {id} of {} is not valid at {}: {why}", home(&slot.record, identity), pass.site));
             }
         }
     }
@@ -78,7 +83,11 @@ fn project(pass: &mut Pass<'_>, id: &Id) -> bool {
     }
     match id.kind {
         Kind::Policy | Kind::Group => qualify_others(pass, id, &mut slot, &old_names),
-        Kind::User if slot.names != old_names || slot.problem.is_some() || pass.draft.table.ledger.problems.contains_key(id) => {
+        Kind::User
+            if slot.names != old_names
+                || slot.problem.is_some()
+                || pass.draft.table.ledger.problems.contains_key(id) =>
+        {
             pass.pending.extend(pass.draft.table.ledger.keys_of(&id.name));
         }
         _ => {}
@@ -120,7 +129,9 @@ fn obstacle(pass: &Pass<'_>, id: &Id, identity: &Identity) -> Option<String> {
     if pass.is_configured(id) {
         return Some("the configuration file there has the same name; remove one of the two".into());
     }
-    if id.kind == Kind::Key && let Some(holder) = table.referring_to(Kind::AccessKey, &id.access_key).next() {
+    if id.kind == Kind::Key
+        && let Some(holder) = table.referring_to(Kind::AccessKey, &id.access_key).next()
+    {
         return Some(format!(
             "it belongs to the user {} there; run `isthmus key remove {}` at the site whose user should lose it",
             holder.name, id.access_key
@@ -129,8 +140,14 @@ fn obstacle(pass: &Pass<'_>, id: &Id, identity: &Identity) -> Option<String> {
     match table.get(id) {
         // An imported copy gives way to its original.
         Some(Entry::User(copy))
-            if Source::of(copy.from.as_deref()) == Source::OtherSite && copy.id.iter().any(|id| identity.contains(id)) => None,
-        Some(entry) => Some(format!("{} has the same name; remove one of the two", entry.source().unwrap_or("a local account"))),
+            if Source::of(copy.from.as_deref()) == Source::OtherSite
+                && copy.id.iter().any(|id| identity.contains(id)) =>
+        {
+            None
+        }
+        Some(entry) => {
+            Some(format!("{} has the same name; remove one of the two", entry.source().unwrap_or("a local account")))
+        }
         None if id.kind >= Kind::User && table.size_bytes > ACCOUNTS_CAPACITY_BYTES => {
             Some(format!("the accounts there exceed {} MiB; remove unused ones", ACCOUNTS_CAPACITY_BYTES >> 20))
         }
@@ -150,7 +167,10 @@ fn collision(id: &Id, record: &Record, candidates: &[Identity]) -> String {
         ),
         _ => format!("run `isthmus key remove {}` at the site whose secret should give way", id.access_key),
     };
-    format!("the {id} was created separately at {}, and each site keeps its own; {remedy}", Vec::from_iter(sites).join(" and "))
+    format!(
+        "the {id} was created separately at {}, and each site keeps its own; {remedy}",
+        Vec::from_iter(sites).join(" and ")
+    )
 }
 
 fn concurrent_change(id: &Id, view: &View<'_>, entry: &Entry) -> Option<String> {
@@ -192,7 +212,8 @@ fn qualify_others(pass: &mut Pass<'_>, id: &Id, slot: &mut Slot, old_names: &BTr
         }
     }
     for identity in slot.record.identities() {
-        let has_name = identity.iter().any(|instance| slot.names.contains_key(instance) || *instance == pass.own_mirror());
+        let has_name =
+            identity.iter().any(|instance| slot.names.contains_key(instance) || *instance == pass.own_mirror());
         if has_name || View::of(&slot.record, &identity).is_set(fields::ABSENT) {
             continue;
         }

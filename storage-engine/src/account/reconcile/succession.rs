@@ -16,7 +16,9 @@ pub(super) fn record(pass: &mut Pass<'_>, before: &Table, names: &BTreeSet<Strin
         let scope = |table: &Table| {
             let mut ids = BTreeSet::from([Id::COMMON]);
             for name in names {
-                ids.extend(table.keys_of(Kind::Key, name).chain([Kind::User, Kind::History].map(|it| Id::new(it, name))));
+                ids.extend(
+                    table.keys_of(Kind::Key, name).chain([Kind::User, Kind::History].map(|it| Id::new(it, name))),
+                );
             }
             ids
         };

@@ -321,8 +321,11 @@ fn copied_users_become_shared_ones_and_are_not_given_to_others() {
 #[test]
 fn a_resource_keeps_its_user() {
     let [mut fra, mut ams] = ["fra", "ams"].map(Replica::member);
-    let apply = |users| json!({"replace": {"from": crate::account::RESOURCE_SOURCE, "accounts": {"users": users}, "kept": []}});
-    ams.run(apply(json!({"bob": {"policies": ["writeonly"], "keys": [{"access_key": "bob", "secret_key": "its secret"}]}})));
+    let apply =
+        |users| json!({"replace": {"from": crate::account::RESOURCE_SOURCE, "accounts": {"users": users}, "kept": []}});
+    ams.run(apply(
+        json!({"bob": {"policies": ["writeonly"], "keys": [{"access_key": "bob", "secret_key": "its secret"}]}}),
+    ));
     fra.run(add_user("bob", &["readonly"]));
     fra.exchange(&mut ams);
     assert!(ams.may("bob", PUT) && !fra.may("bob", PUT) && ams.problems().contains("StoreUser"));

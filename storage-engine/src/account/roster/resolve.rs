@@ -55,9 +55,10 @@ impl Roster {
             return entry.map_or(Ok(()), |_| Err(anyhow!("the {id} {why}")));
         }
         match id.kind {
-            Kind::Common => { self.mint = table.common().and_then(|common| common.session_secret.clone()).map(Mint::new);
-self.shared_mints = SharedMints::new(self.mint.as_ref(), table.ledger.session_secrets());
-}
+            Kind::Common => {
+                self.mint = table.common().and_then(|common| common.session_secret.clone()).map(Mint::new);
+                self.shared_mints = SharedMints::new(self.mint.as_ref(), table.ledger.session_secrets());
+            }
             Kind::History => self.resolve_history(name, &NameHistory::of(entry)),
             Kind::Policy => self.users.set_policy(name, None),
             Kind::Group => _ = self.groups.remove_mut(name),

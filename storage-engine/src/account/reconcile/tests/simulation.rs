@@ -63,7 +63,8 @@ fn grants(table: &Table) -> BTreeSet<String> {
             grants.extend((!key.is_disabled()).then(|| format!("{} signs", key.secret_key.0)));
         }
     }
-    let statement = all.policies.get("first").map(|it| &it.document["Statement"][0]).filter(|it| it["Effect"] == "Allow");
+    let statement =
+        all.policies.get("first").map(|it| &it.document["Statement"][0]).filter(|it| it["Effect"] == "Allow");
     grants.extend(statement.into_iter().flat_map(|it| it["Action"].as_array().unwrap()).map(ToString::to_string));
     grants
 }
@@ -103,9 +104,12 @@ impl Simulation {
         let key = self.pick(&["key1", "key2", "key3", "key4"]);
         let disabled = self.pick(&[true, false]);
         let actions = self.pick::<&[&str]>(&[&[GET], &[PUT], &[GET, PUT], &[GET, LIST]]);
-        let (policies, groups) = self.pick::<(&[&str], &[&str])>(&[(&["first"], &[]), (&["new"], &[]), (&[], &["team"]), (&[], &["new"])]);
+        let (policies, groups) =
+            self.pick::<(&[&str], &[&str])>(&[(&["first"], &[]), (&["new"], &[]), (&[], &["team"]), (&[], &["new"])]);
         match self.below(22) {
-            0..2 => json!({"add_user": {"user": user, "policies": policies, "groups": groups, "key": {"access_key": key}}}),
+            0..2 => {
+                json!({"add_user": {"user": user, "policies": policies, "groups": groups, "key": {"access_key": key}}})
+            }
             2 => remove_user(user),
             3..7 => json!({"disable_user": {"user": user, "disabled": disabled}}),
             7..10 => json!({"attach": {"to": {"user": user}, "policies": policies, "groups": groups}}),
@@ -179,12 +183,19 @@ impl Simulation {
             }
             for grant in command.granted.difference(&present).filter(|_| site.table.ledger.problems.is_empty()) {
                 if let Some(Some(owner)) = grant.strip_prefix("key ").map(|secret| &self.owners[secret]) {
-                    ensure!(is_revoked(grant) || is_revoked(&format!("user {owner}")), "`{grant}` is lost at {}", NAMES[at]);
+                    ensure!(
+                        is_revoked(grant) || is_revoked(&format!("user {owner}")),
+                        "`{grant}` is lost at {}",
+                        NAMES[at]
+                    );
                 }
             }
         }
         for user in site.table.whole().users.values() {
-            ensure!(user.keys.iter().all(|key| self.owners[&key.secret_key.0] == user.id), "a key has changed its user");
+            ensure!(
+                user.keys.iter().all(|key| self.owners[&key.secret_key.0] == user.id),
+                "a key has changed its user"
+            );
         }
         // An entry that differs from its record would be sent as a change that nobody made.
         let mut draft = Draft::of(site.table.clone());
