@@ -17,6 +17,7 @@ use crate::replicator::external_site::{self, ExternalSite};
 use crate::replicator::read::neighbour::Neighbours;
 use crate::replicator::read::remote_store;
 use crate::replicator::refill;
+use crate::replicator::remote_uploads::RemoteUploads;
 use crate::replicator::resources::SiteResources;
 use crate::replicator::send::claim::{Claims, Terms};
 use crate::replicator::shared_accounts::SharedAccounts;
@@ -331,6 +332,8 @@ impl Bound {
         let services =
             migration::Services { refs: refs.clone(), accounts: accounts.clone(), provisioning: provisioning.clone() };
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(replicator.migrations.clone().run(services))));
+        let uploads = RemoteUploads { site: site.name.clone(), rules: rules.clone(), channel: replicator.channel.clone(), store: provisioning.clone() };
+        let uploads = uploads.start();
         replicator.open_drills(settings.admin_socket.with_file_name("drills"));
         // Tells the watch of the folder that a document was written there.
         let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();
@@ -404,7 +407,8 @@ impl Bound {
             }
         };
         tasks.spawn(server.run(peers, tasks.clone(), stop.clone()));
-        let listeners = AdminListeners { public, local, commands, node };
+        let for_store = node.saving_files(joining::bucket_replication::routes(joining.clone())).merge(uploads);
+        let listeners = AdminListeners { public, local, commands, node, for_store };
         let joining = joining::requests::routes(joining).merge(joining::requests::group_routes(introductions));
         tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
         replicator.run(stop).await;
@@ -448,6 +452,8 @@ fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> crate::peer::server
 
 /// Where admin requests arrive.
 struct AdminListeners {
+    /// The routes that only the store calls, on behalf of S3 requests.
+    for_store: axum::Router,
     public: Listener,
     local: Listener,
     node: NodeHooks,
@@ -456,7 +462,7 @@ struct AdminListeners {
 
 /// Serves admin requests until `stop`. So the probes answer while everything else drains.
 async fn serve_admin(
-    AdminListeners { public, local, commands, node }: AdminListeners,
+    AdminListeners { public, local, commands, node, for_store }: AdminListeners,
     replicator: Arc<Replicator>,
     accounts: Option<Arc<dyn Administration>>,
     joining: axum::Router,
@@ -471,7 +477,7 @@ async fn serve_admin(
     let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
     let verbs = verbs.merge(admin::workers::routes(workers.clone(), replicator.store().clone()));
     let verbs = node.saving_files(verbs.merge(joining));
-    let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone(), SystemClock.now_millis()));
+    let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone().merge(for_store), SystemClock.now_millis()));
     let relayed = stop.run_until_cancelled(futures::future::OptionFuture::from(relayed));
     // The store has already audited the commands that it relays.
     let verbs = admin_api::socket::audited(verbs, replicator.store().clone());

@@ -3,7 +3,8 @@
 //! `server` accepts connections and passes each request to its gate, the entry point. The `s3s` library verifies the
 //! signature, `request` brings the request into its standard form, and `security` authorizes it. `s3s` then calls the
 //! operation, which is in `bucket` or `object`. `forward` takes its place while a bucket is being migrated, and `minio` has
-//! MinIO's extensions. `admin` authenticates the requests of the admin API.
+//! MinIO's extensions. `admin` authenticates the requests of the admin API, and `remote_upload` continues multipart uploads
+//! that began at another site.
 //!
 //! An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
 //! conditions and header limits. This module decides nothing about versions and never accesses a drive.
@@ -24,11 +25,15 @@ pub mod direct;
 pub mod catalogue;
 #[doc(hidden)]
 pub mod serving;
+#[doc(hidden)]
+pub mod remote_upload;
 
 pub use crate::percent::decode_query as query_decode;
 pub use bucket::form::{check_document, unsupported_lifecycle_element};
 pub use bucket::inventory::InventoryWriter;
 pub use bucket::provision;
+#[doc(hidden)]
+pub use bucket::replication::wanted as wanted_replication;
 pub use error::STORAGE_FULL;
 pub use minio::health::{HealthCheck, HealthProbe};
 pub use security::access::Connection;
@@ -92,7 +97,9 @@ pub(crate) fn limited_gate(
     let domains = Domains::new(&settings.s3_domains);
     let book = Arc::new(KnownRules::new(accounts.clone()));
     let first_user: Arc<str> = settings.users.first().map_or("isthmus", |user| &user.name).into();
+    let relay = admin::relay::Relay::default();
     let authorizer = Authorizer {
+        remote_uploads: remote_upload::RemoteUploads::new(objects.clone(), relay.clone()),
         accounts: accounts.clone(),
         book: book.clone(),
         objects: objects.clone(),
@@ -111,6 +118,9 @@ pub(crate) fn limited_gate(
         first_user,
         ownership: settings.object_ownership,
         takes_keys_over_http: settings.customer_keys_over_http,
+        relay,
+        admin_service: Arc::default(),
+        transfers: Arc::default(),
     };
     let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
     let sharing = bucket::sharing::BucketSharing::new(handler.clone(), audit_bucket.clone());

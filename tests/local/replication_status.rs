@@ -138,7 +138,7 @@ async fn the_replication_configuration_follows_the_rules_and_cannot_be_changed_b
     let deleted = client.delete_bucket_replication().bucket(BUCKET).send().await;
     for refusal in [set.map(drop).map_err(miss), deleted.map(drop).map_err(miss)] {
         let text = format!("{refusal:?}");
-        assert!(text.contains("NotImplemented") && text.contains("ReplicationRule resource"), "{text}");
+        assert!(text.contains("InvalidBucketState") && text.contains("ReplicationRule resource"), "{text}");
     }
 
     fra.stop().await;

@@ -14,6 +14,7 @@ mod replication;
 mod request;
 mod routes;
 mod server;
+mod sites;
 mod unsupported;
 mod users;
 

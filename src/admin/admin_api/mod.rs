@@ -51,6 +51,10 @@ pub struct AdminApi {
 #[async_trait]
 #[isthmus_macros::outline]
 impl AdminService for AdminApi {
+    fn is_disabled(&self) -> bool {
+        self.is_disabled
+    }
+
     async fn answer(&self, call: AdminCall, body: AdminBody) -> Response<Bytes> {
         let result = match call.uri.path() {
             PERMISSIONS => return permissions::answer(&call).await,

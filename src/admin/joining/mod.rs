@@ -7,6 +7,7 @@
 pub mod access;
 mod audit;
 mod batch;
+pub(crate) mod bucket_replication;
 mod by_file;
 mod cluster;
 mod consent;

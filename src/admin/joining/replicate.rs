@@ -27,7 +27,7 @@ use storage_engine::s3::provision::settings::BucketSettings;
 const PAGE_VERSIONS: usize = 1000;
 const PAGES_MAX: usize = 100;
 /// The setting that a store reports only for a bucket whose ACLs are enabled.
-const ACLS_ENABLED: &str = "ownership controls";
+pub(super) const ACLS_ENABLED: &str = "ownership controls";
 
 impl Joining {
     /// Reads the state of a bucket's replication from both sites.

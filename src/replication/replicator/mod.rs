@@ -43,6 +43,7 @@ pub(crate) mod received;
 pub mod refill;
 mod refused;
 mod reload;
+pub(crate) mod remote_uploads;
 pub mod resources;
 mod restore;
 pub mod run;

@@ -36,6 +36,7 @@ pub use storage_engine::object::{
 pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use storage_engine::s3::serving::{Serving, Verdict};
 use storage_engine::shared_buckets;
+use storage_engine::s3::remote_upload;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -254,6 +255,11 @@ pub trait Administration: Send + Sync {
 /// Describes and creates the buckets of the local store.
 #[async_trait]
 pub trait Provisioning: Send + Sync {
+    /// Executes another site's call on a multipart upload. Returns `None` if the store does not support that.
+    #[doc(hidden)]
+    async fn serve_upload(&self, _request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
+        Ok(None)
+    }
     /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
     /// Passes on a request about the buckets that are shared with peers. Returns `None` if the store cannot share them.

@@ -39,6 +39,11 @@ pub const IMPORT_BYTES_MAX: usize = 32 << 20;
 pub trait AdminService: Send + Sync + 'static {
     /// Answers one request. Nothing is authorized yet: every route must ask the [`Caller`].
     async fn answer(&self, call: AdminCall, body: AdminBody) -> Response<Bytes>;
+
+    /// Whether administration over the network is turned off. S3 requests then cannot change replication either.
+    fn is_disabled(&self) -> bool {
+        false
+    }
 }
 
 /// A request with a valid signature, and the store that received it.
@@ -73,7 +78,7 @@ pub(crate) struct AdminGate {
 
 impl AdminGate {
     pub(super) fn new(authorizer: Authorizer, provisioner: Arc<Provisioner>) -> AdminGate {
-        let (service, relay) = (Arc::new(OnceLock::new()), Relay::default());
+        let (service, relay) = (provisioner.handler.admin_service.clone(), provisioner.handler.relay.clone());
         let mut builder = S3ServiceBuilder::new(provisioner.handler.clone());
         builder.set_auth(Secrets::new(Some(authorizer.accounts.clone()), authorizer.objects.clone()));
         builder.set_validation(AnyName);

@@ -1,5 +1,8 @@
 //! [`S3Handler`]: the state and helper functions that all S3 operations share.
+use super::admin::AdminService;
+use super::admin::relay::Relay;
 use super::error;
+use super::remote_upload::Transfers;
 use super::security::access::sender;
 use super::security::auth::RequestLabels;
 use super::security::rules::{BucketRules, KnownRules};
@@ -15,7 +18,7 @@ use hyper::http::Extensions;
 use s3s::dto::{Owner, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 /// Longest object key in bytes of UTF-8, as in S3.
@@ -38,6 +41,11 @@ pub struct S3Handler {
     pub first_user: Arc<str>,
     /// The object ownership of new buckets whose request does not set one.
     pub ownership: Ownership,
+    /// The queue of requests for the replicator.
+    pub relay: Relay,
+    pub admin_service: Arc<OnceLock<Arc<dyn AdminService>>>,
+    /// The parts that other sites are sending for uploads of this store.
+    pub transfers: Arc<Transfers>,
 }
 
 impl S3Handler {

@@ -2,9 +2,6 @@
 use super::{code_list, table};
 use storage_engine::s3::catalogue::{operation_names, required_actions};
 
-/// Operations that have a handler only to explain why they are refused.
-const REFUSED: [&str; 2] = ["PutBucketReplication", "DeleteBucketReplication"];
-
 /// Operations that authorize each bucket or key themselves, with the actions that they check.
 const SELF_AUTHORIZING: [(&str, &str); 3] = [
     ("DeleteObjects", "As DeleteObject, for each key"),
@@ -23,8 +20,6 @@ const HEADERS: [(&str, &str); 4] = [
 /// One row for each operation, in alphabetical order.
 pub fn operations() -> String {
     let mut names: Vec<&str> = operation_names().collect();
-    assert!(REFUSED.iter().all(|name| names.contains(name)), "an operation in REFUSED has no handler");
-    names.retain(|name| !REFUSED.contains(name));
     // s3s passes a browser upload to the handler of PutObject.
     names.push("PostObject");
     names.sort_unstable();
@@ -41,6 +36,9 @@ fn row(operation: &str) -> [String; 3] {
     assert!(!plain.is_empty() && !plain.contains(&"s3:Other"), "{operation} has no policy action");
     let added = |actions: Vec<&str>| code_list(actions.into_iter().filter(|action| !plain.contains(action)));
     let mut cases = Vec::new();
+    if plain.contains(&"s3:PutReplicationConfiguration") {
+        cases.push("Also `admin:ConfigureReplication`.".to_owned());
+    }
     let versioned = added(required_actions(operation, Some("1"), &[(source.0, "source/key?versionId=1")]));
     if !versioned.is_empty() {
         cases.push(format!("With a version ID: {versioned}."));

@@ -1,6 +1,7 @@
 //! `mc replicate ls` and `mc replicate status`. Each link of a bucket appears as one target.
 use super::error::MinioError;
 use super::request::{Answer, Request, plain, timestamp};
+use crate::report::site_replication::MemberReport;
 use crate::report::traffic::{Level, Traffic};
 use crate::report::{LinkReport, SiteReport};
 use bytes::Bytes;
@@ -42,7 +43,7 @@ pub async fn metrics(request: &Request) -> Answer {
     }
     let site = site(request, "/status?fresh=true&measure=true").await?;
     let links =
-        destinations.iter().map(|destination| Figures::of(&site, destination)).collect::<Result<Vec<_>, _>>()?;
+        destinations.iter().map(|to| Figures::of(link(&site, to), &to.name)).collect::<Result<Vec<_>, _>>()?;
     let by_target = |show: fn(&[Figures]) -> Value| -> Value {
         destinations.iter().map(minio_arn).zip(links.chunks(1).map(show)).collect()
     };
@@ -52,13 +53,11 @@ pub async fn metrics(request: &Request) -> Answer {
     if request.parameter("replication-metrics") != Some("2") {
         return plain(current);
     }
-    let since = links.iter().map(|link| link.traffic.since).filter(|since| *since > 0).min();
-    let uptime = since.map(|since| request.call.objects.now_millis().saturating_sub(since) / 1000);
-    let in_flight = level(&links, |traffic| traffic.in_flight);
+    let uptime = uptime(request, &links);
     let node = json!({
         "nodeName": site.site,
         "uptime": uptime,
-        "activeWorkers": {"curr": in_flight.current, "avg": in_flight.average, "max": in_flight.peak},
+        "activeWorkers": workers(&links),
         "transferSummary": rates(&links),
         "tgtTransferStats": by_target(rates),
         "queueStats": current["queued"],
@@ -75,7 +74,7 @@ struct Figures {
 }
 
 impl Figures {
-    fn of(site: &SiteReport, destination: &Destination) -> Result<Figures, MinioError> {
+    fn of(link: Option<&LinkReport>, name: &str) -> Result<Figures, MinioError> {
         let known = |link: &LinkReport| {
             Some(Figures {
                 backlog_versions: link.backlog_versions?,
@@ -84,10 +83,44 @@ impl Figures {
                 traffic: link.traffic.unwrap_or_default(),
             })
         };
-        link(site, destination).and_then(known).ok_or_else(|| {
-            MinioError::unknown(format!("the backlog of {} is unknown; `isthmus status` says why", destination.name))
-        })
+        link.and_then(known).ok_or_else(|| MinioError::unknown(format!("the backlog of {name} is unknown; `isthmus status` says why")))
     }
+}
+
+/// Returns the object metrics of `mc admin replicate status`: the sums over all links to each member.
+pub fn of_members(request: &Request, site: &SiteReport, members: &[MemberReport]) -> Result<Value, MinioError> {
+    let mut all = Vec::new();
+    let mut by_site = json!({});
+    for member in members {
+        let links = site.links.iter().filter(|link| link.peer == member.peer);
+        let links = links.map(|link| Figures::of(Some(link), &link.rule)).collect::<Result<Vec<_>, _>>()?;
+        let peer = site.peers.iter().find(|peer| peer.peer == member.peer);
+        by_site[&member.site] = json!({
+            "deploymentID": member.site,
+            "endpoint": member.site,
+            "isOnline": peer.is_some_and(|peer| peer.is_up),
+            "lastOnline": peer.and_then(|peer| peer.last_seen).map(timestamp),
+            "latency": {"curr": peer.and_then(|peer| peer.rtt_ms).map(|millis| (millis * 1e6) as u64)},
+            "replicatedCount": sum(&links, |link| link.traffic.versions),
+            "replicatedSize": sum(&links, |link| link.traffic.bytes),
+            "failed": counters(&links)["failed"],
+            "transferSummary": rates(&links),
+        });
+        all.extend(links);
+    }
+    let mut queued = queue(&all);
+    queued["max"] = queued["peak"].take();
+    Ok(json!({"replMetrics": by_site, "queued": queued, "activeWorkers": workers(&all), "uptime": uptime(request, &all)}))
+}
+
+fn uptime(request: &Request, links: &[Figures]) -> Option<u64> {
+    let since = links.iter().map(|link| link.traffic.since).filter(|since| *since > 0).min();
+    since.map(|since| request.call.objects.now_millis().saturating_sub(since) / 1000)
+}
+
+fn workers(links: &[Figures]) -> Value {
+    let in_flight = level(links, |traffic| traffic.in_flight);
+    json!({"curr": in_flight.current, "avg": in_flight.average, "max": in_flight.peak})
 }
 
 fn counters(links: &[Figures]) -> Value {
@@ -145,7 +178,7 @@ async fn destinations(request: &Request, bucket: &str) -> Result<Vec<Destination
     Ok(request.call.objects.destinations(bucket).await?.map(|all| all.to_vec()).unwrap_or_default())
 }
 
-async fn site(request: &Request, path: &str) -> Result<SiteReport, MinioError> {
+pub async fn site(request: &Request, path: &str) -> Result<SiteReport, MinioError> {
     let body = crate::admin_api::relayed(&request.call, Method::GET, path, Bytes::new()).await;
     serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)
 }

@@ -1,6 +1,6 @@
 //! The supported operations, each with its admin action and its handler.
 use super::request::{Answer, Request};
-use super::{buckets, groups, keys, policies, replication, server, users};
+use super::{buckets, groups, keys, policies, replication, server, sites, users};
 use Needs::{ByRemoval, ByStatus, One};
 use futures::future::BoxFuture;
 use hyper::{Method, Uri};
@@ -67,6 +67,8 @@ static ROUTES: &[Route] = &[
     route!("GET get-bucket-quota", "MinioGetQuota", One("admin:GetBucketQuota"), buckets::get_quota),
     route!("PUT set-bucket-quota", "MinioSetQuota", One("admin:SetBucketQuota"), buckets::set_quota),
     route!("GET list-remote-targets", "MinioListTargets", One("admin:GetBucketTarget"), replication::targets),
+    route!("GET site-replication/info", "MinioSiteReplicationInfo", One("admin:ServerInfo"), sites::info),
+    route!("GET site-replication/status", "MinioSiteReplicationStatus", One("admin:ServerInfo"), sites::status),
     route!("PUT add-user", "MinioAddUser", One("admin:CreateUser"), users::add),
     route!("GET list-users", "MinioListUsers", One("admin:ListUsers"), users::list),
     route!("GET user-info", "MinioGetUser", One("admin:GetUser"), users::info),

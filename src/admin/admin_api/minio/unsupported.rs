@@ -9,7 +9,7 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
         "use `isthmus status` and `isthmus status --workers`",
     ),
     (&["heal/"], "healing is automatic; watch it with `mc admin heal ALIAS` or `isthmus storage status`"),
-    (&["site-replication"], "use `isthmus peer invite`, `isthmus peer join` and `isthmus replicate`"),
+    (&["site-replication"], "use `isthmus peer invite`, `isthmus peer join` and `isthmus replicate --all`"),
     (&["remote-target"], "use `isthmus replicate`, or a ReplicationRule resource"),
     (&["replication", "bandwidth"], "use `isthmus rule backlog` and `isthmus rule lag`"),
     (&["kms/"], "set store.encryption_keys_file or store.encryption_vault"),

@@ -8,6 +8,7 @@ use crate::feed::activity;
 use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
+use crate::s3::remote_upload;
 use crate::s3::serving;
 use crate::shared_buckets;
 use hyper::body::Incoming;
@@ -20,6 +21,7 @@ pub(super) const OPERATIONS: &[&str] = &[
     journal::OPERATION,
     site_roles::OPERATION,
     serving::OPERATION,
+    remote_upload::OPERATION,
     locations::OPERATION,
     SEND_OPERATION,
     FORWARDING_OPERATION,
@@ -53,6 +55,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (site_roles::OPERATION, _) => {
             serde_json::to_vec(&server.objects.failover(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (remote_upload::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.serve_upload(serde_json::from_slice(&message).map_err(invalid)?).await)
         }
         (serving::OPERATION, _) => {
             let verdict = serde_json::from_slice(&message).map_err(invalid)?;

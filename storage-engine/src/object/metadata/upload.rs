@@ -9,6 +9,7 @@ use crate::object::Error;
 use crate::quorum::doubt::InDoubt;
 use crate::record::{BucketId, Record};
 use crate::version::{Encryption, Order};
+use serde::{Deserialize, Serialize};
 use state::{UploadDocument, UploadState};
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ pub(crate) const PAGE_UPLOADS: usize = 32;
 pub(crate) const UPLOAD_ID_LEN: usize = 32;
 
 /// A multipart upload that is in progress.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Upload {
     pub id: String,
     pub key: String,
@@ -31,11 +32,12 @@ pub struct Upload {
     /// The additional checksum that is computed for every part and for the completed object, besides MD5.
     pub checksum: Option<UploadChecksum>,
     /// The encryption of all parts of the upload.
+    #[serde(skip)]
     pub encryption: Option<Encryption>,
 }
 
 /// The additional checksum algorithm and type that a multipart upload uses.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadChecksum {
     /// The algorithm's name in lower case, as in [`BodyClaims::checksums`].
     pub algorithm: String,
@@ -45,7 +47,7 @@ pub struct UploadChecksum {
 }
 
 /// A part as listed in a CompleteMultipartUpload request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PartRef {
     pub number: u16,
     pub etag: String,

@@ -1,4 +1,4 @@
-//! The queue through which admin commands reach the replicator.
+//! The queue through which admin commands, and the S3 requests that need other sites, reach the replicator.
 //!
 //! A store never connects to a replicator, so replicators long-poll this queue. Each command is handed out at most once. Of
 //! several replicators, the one with the lowest name gets all commands, because a drill or a comparison is known only to the
@@ -54,6 +54,14 @@ impl fmt::Debug for Command {
 pub struct Reply {
     pub status: u16,
     pub body: Bytes,
+}
+
+impl Reply {
+    /// Returns the message of an error response.
+    pub(crate) fn message(&self) -> String {
+        let error: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        error["message"].as_str().unwrap_or("the replicator gave no reason").to_owned()
+    }
 }
 
 /// Why a command got no reply.

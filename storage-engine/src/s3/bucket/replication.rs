@@ -1,11 +1,15 @@
-//! Replication in the S3 API: the replication status of a version, and the read-only replication configuration of a
-//! bucket.
+//! Replication in the S3 API: the replication status of a version, and the replication configuration of a bucket.
 //!
 //! Source: Amazon S3 API Reference, `GetBucketReplication`.
+mod change;
+pub mod wanted;
+
+pub use change::{clear, set};
+
 use crate::object::{Destination, ObjectFilter, OpenedVersion};
 use crate::s3::handler::S3Handler;
 use hyper::header::USER_AGENT;
-use s3s::{S3Error, S3Request, S3Response, S3Result, dto, s3_error};
+use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
 /// The value of `x-amz-replication-status`.
 pub async fn status(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -> Option<dto::ReplicationStatus> {
@@ -26,32 +30,22 @@ pub async fn get(
         .get(USER_AGENT)
         .and_then(|value| value.to_str().ok())
         .is_some_and(|agent| agent.contains("minio-go/"));
-    let rules = destinations.iter().map(|destination| shown(destination, is_minio_client)).collect();
     // The element `Role` is required, but no IAM role is involved.
-    let configuration = dto::ReplicationConfiguration { role: String::new(), rules };
-    Ok(S3Response::new(dto::GetBucketReplicationOutput { replication_configuration: Some(configuration) }))
-}
-
-pub async fn set(
-    handler: &S3Handler,
-    request: S3Request<dto::PutBucketReplicationInput>,
-) -> S3Result<S3Response<dto::PutBucketReplicationOutput>> {
-    let advice = "Create or edit a ReplicationRule resource instead, or run `isthmus replicate`.";
-    Err(refusal(handler, &request.input.bucket, advice).await)
-}
-
-pub async fn clear(
-    handler: &S3Handler,
-    request: S3Request<dto::DeleteBucketReplicationInput>,
-) -> S3Result<S3Response<dto::DeleteBucketReplicationOutput>> {
-    Err(refusal(handler, &request.input.bucket, "Delete the bucket's ReplicationRule resources instead.").await)
-}
-
-async fn refusal(handler: &S3Handler, bucket: &str, advice: &str) -> S3Error {
-    match handler.objects.bucket(bucket).await {
-        Ok(_) => s3_error!(NotImplemented, "Replication cannot be changed through the S3 API. {advice}"),
-        Err(error) => handler.unread(error),
+    let mut configuration = dto::ReplicationConfiguration { role: String::new(), rules: Vec::new() };
+    let mut others: Vec<&Destination> = destinations.iter().collect();
+    // `mc` finds a rule's target by an ARN of MinIO's form.
+    if !is_minio_client && let Some((saved, names)) = change::saved(handler, &bucket.name).await? {
+        for (rule, name) in saved.rules.into_iter().zip(names) {
+            let is_same = |to: &&Destination| to.name == name && wanted::rule(&rule).is_ok_and(|it| it.is_met_by(to));
+            if let Some(index) = others.iter().position(is_same) {
+                others.remove(index);
+                configuration.role.clone_from(&saved.role);
+                configuration.rules.push(rule);
+            }
+        }
     }
+    configuration.rules.extend(others.into_iter().map(|destination| shown(destination, is_minio_client)));
+    Ok(S3Response::new(dto::GetBucketReplicationOutput { replication_configuration: Some(configuration) }))
 }
 
 /// Returns the ARN by which MinIO's clients match a rule with its target. Unlike S3's, it tells peers apart.

@@ -4,13 +4,15 @@ use super::list::{Names, limit};
 use super::read::{self, birth};
 use super::write::{bytes_of, conditions, content_headers, metadata, source, source_holds, uploaded_body};
 use super::{acl, encryption, lock, storage_class, tag};
-use crate::object::{BodyClaims, NewObject, PartRef, UploadChecksum, UploadedPart};
+use crate::object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart};
 use crate::s3::bucket::lifecycle;
 use crate::s3::handler::{S3Handler, owner, timestamp, traced};
+use crate::s3::remote_upload::RemoteUpload;
 use crate::s3::request::checksum::{self, named_checksums, show_checksums};
 use crate::s3::security::access::{sender, write_options};
 use crate::s3::server::budget::{self, Need};
 use crate::s3::server::host;
+use hyper::http::Extensions;
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumAlgorithm, ChecksumType,
     CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart, CopyPartResult,
@@ -108,8 +110,7 @@ pub async fn upload_part(
     let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
     let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let expect = with_key(expect, key.as_ref());
-    let done = handler.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
-    let part = done.map_err(|e| handler.fail(e))?;
+    let part = store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
     let mut output = UploadPartOutput {
         e_tag: Some(ETag::Strong(part.etag)),
         server_side_encryption: encryption::shown(part.encryption.as_ref()),
@@ -151,8 +152,7 @@ pub async fn upload_part_copy(
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
     let body = bytes_of(&opened, range);
-    let done = handler.objects.upload_part(&input.bucket, &input.key, &input.upload_id, number, expect, body).await;
-    let part = done.map_err(|e| handler.fail(e))?;
+    let part = store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
     let mut result = CopyPartResult {
         e_tag: Some(ETag::Strong(part.etag)),
         last_modified: Some(timestamp(part.modified_millis)),
@@ -168,6 +168,32 @@ pub async fn upload_part_copy(
     };
     encryption::show_key!(output, own_key);
     Ok(S3Response::new(output))
+}
+
+/// Stores a part at the site that began its upload.
+async fn store_part(
+    handler: &S3Handler,
+    extensions: &Extensions,
+    [bucket, key, id]: [&str; 3],
+    number: u16,
+    expect: BodyClaims,
+    body: Body,
+) -> S3Result<UploadedPart> {
+    match extensions.get::<RemoteUpload>() {
+        Some(remote) => {
+            handler.objects.begin_transfer();
+            remote.upload_part(number, expect, body).await
+        }
+        None => handler.objects.upload_part(bucket, key, id, number, expect, body).await.map_err(|e| handler.fail(e)),
+    }
+}
+
+/// Reads an upload and its parts at the site that began it.
+async fn read_parts(handler: &S3Handler, extensions: &Extensions, [bucket, key, id]: [&str; 3]) -> S3Result<(Upload, Vec<UploadedPart>)> {
+    match extensions.get::<RemoteUpload>() {
+        Some(remote) => remote.parts().await,
+        None => handler.objects.parts(bucket, key, id).await.map_err(|e| handler.unread(e)),
+    }
 }
 
 fn with_key(expect: BodyClaims, given: Option<&GivenKey>) -> BodyClaims {
@@ -203,31 +229,45 @@ pub async fn complete(
     }
     let parts = named.into_iter().map(part_ref).collect::<S3Result<Vec<_>>>()?;
     if input.mpu_object_size.is_some() || input.checksum_type.is_some() {
-        let held = handler.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
+        let held = read_parts(handler, &extensions, [&input.bucket, &input.key, &input.upload_id]).await;
         // An upload that has ended is answered below, with its result or as missing.
         if let Ok((upload, held)) = held {
             type_matches(input.checksum_type.as_ref(), upload.checksum.as_ref())?;
             input.mpu_object_size.map_or(Ok(()), |stated| size_matches(stated, &parts, &held))?;
         }
     }
-    let done = handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
-    let done = done.await;
-    let written = done.map_err(|e| handler.fail(e))?;
+    let (written, arrival) = if let Some(remote) = extensions.get::<RemoteUpload>() {
+        remote.complete(parts, stated, conditions).await?
+    } else {
+        let done = handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
+        (done.await.map_err(|e| handler.fail(e))?, None)
+    };
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
-    let mut output = CompleteMultipartUploadOutput {
-        expiration: lifecycle::expiration(handler, &input.bucket, &written.version).await,
+    let expiration = lifecycle::expiration(handler, &input.bucket, &written.version).await;
+    let mut document = CompleteMultipartUploadOutput {
         e_tag: Some(ETag::Strong(birth.etag.clone())),
         location: Some(host::url(extensions.get(), &headers, uri.path())),
         bucket: Some(input.bucket),
         key: Some(input.key),
         checksum_type: checksum::kind(&birth.checksums),
+        ..Default::default()
+    };
+    show_checksums!(document, checksum::shown(birth));
+    let body = match arrival {
+        None => document,
+        // As in S3, the headers go out now, and whitespace follows until the result or an error is known.
+        Some(arrival) => CompleteMultipartUploadOutput {
+            future: Some(Box::pin(async move { arrival.await.map(|()| document) })),
+            ..Default::default()
+        },
+    };
+    Ok(S3Response::new(CompleteMultipartUploadOutput {
+        expiration,
         server_side_encryption: encryption::shown(birth.encryption.as_ref()),
         ssekms_key_id: encryption::shown_key(birth.encryption.as_ref()),
         version_id: written.versioned.then(|| written.version.id.to_string()),
-        ..Default::default()
-    };
-    show_checksums!(output, checksum::shown(birth));
-    Ok(S3Response::new(output))
+        ..body
+    }))
 }
 
 fn type_matches(stated: Option<&ChecksumType>, held: Option<&UploadChecksum>) -> S3Result<()> {
@@ -261,7 +301,11 @@ pub async fn abort(
     request: S3Request<AbortMultipartUploadInput>,
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
     let input = request.input;
+    if let Some(remote) = request.extensions.get::<RemoteUpload>() {
+ remote.abort().await?;
+ } else {
     handler.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| handler.fail(e))?;
+}
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 
@@ -270,8 +314,7 @@ pub async fn parts(handler: &S3Handler, request: S3Request<ListPartsInput>) -> S
     let most = limit(input.max_parts, "max-parts")?;
     let after = input.part_number_marker.unwrap_or(0);
     budget::reserve(Need::LISTING).await?;
-    let held = handler.objects.parts(&input.bucket, &input.key, &input.upload_id).await;
-    let (upload, mut held) = held.map_err(|e| handler.unread(e))?;
+    let (upload, mut held) = read_parts(handler, &request.extensions, [&input.bucket, &input.key, &input.upload_id]).await?;
     held.sort_by_key(|p| p.number);
     held.retain(|p| i32::from(p.number) > after);
     let shown = &held[..held.len().min(usize::try_from(most).unwrap_or_default())];
@@ -330,8 +373,8 @@ pub async fn uploads(
         input.upload_id_marker.clone().filter(|_| input.key_marker.is_some()),
     );
     // Rows in order: an upload by (key, id), or a common prefix for many uploads.
-    let mut rows: BTreeMap<(String, String), Option<crate::object::Upload>> = BTreeMap::new();
-    let add_row = |upload: crate::object::Upload| {
+    let mut rows: BTreeMap<(String, String), Option<Upload>> = BTreeMap::new();
+    let add_row = |upload: Upload| {
         // One row beyond the page shows that the listing is truncated. No later upload can sort before it.
         let sorted_by = upload.key.split('\0').next().unwrap_or_default();
         if rows.len() > most_rows && rows.last_key_value().is_some_and(|((last, _), _)| sorted_by > last.as_str()) {
@@ -362,8 +405,8 @@ pub async fn uploads(
     let last = shown.last().map(|(row, _)| row.clone()).filter(|_| is_truncated);
     let prefixes: Vec<String> = shown.iter().filter(|(_, u)| u.is_none()).map(|((p, _), _)| p.clone()).collect();
     let rules = handler.rules(&input.bucket).await?;
-    let by = |u: &crate::object::Upload| u.initiator.clone().unwrap_or_else(|| handler.owner_of(&rules).to_owned());
-    let upload = |u: &crate::object::Upload| MultipartUpload {
+    let by = |u: &Upload| u.initiator.clone().unwrap_or_else(|| handler.owner_of(&rules).to_owned());
+    let upload = |u: &Upload| MultipartUpload {
         checksum_algorithm: u.checksum.as_ref().map(checksum_algorithm),
         checksum_type: u.checksum.as_ref().map(checksum_type),
         initiated: Some(timestamp(u.initiated_millis)),

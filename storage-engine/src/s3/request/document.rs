@@ -28,7 +28,7 @@ pub const DOCUMENT_BYTES_MAX: usize = 2 << 20;
 const COPY_BYTES_MAX: usize = 256 << 10;
 
 /// Query parameters of a PUT whose body is a document.
-const DOCUMENTS: [&str; 15] = [
+const DOCUMENTS: [&str; 16] = [
     "acl",
     "cors",
     "encryption",
@@ -41,6 +41,7 @@ const DOCUMENTS: [&str; 15] = [
     "ownershipControls",
     "policy",
     "publicAccessBlock",
+    "replication",
     "retention",
     "tagging",
     "versioning",

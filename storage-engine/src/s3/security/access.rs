@@ -23,6 +23,7 @@ use crate::s3::error;
 use crate::s3::forward::{Pinned, Route};
 use crate::s3::handler::version_id;
 use crate::s3::object::html_form::FormUpload;
+use crate::s3::remote_upload::{RemoteUpload, RemoteUploads};
 use crate::s3::request::document::xml_body;
 use crate::s3::request::text::{has_parameter, query_pairs};
 use crate::s3::server::budget::Account;
@@ -98,6 +99,7 @@ pub struct Authorizer {
     /// The first user of the store, who owns the buckets that have no recorded owner.
     pub first_user: Arc<str>,
     pub rates: Arc<RateLimiter>,
+    pub remote_uploads: Arc<RemoteUploads>,
     /// Whether this authorizer belongs to the inner `s3s` service, where the signature is already verified and [`Signed`] is
     /// in the request's extensions.
     pub is_second: bool,
@@ -217,6 +219,20 @@ impl Sender {
         let (user, resource) = (self.user.as_deref(), access::resource(bucket, None));
         let request = AccessRequest { user, action, resource, facts: &*self.facts };
         permit(&request, Terms { owner: self.name(), ..Terms::default() }).map(drop)
+    }
+
+    /// Checks that the sender has an `admin:` action, as the admin API would. That accepts no presigned URL, whose signature
+    /// does not cover the body.
+    ///
+    /// # Errors
+    /// 403, naming the action.
+    pub fn may_administer(&self, action: &str) -> S3Result<()> {
+        let (user, resource) = (self.user.as_deref(), access::resource("", None));
+        permit(&AccessRequest { user, action, resource, facts: &*self.facts }, Terms::default())?;
+        if self.facts.get("s3:authtype").is_none_or(|kind| *kind != ["REST-HEADER"]) {
+            return Err(s3_error!(AccessDenied, "Sign this request in the Authorization header."));
+        }
+        Ok(())
     }
 
     /// Whether anonymous clients may read this object.
@@ -371,8 +387,11 @@ impl Authorizer {
         if needs.is_empty() && user.is_none() && !is_ruled {
             return Err(s3_error!(AccessDenied, "Access Denied"));
         }
+        if target.query.contains_key("uploadId") && (user.is_some() || is_ruled) {
+            Box::pin(self.locate_upload(operation, &target, context)).await?;
+        }
         // Most requests are of users without policies in buckets without one: nobody asks anything about them.
-        let is_judged = operation == "PutBucketInventoryConfiguration"
+        let is_judged = matches!(operation, "PutBucketInventoryConfiguration" | "PutBucketReplication" | "DeleteBucketReplication")
             || operation.starts_with("List") && listen::is_asked(context.uri())
             || user.as_ref().is_none_or(|user| !user.is_unrestricted)
             || is_ruled
@@ -452,6 +471,17 @@ impl Authorizer {
         Err(s3_error!(AccessDenied, "Access Denied"))
     }
 
+    /// Leaves a [`RemoteUpload`] in the extensions of a request whose multipart upload began at another site.
+    async fn locate_upload(&self, operation: &str, target: &Target, context: &mut S3AccessContext<'_>) -> S3Result<()> {
+        if matches!(operation, "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts")
+            && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
+            && let Some(remote) = self.remote_uploads.locate(bucket, key, id).await?
+        {
+            context.extensions_mut().insert(remote);
+        }
+        Ok(())
+    }
+
     /// The options of the object that a request writes. Those of a multipart upload were fixed when it began.
     async fn options_of(
         &self,
@@ -463,9 +493,11 @@ impl Authorizer {
         if matches!(operation, "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload")
             && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
         {
-            let stored = match rules.and_then(|rules| rules.upstream.as_ref()) {
-                Some(upstream) => upstream.upload_options(key, id).await,
-                None => Box::pin(self.objects.upload_options(bucket, key, id)).await,
+            let remote = context.extensions_mut().get::<RemoteUpload>().map(RemoteUpload::options);
+            let stored = match (rules.and_then(|rules| rules.upstream.as_ref()), remote) {
+                (Some(upstream), _) => upstream.upload_options(key, id).await,
+                (None, Some(options)) => Ok(options),
+                (None, None) => Box::pin(self.objects.upload_options(bucket, key, id)).await,
             };
             match stored {
                 Ok(Some(options)) => return Ok(options),

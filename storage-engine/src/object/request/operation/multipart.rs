@@ -41,6 +41,7 @@ use crate::record::Record;
 use crate::seal::CustomerKey;
 use crate::version::{Birth, Encryption, EncryptionMethod, Hlc, Order, Part, Version, VersionId};
 use crate::wire::Fields;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -48,7 +49,7 @@ use std::ops::ControlFlow;
 const PARTS: std::ops::RangeInclusive<u16> = 1..=10_000;
 
 /// A part that has been uploaded to an incomplete multipart upload.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UploadedPart {
     pub number: u16,
     pub size_bytes: u64,
@@ -56,6 +57,7 @@ pub struct UploadedPart {
     pub checksums: BTreeMap<String, String>,
     pub modified_millis: u64,
     /// The encryption of the multipart upload that this part belongs to.
+    #[serde(skip)]
     pub encryption: Option<Encryption>,
 }
 

@@ -1,0 +1,258 @@
+//! Writes and removes the rules of PutBucketReplication and DeleteBucketReplication, which the store has authorized.
+//!
+//! These calls replace a bucket's whole configuration, and cannot express most options of a rule. They therefore manage only
+//! the rules that they wrote, named `BUCKET-to-PEER-s3`, and refuse a bucket that is replicated in any other way.
+use super::Joining;
+use super::documents::{RuleChange, free_name};
+use super::error::Error;
+use super::half::Half;
+use super::message::{Answer, Proposal, Question};
+use super::rules::manager_at_peer;
+use super::stored::{RULE, StoredResource};
+use super::terms::Terms;
+use crate::admin_error::RouteGroup;
+use crate::rule::{Filter, RULES_MAX, Rule, site_replication};
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::post;
+use axum::{Json, Router};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage_engine::s3::provision::settings::BucketSettings;
+use storage_engine::s3::wanted_replication::{PATH, WantedRule, WantedRules};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const START_PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns the route for the local store's requests.
+pub(crate) fn routes(joining: Arc<Joining>) -> Router {
+    Router::new().route(PATH, post(answer)).with_state(joining)
+}
+
+async fn answer(State(joining): State<Arc<Joining>>, Json(wanted): Json<WantedRules>) -> Response {
+    RouteGroup::Joining.respond(replace(&joining, wanted).await)
+}
+
+/// A wanted rule whose peer is known.
+struct Planned {
+    peer: String,
+    filter: Filter,
+    rule: WantedRule,
+}
+
+impl Planned {
+    fn spec(&self, site: &str, bucket: &str) -> Value {
+        let Planned { peer, filter, rule } = self;
+        let switch = |is_on: bool| if is_on { "Enabled" } else { "Disabled" };
+        let mut spec = json!({
+            "siteRef": {"name": site},
+            "bucket": bucket,
+            "priority": rule.priority,
+            "filter": {"prefix": filter.prefix, "tags": filter.tags},
+            "destinations": [{"peer": peer, "bucket": rule.bucket}],
+            "replicate": {"deleteMarkers": switch(rule.sends_delete_markers), "existingObjects": switch(rule.sends_existing)},
+            "suspend": rule.is_suspended,
+        });
+        if let Some(minutes) = rule.objective_minutes {
+            spec["recoveryPointObjective"] = format!("{minutes}m").into();
+        }
+        spec
+    }
+
+    fn has_destination_of(&self, old: &StoredResource) -> bool {
+        let to = &old.spec["destinations"][0];
+        to["peer"] == self.peer.as_str() && to["bucket"] == self.rule.bucket.as_str()
+    }
+
+    fn has_filter_of(&self, old: &StoredResource) -> bool {
+        old.spec["filter"] == json!({"prefix": self.filter.prefix, "tags": self.filter.tags})
+    }
+
+    fn is_active_as(&self, rule: &Rule) -> bool {
+        let objective_millis = self.rule.objective_minutes.map(|minutes| u64::from(minutes) * 60_000);
+        (&rule.filter, rule.priority, rule.rpo_millis) == (&self.filter, self.rule.priority, objective_millis)
+    }
+}
+
+/// Returns the name of each rule's link. Nothing is written here until every check has passed and every peer has agreed.
+async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, Error> {
+    let WantedRules { bucket, rules, .. } = wanted;
+    let (old, taken) = own_rules(joining, &bucket).await?;
+    let planned = plan(joining, rules)?;
+    if taken.len() + planned.len() > RULES_MAX + old.len() {
+        return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
+    }
+    joining.documents.check().await.map_err(Error::Resources)?;
+    let mut offered = BTreeSet::new();
+    for new in &planned {
+        if !old.iter().any(|old| new.has_destination_of(old)) && offered.insert((&new.peer, &new.rule.bucket)) {
+            offer(&joining.half(&new.peer, &bucket)?, &new.rule.bucket).await?;
+        }
+    }
+    let turn = joining.turn.lock().await;
+    let (old, taken) = own_rules(joining, &bucket).await?;
+    let names = names(&bucket, &planned, &old, taken);
+    for (name, new) in names.iter().zip(&planned) {
+        let mut spec = new.spec(&joining.site, &bucket);
+        // What the S3 API cannot express, such as a bandwidth limit, stays as an operator has set it.
+        for field in ["mode", "bandwidthLimit", "brakeRelease"] {
+            if let Some(value) = old.iter().find(|old| old.name == *name).and_then(|old| old.spec.get(field)) {
+                spec[field] = value.clone();
+            }
+        }
+        joining.documents.put_resource(RULE, name, &spec).await.map_err(|e| Error::Resources(format!("{e:#}")))?;
+    }
+    for rule in &old {
+        if !names.contains(&rule.name) {
+            joining.documents.remove_rule(&rule.name).await.map_err(Error::Resources)?;
+        }
+    }
+    joining
+        .in_force(|now| {
+            let rules = &now.rules.rules;
+            names.iter().zip(&planned).all(|(name, new)| rules.get(name).is_some_and(|rule| new.is_active_as(rule)))
+        })
+        .await?;
+    drop(turn);
+    wait_for_links(joining, &names, &planned).await?;
+    Ok(names.iter().zip(&planned).map(|(name, new)| format!("{name}/{}", new.peer)).collect())
+}
+
+/// Waits until the links have their starting positions. An object written before that would count as an existing one.
+async fn wait_for_links(joining: &Joining, names: &[String], planned: &[Planned]) -> Result<(), Error> {
+    let have_started = || {
+        let links = (joining.report)().links;
+        names.iter().zip(planned).all(|(name, Planned { rule, .. })| {
+            rule.sends_existing || rule.is_suspended || links.iter().any(|link| link.rule == *name && link.backlog_versions.is_some())
+        })
+    };
+    let deadline = Instant::now() + super::IN_FORCE_MAX;
+    while !have_started() {
+        if Instant::now() >= deadline {
+            return Err(Error::Unavailable("the rules were written, but have not started; run `isthmus status` to see why".into()));
+        }
+        sleep(START_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Returns the rules that the S3 API has written for a bucket, and the names of all rules.
+async fn own_rules(joining: &Joining, bucket: &str) -> Result<(Vec<StoredResource>, BTreeSet<String>), Error> {
+    let members = site_replication::members(&joining.rules.borrow(), &joining.site);
+    if let Some(member) = members.iter().find(|member| member.rule(bucket).is_some()) {
+        let resource = &member.resource;
+        return Err(Error::Conflict(format!(
+            "SiteReplication {resource} replicates bucket {bucket}; change that resource, or exclude the bucket there"
+        )));
+    }
+    let inventory = joining.inventory().await?;
+    if let Some(manager) = inventory.managed_by {
+        return Err(Error::Conflict(format!("the rules are managed by {manager}; use a ReplicationRule resource there")));
+    }
+    let mut rules = inventory.resources;
+    rules.retain(|rule| rule.kind == RULE);
+    let taken = rules.iter().map(|rule| rule.name.clone()).collect();
+    rules.retain(|StoredResource { spec, .. }| {
+        spec["bucket"] == bucket && spec["siteRef"]["name"] == joining.site.as_str() && spec["source"].is_null()
+    });
+    for StoredResource { name, place, managed_by, spec, .. } in &rules {
+        if let Some(manager) = managed_by {
+            return Err(Error::Conflict(format!(
+                "the ReplicationRule resource {name} ({place}) is managed by {manager}; change it at its source"
+            )));
+        }
+        if !name.starts_with(&stem(bucket, spec["destinations"][0]["peer"].as_str().unwrap_or_default())) {
+            return Err(Error::Conflict(format!(
+                "the ReplicationRule resource {name} was not created through the S3 API; change or remove it with `isthmus rule`"
+            )));
+        }
+    }
+    Ok((rules, taken))
+}
+
+fn stem(bucket: &str, peer: &str) -> String {
+    let rule = RuleChange { existing: None, site: "", bucket, peer, active_active: false, version_deletes: false };
+    rule.free_name(|_| false) + "-s3"
+}
+
+/// Finds each rule's peer, and refuses rules that would keep each other from working.
+fn plan(joining: &Joining, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
+    let peers: Vec<String> = joining.rules.borrow().rules.peers.keys().cloned().collect();
+    let mut planned: Vec<Planned> = Vec::new();
+    for rule in rules {
+        let peer = match (&rule.peer, &peers[..]) {
+            (Some(peer), _) | (None, [peer]) => joining.half(peer, &rule.bucket)?.peer.name,
+            (None, []) => return Err(Error::NotFound("this site has no peers; add one with `isthmus peer invite`".into())),
+            (None, [first, ..]) => {
+                let (all, bucket) = (peers.join(", "), &rule.bucket);
+                return Err(Error::Invalid(format!(
+                    "name one of the peers {all} in the destination, as in arn:aws:s3:::{first}/{bucket}"
+                )));
+            }
+        };
+        let filter = Filter { prefix: rule.filter.prefix.clone(), tags: rule.filter.tags.clone() };
+        for other in planned.iter().filter(|other| other.peer == peer && other.filter.meets(&filter)) {
+            let (higher, lower) = if rule.priority > other.rule.priority { (&rule, &other.rule) } else { (&other.rule, &rule) };
+            let faults = [
+                (higher.priority == lower.priority, "have different priorities"),
+                (higher.bucket != lower.bucket, "have the same destination bucket"),
+                (higher.is_suspended && !lower.is_suspended, "not disable the one with the higher priority"),
+            ];
+            if let Some((_, need)) = faults.into_iter().find(|(applies, _)| *applies) {
+                return Err(Error::Invalid(format!("two rules that match the same objects for peer {peer} must {need}")));
+            }
+        }
+        planned.push(Planned { peer, filter, rule });
+    }
+    Ok(planned)
+}
+
+/// Names the rules. An existing rule with the same destination is reused, so that its link keeps its backlog.
+fn names(bucket: &str, planned: &[Planned], old: &[StoredResource], mut taken: BTreeSet<String>) -> Vec<String> {
+    let mut unused: Vec<&StoredResource> = old.iter().collect();
+    let mut names: Vec<Option<String>> = vec![None; planned.len()];
+    for needs_filter in [true, false] {
+        for (name, new) in names.iter_mut().zip(planned).filter(|(name, _)| name.is_none()) {
+            let found = unused.iter().position(|old| new.has_destination_of(old) && (!needs_filter || new.has_filter_of(old)));
+            *name = found.map(|index| unused.remove(index).name.clone());
+        }
+    }
+    let complete = |(name, new): (Option<String>, &Planned)| {
+        let name = name.unwrap_or_else(|| free_name(&stem(bucket, &new.peer), |name| taken.contains(name)));
+        taken.insert(name.clone());
+        name
+    };
+    names.into_iter().zip(planned).map(complete).collect()
+}
+
+/// Asks the peer for a bucket and a grant, on the same terms as `isthmus replicate --to`.
+async fn offer(source: &Half<'_>, destination: &str) -> Result<(), Error> {
+    let Half { joining, peer, bucket } = source;
+    source.check_active()?;
+    source.check_not_reserved().await?;
+    let mut settings = joining.settings(bucket).await?.ok_or_else(|| Error::NotFound(format!("there is no bucket {bucket}")))?;
+    settings.texts.clear();
+    let there = joining.half(&peer.name, destination)?;
+    let terms = Terms { send: true, ..Terms::default() };
+    if let Some((manager, _)) = manager_at_peer(&there, &terms).await? {
+        return Err(Error::Denied(format!(
+            "the grants of {} are managed by {manager}; its administrator must add one for bucket {destination}",
+            peer.name
+        )));
+    }
+    there.check_namesakes(false, Some(&settings), &BucketSettings::default()).await?;
+    let has_acls = settings.digests.contains_key(super::replicate::ACLS_ENABLED);
+    let command = terms.mirrored().command(destination, &joining.own()?.site_id);
+    let offer = Question::Offer { bucket: destination.into(), object_lock: settings.object_lock, proposal: Some(Proposal { terms, settings }) };
+    match joining.ask(peer, &offer).await? {
+        Answer::Done { .. } if has_acls => there.separate_namesakes().await.map(drop),
+        Answer::Done { .. } => Ok(()),
+        Answer::NeedsConsent { .. } => Err(Error::Denied(format!(
+            "{} has not allowed this site to write to its bucket {destination}; create the bucket there if it is missing, run `{command}` there, and try again",
+            peer.name
+        ))),
+        _ => Err(Error::unexpected_response(&peer.name)),
+    }
+}
