@@ -22,6 +22,8 @@ pub struct Asked {
     pub may_be_absent: bool,
     /// Shows the traces behind its values.
     pub exemplars: bool,
+    /// Has results only if something is wrong.
+    pub is_alarm: bool,
 }
 
 /// The boards as the files have them.
@@ -53,6 +55,7 @@ fn written() -> Vec<Asked> {
                 panel: text(&panel["title"]),
                 expr: text(&target["expr"]),
                 may_be_absent,
+                is_alarm: text(&target["legendFormat"]).starts_with('⚠'),
                 exemplars: target["exemplar"] == true,
             };
             all.extend(list(&panel["targets"]).map(asked));

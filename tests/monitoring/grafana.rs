@@ -1,4 +1,5 @@
-//! Validates the dashboards against the types that Grafana Labs publishes, by running `grafana/validate.cjs`.
+//! Validates the dashboards against the types that Grafana Labs publishes, by running `grafana/validate.cjs`, and checks
+//! what they display, by running `grafana/display.cjs`.
 use super::root;
 use serde_json::{Value as Json, json};
 use std::process::Command;
@@ -43,4 +44,18 @@ fn dashboards_match_the_schema_of_grafana_and_mistakes_do_not() {
         let verdict = if name.starts_with("wrong-") { "INVALID" } else { "VALID" };
         assert!(report.lines().any(|line| line == format!("{verdict} {name}")), "{name} is not {verdict}:\n{report}");
     }
+}
+
+#[test]
+#[ignore = "needs Prometheus and Grafana's packages"]
+fn panels_tell_empty_healthy_and_failing_data_apart() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let [port] = crate::process::free_ports();
+    let output = Command::new("node")
+        .args(["tests/monitoring/grafana/display.cjs", PACKAGES, "manifests/components/monitoring/dashboards"].map(|it| root().join(it)))
+        .arg(port.to_string())
+        .current_dir(dir.path())
+        .output()
+        .expect("run node");
+    assert!(output.status.success(), "{}", crate::process::text(&output));
 }

@@ -155,7 +155,7 @@ async fn every_panel_answers(prometheus: &Prometheus, phase: &str, with_data: &[
             match prometheus.query(&asked.expr, at).await {
                 Err(e) => wrong.push(format!("{what}: {e}")),
                 Ok(none) if none.is_empty() => {
-                    if !asked.may_be_absent || with_data.contains(&asked.panel.as_str()) {
+                    if !asked.may_be_absent || with_data.contains(&asked.panel.as_str()) && !asked.is_alarm {
                         wrong.push(format!("{what}: no data"));
                     }
                 }

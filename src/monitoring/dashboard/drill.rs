@@ -20,9 +20,11 @@ pub(super) fn board() -> Board {
 fn figures() -> Vec<Panel> {
     let figure = |name: &str| format!("max by (peer, type) (isthmus_drill_{name}_seconds{{{PEER}}})");
     let versus = |title, name: &str, todo| {
+        let (measured, objective) = (figure(name), figure(&format!("{name}_objective")));
         Panel::new(Chart::Number, title, Unit::Seconds, PAGE, todo)
-            .asks("{{type}} to {{peer}}", figure(name))
-            .asks("objective: {{type}} to {{peer}}", figure(&format!("{name}_objective")))
+            .asks("{{type}} to {{peer}}", format!("{measured} unless {measured} > {objective}"))
+            .asks("⚠ missed: {{type}} to {{peer}}", format!("{measured} > {objective}"))
+            .asks("objective: {{type}} to {{peer}}", objective)
             .absent(NONE)
     };
     vec![
@@ -45,10 +47,8 @@ fn figures() -> Vec<Panel> {
             "For a failed or aborted drill, find the reason with `isthmus failover drill report`, fix it, and run the drill \
              again.",
         )
-        .asks(
-            "{{result}}: {{type}} to {{peer}}",
-            format!("(time() - max by (peer, type, result) (isthmus_drill_last_timestamp_seconds{{{PEER}}})) / 86400"),
-        )
+        .asks("{{result}}: {{type}} to {{peer}}", last_drill("="))
+        .asks("⚠ {{result}}: {{type}} to {{peer}}", last_drill("!="))
         .worse_from(30.0, 90.0)
         .absent(NONE),
         Panel {
@@ -65,6 +65,13 @@ fn figures() -> Vec<Panel> {
         .asks("RTO: {{type}} to {{peer}}", figure("rto"))
         .absent(NONE),
     ]
+}
+
+/// Query for the age in days of the last drill of each peer and type, if its result compares to `pass` with `operator`.
+fn last_drill(operator: &str) -> String {
+    let metric = "isthmus_drill_last_timestamp_seconds";
+    let ended = format!(r#"max by (peer, type, result) ({metric}{{{PEER}, result{operator}"pass"}})"#);
+    format!("(time() - ({ended} == on (peer, type) group_left max by (peer, type) ({metric}))) / 86400")
 }
 
 /// Colour of a step; orange while the fault lasts.

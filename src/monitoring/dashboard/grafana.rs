@@ -2,8 +2,8 @@
 //!
 //! # Source
 //! Grafana 11, "Dashboard JSON model" and "Panels" of its documentation; what is left out takes Grafana's defaults.
-//! `tests/monitoring/grafana.rs` validates the result against Grafana's published schema.
-use super::{Board, Chart, Choice, Colour, Panel, Query, Unit};
+//! `tests/monitoring/grafana.rs` validates the result against Grafana's published schema, and checks what the panels display.
+use super::{ALARM, Board, Chart, Choice, Colour, Panel, Query, Unit};
 use serde_json::{Value as Json, json};
 
 /// Version of the JSON model that Grafana 11 writes. Later versions migrate it when they load it.
@@ -13,6 +13,8 @@ const COLUMNS: u32 = 24;
 /// Colours of the queries of a panel, distinct for any colour vision (Okabe and Ito). Lines also differ by their
 /// dashes.
 const HUES: [&str; 5] = ["#0072B2", "#D55E00", "#009E73", "#CC79A7", "#56B4E9"];
+/// The colour of what is unknown. Grafana would use that of the lowest threshold, which usually means health.
+const GREY: &str = "#999999";
 
 /// Returns the file name and JSON text of every dashboard.
 pub fn files() -> Vec<(String, String)> {
@@ -167,15 +169,24 @@ fn target(name: char, query: &Query, chart: Chart) -> Json {
 }
 
 fn defaults(panel: &Panel) -> Json {
-    let by_steps = !matches!(panel.chart, Chart::Lines);
+    let color = match panel.chart {
+        Chart::Lines => json!({"mode": "palette-classic"}),
+        // With thresholds, a state timeline replaces each value by its threshold step, and ignores the mappings.
+        Chart::States => json!({"mode": "fixed", "fixedColor": GREY}),
+        Chart::Number | Chart::Table | Chart::Heatmap => json!({"mode": "thresholds"}),
+    };
     let mut defaults = json!({
         "unit": unit(panel.unit),
-        "color": {"mode": if by_steps { "thresholds" } else { "palette-classic" }},
+        "color": color,
         "thresholds": {"mode": "absolute", "steps": steps(panel)},
         "mappings": mappings(panel),
     });
-    if let Some(text) = panel.absent {
-        defaults["noValue"] = text.into();
+    if panel.absent.is_some() {
+        defaults["noValue"] = no_data(panel).into();
+    }
+    if (panel.chart, panel.unit) == (Chart::Number, Unit::Share) {
+        // Grafana would round 99.86 % up to the objective of 99.9 %.
+        defaults["decimals"] = 3.into();
     }
     if panel.chart == Chart::Lines {
         // Lines have gaps where nothing was scraped, because the values are not known.
@@ -186,6 +197,11 @@ fn defaults(panel: &Panel) -> Json {
         });
     }
     defaults
+}
+
+/// Grafana shows the same text for every empty result, so it must also be true if nothing is scraped.
+fn no_data(panel: &Panel) -> String {
+    panel.absent.map_or("No data".into(), |why| format!("No data: {why}, or nothing is scraped"))
 }
 
 fn steps(panel: &Panel) -> Vec<Json> {
@@ -204,12 +220,18 @@ fn mappings(panel: &Panel) -> Vec<Json> {
         mappings.push(json!({"type": "value", "options": words}));
     }
     if let Some((from, text)) = panel.from_on {
-        mappings.push(json!({"type": "range", "options": {"from": from, "to": null, "result": {"text": text}}}));
+        mappings.push(json!({"type": "range", "options": {"from": from, "to": 1e30, "result": {"text": text}}}));
     }
+    let empty = match panel.chart {
+        Chart::Number => no_data(panel),
+        Chart::Table => "-".into(),
+        Chart::Lines | Chart::Heatmap | Chart::States => return mappings,
+    };
+    mappings.push(json!({"type": "special", "options": {"match": "null+nan", "result": {"text": empty, "color": GREY}}}));
     mappings
 }
 
-/// Colour and dash of the lines of each query, or the unit of its column.
+/// Colour and dash of the lines of each query, the colour of an alarm, or the unit of its column.
 fn overrides(panel: &Panel) -> Vec<Json> {
     let of_query = |(place, (name, query)): (usize, (char, &Query))| match (panel.chart, query.unit) {
         (Chart::Lines, _) => {
@@ -225,6 +247,10 @@ fn overrides(panel: &Panel) -> Vec<Json> {
                 ],
             }))
         }
+        (Chart::Number, _) if query.legend.starts_with(ALARM) => Some(json!({
+            "matcher": {"id": "byFrameRefID", "options": name.to_string()},
+            "properties": [{"id": "color", "value": {"mode": "fixed", "fixedColor": colour(Colour::Vermillion)}}],
+        })),
         (_, Some(own)) => Some(json!({
             "matcher": {"id": "byName", "options": query.legend},
             "properties": [{"id": "unit", "value": unit(own)}],
@@ -248,9 +274,10 @@ fn columns(queries: &[Query]) -> Json {
 
 fn options(chart: Chart) -> Json {
     match chart {
+        // By default, Grafana hides the name of a single series.
         Chart::Number => json!({
             "reduceOptions": {"calcs": ["lastNotNull"], "fields": "", "values": false},
-            "colorMode": "value", "graphMode": "none", "textMode": "auto",
+            "colorMode": "value", "graphMode": "none", "textMode": "value_and_name",
         }),
         Chart::Lines => json!({
             "legend": {"displayMode": "table", "placement": "bottom", "showLegend": true, "calcs": ["lastNotNull", "max"]},

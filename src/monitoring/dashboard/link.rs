@@ -180,7 +180,7 @@ fn network() -> Vec<Panel> {
             "This assumes the current rate and no further writes. If it rises, clients write faster than the link carries.",
         )
         .asks(PAIR, format!("max by (site, peer) ({})", of_peer("backlog_left_seconds")))
-        .absent("unknown"),
+        .absent("there is no estimate"),
         panel(
             "How much crosses the network?",
             Unit::BytesPerSecond,

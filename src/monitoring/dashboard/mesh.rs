@@ -1,5 +1,5 @@
 //! The overview dashboard for all sites: replication lag, peer health, and what would be lost if a site failed now.
-use super::{BUCKET, Board, Chart, Choice, Colour, Panel, Unit};
+use super::{BUCKET, Board, Chart, Choice, Colour, Panel, Unit, sites};
 
 /// Labels that identify what is replicated from where to where.
 const LINK: &str = "site, peer, bucket";
@@ -8,9 +8,9 @@ pub(super) fn board() -> Board {
     Board {
         name: "mesh",
         title: "isthmus / Mesh",
-        about: "Overview of all sites: the highest lag, unreachable peers, and problems that need manual action.",
+        about: "Overview of all sites: health, roles, lag in both directions, unprotected buckets, and problems that need manual action.",
         choices: &[Choice::Bucket],
-        panels: [verdicts(), matrix(), peers()].concat(),
+        panels: [sites::panels(), verdicts(), matrix(), peers()].concat(),
     }
 }
 
@@ -37,11 +37,11 @@ fn verdicts() -> Vec<Panel> {
         )
         .asks(
             "at this rate",
-            format!("{bytes} / clamp_min(sum(rate(isthmus_link_bytes_total{{{BUCKET}}}[5m])), 1) and {bytes} > 0"),
+            format!("{bytes} / clamp_min(sum(rate(isthmus_link_bytes_total{{{BUCKET}}}[5m])), 1)"),
         )
         .worse_from(900.0, 3600.0)
         .word_from(30.0 * 86_400.0, "unknown")
-        .absent("no backlog"),
+        .words([(0.0, "no backlog", Colour::Blue)]),
         Panel::new(
             Chart::Number,
             "How many versions are waiting to replicate?",
@@ -99,7 +99,7 @@ fn verdicts() -> Vec<Panel> {
         )
         .asks("days", "(time() - max(isthmus_drill_last_timestamp_seconds)) / 86400")
         .worse_from(30.0, 90.0)
-        .absent("none since the process started"),
+        .absent("no drill since the process started"),
     ]
 }
 
@@ -164,7 +164,7 @@ fn peers() -> Vec<Panel> {
         )
         .asks("{{site}}: {{reason}}", "max by (site, reason) (isthmus_site_degraded)")
         .bad_from(1.0)
-        .absent("all sites are healthy"),
+        .absent("no site reports a problem"),
         Panel::new(
             Chart::States,
             "Which peers are reachable?",
@@ -174,8 +174,7 @@ fn peers() -> Vec<Panel> {
              Changes are queued, so nothing is lost.",
         )
         .asks("{{site}} sees {{peer}}", "min by (site, peer) (isthmus_peer_up)")
-        .words([(0.0, "down", Colour::Vermillion), (1.0, "up", Colour::Blue)])
-        .good_from(1.0, 1.0),
+        .words([(0.0, "down", Colour::Vermillion), (1.0, "up", Colour::Blue)]),
         Panel::new(
             Chart::Lines,
             "What is the round-trip time to each peer?",
@@ -225,6 +224,6 @@ fn peers() -> Vec<Panel> {
         )
         .asks("listener: {{reason}}", "sum by (reason) (rate(isthmus_peer_listener_refused_total[$__rate_interval]))")
         .bad_from(0.1)
-        .absent("none"),
+        .absent("no request was rejected"),
     ]
 }

@@ -9,6 +9,7 @@ mod link;
 mod mesh;
 mod nodes;
 mod pools;
+mod sites;
 mod slo;
 mod store;
 
@@ -21,6 +22,9 @@ pub fn boards() -> Vec<Board> {
 const BUCKET: &str = r#"bucket=~"$bucket""#;
 /// Selector for metrics of the buckets and peers selected on a dashboard.
 const CHOSEN: &str = r#"bucket=~"$bucket", peer=~"$peer""#;
+
+/// The start of the legend of a query whose every result is bad, whatever its value.
+const ALARM: &str = "⚠ ";
 
 /// One dashboard.
 #[derive(Clone, Debug)]
@@ -54,7 +58,7 @@ pub struct Panel {
     pub queries: Vec<Query>,
     /// The thresholds: the base colour, then each value at which the colour changes, ascending.
     pub steps: (Colour, Vec<(f64, Colour)>),
-    /// Text to show when there is no data; `None` if the query always returns data.
+    /// Why there may be no data although the sites are scraped; `None` if the query then always returns data.
     pub absent: Option<&'static str>,
     /// Value mappings: the text and colour to show in place of a value.
     pub words: Vec<(f64, &'static str, Colour)>,

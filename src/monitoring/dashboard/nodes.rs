@@ -1,7 +1,7 @@
 //! The store dashboard's panels for a store on several nodes. Every node reports on all members.
 use super::{Chart, Colour, Panel, Unit};
 
-const ABSENT: &str = "no multi-node store is scraped";
+const ABSENT: &str = "no store has several nodes";
 /// Drops the reports of nodes that are cut off from a working primary, because they see healthy members as down.
 const UNLESS_CUT_OFF: &str = "unless on (site, instance) \
     (isthmus_store_has_primary < on (site) group_left max by (site) (isthmus_store_has_primary))";

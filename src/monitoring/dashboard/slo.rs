@@ -52,7 +52,7 @@ fn standing() -> Vec<Panel> {
             "operations/troubleshooting.md",
             "Follow the alert's runbook in docs/runbooks.",
         )
-        .asks("firing", r#"count(ALERTS{alertname=~"Isthmus.+", alertstate="firing"}) or vector(0)"#)
+        .asks("firing", r#"count(ALERTS{alertname=~"Isthmus.+", alertstate="firing"}) or count(isthmus_build_info) * 0"#)
         .bad_from(1.0),
         Panel::new(
             Chart::Table,
@@ -62,7 +62,7 @@ fn standing() -> Vec<Panel> {
             "Each alert has a runbook in docs/runbooks that explains its impact, diagnosis and fix.",
         )
         .asks("count", r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#)
-        .absent("none"),
+        .absent("there is no alert"),
     ]
 }
 

@@ -161,7 +161,7 @@ fn requests() -> Vec<Panel> {
              before they have replicated. For 503, check the drives and nodes.",
         )
         .asks("{{operation}}: {{code}}", format!("sum by (operation, code) ({})", rate("{code=~\"[45]..\"}")))
-        .absent("none"),
+        .absent("no request failed"),
         Panel::new(
             Chart::Lines,
             "Why does authentication fail?",
