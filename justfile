@@ -147,7 +147,7 @@ ceph FOLDER PORT="7480":
 # Test against real Vault and OpenTofu's AWS provider. The first run installs them (micromamba, 2 GB).
 services:
     .ci/install services aws-provider
-    cargo test --workspace --locked --test system local::outside:: -- --include-ignored --nocapture
+    cargo test --workspace --locked --test system -- local::outside:: sites::replication_calls::opentofu --include-ignored --nocapture
 
 # Test conditionalWrites and synchronous with deltalake and OpenTofu under kill -9. The first run installs them (micromamba, 2 GB).
 guarantees commits="600" rounds="100":

@@ -332,7 +332,12 @@ impl Bound {
         let services =
             migration::Services { refs: refs.clone(), accounts: accounts.clone(), provisioning: provisioning.clone() };
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(replicator.migrations.clone().run(services))));
-        let uploads = RemoteUploads { site: site.name.clone(), rules: rules.clone(), channel: replicator.channel.clone(), store: provisioning.clone() };
+        let uploads = RemoteUploads {
+            site: site.name.clone(),
+            rules: rules.clone(),
+            channel: replicator.channel.clone(),
+            store: provisioning.clone(),
+        };
         let uploads = uploads.start();
         replicator.open_drills(settings.admin_socket.with_file_name("drills"));
         // Tells the watch of the folder that a document was written there.
@@ -477,7 +482,8 @@ async fn serve_admin(
     let verbs = admin::local(replicator.clone()).merge(accounts).merge(page(Door::Local));
     let verbs = verbs.merge(admin::workers::routes(workers.clone(), replicator.store().clone()));
     let verbs = node.saving_files(verbs.merge(joining));
-    let relayed = commands.map(|queue| admin_api::execute::run(queue, verbs.clone().merge(for_store), SystemClock.now_millis()));
+    let relayed =
+        commands.map(|queue| admin_api::execute::run(queue, verbs.clone().merge(for_store), SystemClock.now_millis()));
     let relayed = stop.run_until_cancelled(futures::future::OptionFuture::from(relayed));
     // The store has already audited the commands that it relays.
     let verbs = admin_api::socket::audited(verbs, replicator.store().clone());

@@ -24,9 +24,9 @@ pub mod direct;
 #[doc(hidden)]
 pub mod catalogue;
 #[doc(hidden)]
-pub mod serving;
-#[doc(hidden)]
 pub mod remote_upload;
+#[doc(hidden)]
+pub mod serving;
 
 pub use crate::percent::decode_query as query_decode;
 pub use bucket::form::{check_document, unsupported_lifecycle_element};

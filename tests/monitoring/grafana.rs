@@ -52,7 +52,10 @@ fn panels_tell_empty_healthy_and_failing_data_apart() {
     let dir = tempfile::tempdir().expect("create a directory");
     let [port] = crate::process::free_ports();
     let output = Command::new("node")
-        .args(["tests/monitoring/grafana/display.cjs", PACKAGES, "manifests/components/monitoring/dashboards"].map(|it| root().join(it)))
+        .args(
+            ["tests/monitoring/grafana/display.cjs", PACKAGES, "manifests/components/monitoring/dashboards"]
+                .map(|it| root().join(it)),
+        )
         .arg(port.to_string())
         .current_dir(dir.path())
         .output()

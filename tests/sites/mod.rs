@@ -5,8 +5,10 @@ mod accounts;
 mod following;
 mod membership;
 mod outages;
+mod replication_calls;
 mod site;
 mod traffic;
+mod uploads;
 
 use crate::process::files::{self, Scratch};
 use crate::wait;

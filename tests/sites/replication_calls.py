@@ -84,7 +84,9 @@ def options_take_effect() -> None:
     until_peer_has("eu/last", "eu/new")
 
     timed = {"ReplicationTime": {**ON, "Time": {"Minutes": 15}}, "Metrics": ON}
-    everything = rule("ams/photos", ID="all", DeleteMarkerReplication=ON, ExistingObjectReplication=ON, Destination=timed)
+    everything = rule(
+        "ams/photos", ID="all", DeleteMarkerReplication=ON, ExistingObjectReplication=ON, Destination=timed
+    )
     configuration = {"Role": "arn:aws:iam::000000000000:role/unused", "Rules": [everything]}
     aws("put", "--replication-configuration", json.dumps(configuration))
     assert json.loads(aws("get"))["ReplicationConfiguration"] == configuration

@@ -14,7 +14,8 @@ pub(super) async fn add_user(site: &Site, name: &str, statements: Json) {
     files::write(&policy, json!({"Version": "2012-10-17", "Statement": statements}).to_string());
     files::write(&secret, SECRET_KEY);
     site.run(&format!("policy add {name} {}", policy.display()), 0).await;
-    site.run(&format!("user add {name} --policy {name} --access-key {name} --secret-key-file {}", secret.display()), 0).await;
+    site.run(&format!("user add {name} --policy {name} --access-key {name} --secret-key-file {}", secret.display()), 0)
+        .await;
 }
 
 /// Runs a program that must succeed, and that knows no endpoint but the site's.
@@ -80,14 +81,20 @@ async fn mc_shows_the_sites_and_calls_only_what_is_confirmed_in_sync() {
     fra.create_bucket("photos").await;
     fra.put("photos", "a").await;
     add_user(fra, "viewer", json!([{"Effect": "Allow", "Action": "admin:ServerInfo"}])).await;
-    mc.expect(&[("ilm rule add s/photos --expire-days 9", 0, ""), ("admin replicate status s --user viewer", 1, "isthmus peer verify")]).await;
+    mc.expect(&[
+        ("ilm rule add s/photos --expire-days 9", 0, ""),
+        ("admin replicate status s --user viewer", 1, "isthmus peer verify"),
+    ])
+    .await;
     mc.until("admin replicate info s", &["SiteReplication enabled", "fra", "ams"]).await;
     let status = "admin replicate status s";
-    mc.until(status, &["1/1 Buckets", "1/1 Users", "1/1 Policies", "1/1 ILM", "Replicated:    1 objects", "online"]).await;
+    mc.until(status, &["1/1 Buckets", "1/1 Users", "1/1 Policies", "1/1 ILM", "Replicated:    1 objects", "online"])
+        .await;
 
     ams.kill().await;
     fra.put("photos", "b").await;
-    mc.until(status, &["0/1 Buckets", "0/1 Users", "0/1 ILM", "viewer", "✗", "offline", " 1 objects, (1 B) (avg"]).await;
+    mc.until(status, &["0/1 Buckets", "0/1 Users", "0/1 ILM", "viewer", "✗", "offline", " 1 objects, (1 B) (avg"])
+        .await;
     let (_, shown) = mc.with_keys(&format!("viewer:{SECRET_KEY}")).run(status).await;
     assert!(shown.contains("0/1 Users") && !shown.contains("viewer"), "{shown}");
 }

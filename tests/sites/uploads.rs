@@ -46,8 +46,10 @@ impl Upload {
     /// Sends the part, and returns the request that completes the upload.
     async fn fill(&self, site: &Site) -> CompleteMultipartUploadFluentBuilder {
         let etag = self.part(site).send().await.unwrap().e_tag;
-        let parts = CompletedMultipartUpload::builder().parts(CompletedPart::builder().part_number(1).set_e_tag(etag).build());
-        let request = without_retries(site).complete_multipart_upload().bucket(BUCKET).key(self.key).upload_id(&self.id);
+        let parts =
+            CompletedMultipartUpload::builder().parts(CompletedPart::builder().part_number(1).set_e_tag(etag).build());
+        let request =
+            without_retries(site).complete_multipart_upload().bucket(BUCKET).key(self.key).upload_id(&self.id);
         request.multipart_upload(parts.build())
     }
 
@@ -162,10 +164,10 @@ async fn the_time_of_a_forwarded_part_and_of_its_failure_at_100_ms() {
         upload.part(site).body(vec![7; 16 << 20].into()).send().await.unwrap();
         println!("16 MiB through {}: {:?}", site.name, began.elapsed());
     }
-    for signal in ["STOP", "KILL"] {
-        fra.signal(signal);
+    for signal in ["-STOP", "-KILL"] {
+        fra.signal(signal).await;
         let began = Instant::now();
-        println!("{} after SIG{signal}: {:?}", status(upload.part(ams).send().await), began.elapsed());
+        println!("{} after kill {signal}: {:?}", status(upload.part(ams).send().await), began.elapsed());
     }
 }
 
@@ -178,7 +180,13 @@ async fn reads_are_proxied_one_hop_only_for_unknown_objects_and_never_for_verifi
     let versioning = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
     for (site, keys) in [(fra, &["both", "deleted"][..]), (ams, &["near", "deleted"]), (waw, &["far"])] {
         site.create_bucket(BUCKET).await;
-        site.s3.put_bucket_versioning().bucket(BUCKET).versioning_configuration(versioning.clone()).send().await.unwrap();
+        site.s3
+            .put_bucket_versioning()
+            .bucket(BUCKET)
+            .versioning_configuration(versioning.clone())
+            .send()
+            .await
+            .unwrap();
         for key in keys {
             site.put(BUCKET, key).await;
         }
@@ -186,7 +194,11 @@ async fn reads_are_proxied_one_hop_only_for_unknown_objects_and_never_for_verifi
     fra.s3.delete_object().bucket(BUCKET).key("deleted").send().await.unwrap();
     let newer = ams.s3.put_object().bucket(BUCKET).key("both").body(vec![0; 100].into()).send().await.unwrap().e_tag;
     for (site, peer) in [(fra, "ams"), (ams, "fra"), (ams, "waw"), (waw, "ams")] {
-        process::rewrite(&site.dir.join(format!("rules/peer-{peer}.yaml")), "inbound: []", "inbound: [{bucket: media}]");
+        process::rewrite(
+            &site.dir.join(format!("rules/peer-{peer}.yaml")),
+            "inbound: []",
+            "inbound: [{bucket: media}]",
+        );
         let spec = json!({"siteRef": {"name": site.name}, "bucket": BUCKET, "destinations": [{"peer": peer}],
             "readFromPeers": "Enabled", "replicate": {"existingObjects": "Disabled"}});
         site.write_resource("ReplicationRule", &format!("to-{peer}"), spec);

@@ -19,9 +19,9 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use storage_engine::s3::provision::settings::BucketSettings;
 use storage_engine::s3::wanted_replication::{PATH, WantedRule, WantedRules};
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const START_PAUSE: Duration = Duration::from_millis(100);
@@ -125,13 +125,17 @@ async fn wait_for_links(joining: &Joining, names: &[String], planned: &[Planned]
     let have_started = || {
         let links = (joining.report)().links;
         names.iter().zip(planned).all(|(name, Planned { rule, .. })| {
-            rule.sends_existing || rule.is_suspended || links.iter().any(|link| link.rule == *name && link.backlog_versions.is_some())
+            rule.sends_existing
+                || rule.is_suspended
+                || links.iter().any(|link| link.rule == *name && link.backlog_versions.is_some())
         })
     };
     let deadline = Instant::now() + super::IN_FORCE_MAX;
     while !have_started() {
         if Instant::now() >= deadline {
-            return Err(Error::Unavailable("the rules were written, but have not started; run `isthmus status` to see why".into()));
+            return Err(Error::Unavailable(
+                "the rules were written, but have not started; run `isthmus status` to see why".into(),
+            ));
         }
         sleep(START_PAUSE).await;
     }
@@ -149,7 +153,9 @@ async fn own_rules(joining: &Joining, bucket: &str) -> Result<(Vec<StoredResourc
     }
     let inventory = joining.inventory().await?;
     if let Some(manager) = inventory.managed_by {
-        return Err(Error::Conflict(format!("the rules are managed by {manager}; use a ReplicationRule resource there")));
+        return Err(Error::Conflict(format!(
+            "the rules are managed by {manager}; use a ReplicationRule resource there"
+        )));
     }
     let mut rules = inventory.resources;
     rules.retain(|rule| rule.kind == RULE);
@@ -184,7 +190,9 @@ fn plan(joining: &Joining, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error
     for rule in rules {
         let peer = match (&rule.peer, &peers[..]) {
             (Some(peer), _) | (None, [peer]) => joining.half(peer, &rule.bucket)?.peer.name,
-            (None, []) => return Err(Error::NotFound("this site has no peers; add one with `isthmus peer invite`".into())),
+            (None, []) => {
+                return Err(Error::NotFound("this site has no peers; add one with `isthmus peer invite`".into()));
+            }
             (None, [first, ..]) => {
                 let (all, bucket) = (peers.join(", "), &rule.bucket);
                 return Err(Error::Invalid(format!(
@@ -194,14 +202,17 @@ fn plan(joining: &Joining, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error
         };
         let filter = Filter { prefix: rule.filter.prefix.clone(), tags: rule.filter.tags.clone() };
         for other in planned.iter().filter(|other| other.peer == peer && other.filter.meets(&filter)) {
-            let (higher, lower) = if rule.priority > other.rule.priority { (&rule, &other.rule) } else { (&other.rule, &rule) };
+            let (higher, lower) =
+                if rule.priority > other.rule.priority { (&rule, &other.rule) } else { (&other.rule, &rule) };
             let faults = [
                 (higher.priority == lower.priority, "have different priorities"),
                 (higher.bucket != lower.bucket, "have the same destination bucket"),
                 (higher.is_suspended && !lower.is_suspended, "not disable the one with the higher priority"),
             ];
             if let Some((_, need)) = faults.into_iter().find(|(applies, _)| *applies) {
-                return Err(Error::Invalid(format!("two rules that match the same objects for peer {peer} must {need}")));
+                return Err(Error::Invalid(format!(
+                    "two rules that match the same objects for peer {peer} must {need}"
+                )));
             }
         }
         planned.push(Planned { peer, filter, rule });
@@ -215,7 +226,8 @@ fn names(bucket: &str, planned: &[Planned], old: &[StoredResource], mut taken: B
     let mut names: Vec<Option<String>> = vec![None; planned.len()];
     for needs_filter in [true, false] {
         for (name, new) in names.iter_mut().zip(planned).filter(|(name, _)| name.is_none()) {
-            let found = unused.iter().position(|old| new.has_destination_of(old) && (!needs_filter || new.has_filter_of(old)));
+            let found =
+                unused.iter().position(|old| new.has_destination_of(old) && (!needs_filter || new.has_filter_of(old)));
             *name = found.map(|index| unused.remove(index).name.clone());
         }
     }
@@ -232,7 +244,8 @@ async fn offer(source: &Half<'_>, destination: &str) -> Result<(), Error> {
     let Half { joining, peer, bucket } = source;
     source.check_active()?;
     source.check_not_reserved().await?;
-    let mut settings = joining.settings(bucket).await?.ok_or_else(|| Error::NotFound(format!("there is no bucket {bucket}")))?;
+    let mut settings =
+        joining.settings(bucket).await?.ok_or_else(|| Error::NotFound(format!("there is no bucket {bucket}")))?;
     settings.texts.clear();
     let there = joining.half(&peer.name, destination)?;
     let terms = Terms { send: true, ..Terms::default() };
@@ -245,7 +258,11 @@ async fn offer(source: &Half<'_>, destination: &str) -> Result<(), Error> {
     there.check_namesakes(false, Some(&settings), &BucketSettings::default()).await?;
     let has_acls = settings.digests.contains_key(super::replicate::ACLS_ENABLED);
     let command = terms.mirrored().command(destination, &joining.own()?.site_id);
-    let offer = Question::Offer { bucket: destination.into(), object_lock: settings.object_lock, proposal: Some(Proposal { terms, settings }) };
+    let offer = Question::Offer {
+        bucket: destination.into(),
+        object_lock: settings.object_lock,
+        proposal: Some(Proposal { terms, settings }),
+    };
     match joining.ask(peer, &offer).await? {
         Answer::Done { .. } if has_acls => there.separate_namesakes().await.map(drop),
         Answer::Done { .. } => Ok(()),

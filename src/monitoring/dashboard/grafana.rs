@@ -227,7 +227,8 @@ fn mappings(panel: &Panel) -> Vec<Json> {
         Chart::Table => "-".into(),
         Chart::Lines | Chart::Heatmap | Chart::States => return mappings,
     };
-    mappings.push(json!({"type": "special", "options": {"match": "null+nan", "result": {"text": empty, "color": GREY}}}));
+    mappings
+        .push(json!({"type": "special", "options": {"match": "null+nan", "result": {"text": empty, "color": GREY}}}));
     mappings
 }
 

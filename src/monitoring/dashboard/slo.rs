@@ -52,7 +52,10 @@ fn standing() -> Vec<Panel> {
             "operations/troubleshooting.md",
             "Follow the alert's runbook in docs/runbooks.",
         )
-        .asks("firing", r#"count(ALERTS{alertname=~"Isthmus.+", alertstate="firing"}) or count(isthmus_build_info) * 0"#)
+        .asks(
+            "firing",
+            r#"count(ALERTS{alertname=~"Isthmus.+", alertstate="firing"}) or count(isthmus_build_info) * 0"#,
+        )
         .bad_from(1.0),
         Panel::new(
             Chart::Table,

@@ -52,7 +52,8 @@ impl RemoteUploads {
             member.accounts
                 && grant.is_some_and(|grant| key.starts_with(&grant.prefix))
                 && snapshot.rules.links_of(&self.site).any(|(rule, to)| {
-                    (&rule.bucket, &to.bucket, &to.peer) == (bucket, bucket, &member.peer) && key.starts_with(&rule.filter.prefix)
+                    (&rule.bucket, &to.bucket, &to.peer) == (bucket, bucket, &member.peer)
+                        && key.starts_with(&rule.filter.prefix)
                 })
         });
         members

@@ -21,9 +21,9 @@ use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, Mig
 use storage_engine::object::site_roles;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
+use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::shared_buckets;
-use storage_engine::s3::remote_upload;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -45,7 +45,7 @@ impl Administration for Accounts {
 impl Provisioning for Provisioner {
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         Provisioner::share_buckets(self, request).await.map(Some)
-}
+    }
 
     async fn serve_upload(&self, request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
         Ok(Some(Provisioner::serve_upload(self, request).await))

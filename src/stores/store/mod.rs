@@ -34,9 +34,9 @@ pub use storage_engine::object::{
     Stretch,
 };
 pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
+use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{Serving, Verdict};
 use storage_engine::shared_buckets;
-use storage_engine::s3::remote_upload;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 

@@ -173,7 +173,7 @@ async fn reports_show_an_offline_drive_and_other_commands_name_their_equivalent(
         ("admin heal -r s/box", 1, "isthmus storage status"),
         ("admin config get s api", 1, "isthmus check"),
         ("admin replicate info s", 0, "SiteReplication is not enabled"),
-("admin replicate rm s --all --force", 1, "isthmus peer join"),
+        ("admin replicate rm s --all --force", 1, "isthmus peer join"),
         ("ilm tier ls s", 1, "store.tiers"),
     ])
     .await;

@@ -42,8 +42,7 @@ pub async fn metrics(request: &Request) -> Answer {
         return plain(json!({}));
     }
     let site = site(request, "/status?fresh=true&measure=true").await?;
-    let links =
-        destinations.iter().map(|to| Figures::of(link(&site, to), &to.name)).collect::<Result<Vec<_>, _>>()?;
+    let links = destinations.iter().map(|to| Figures::of(link(&site, to), &to.name)).collect::<Result<Vec<_>, _>>()?;
     let by_target = |show: fn(&[Figures]) -> Value| -> Value {
         destinations.iter().map(minio_arn).zip(links.chunks(1).map(show)).collect()
     };
@@ -83,7 +82,8 @@ impl Figures {
                 traffic: link.traffic.unwrap_or_default(),
             })
         };
-        link.and_then(known).ok_or_else(|| MinioError::unknown(format!("the backlog of {name} is unknown; `isthmus status` says why")))
+        link.and_then(known)
+            .ok_or_else(|| MinioError::unknown(format!("the backlog of {name} is unknown; `isthmus status` says why")))
     }
 }
 
@@ -110,7 +110,9 @@ pub fn of_members(request: &Request, site: &SiteReport, members: &[MemberReport]
     }
     let mut queued = queue(&all);
     queued["max"] = queued["peak"].take();
-    Ok(json!({"replMetrics": by_site, "queued": queued, "activeWorkers": workers(&all), "uptime": uptime(request, &all)}))
+    Ok(
+        json!({"replMetrics": by_site, "queued": queued, "activeWorkers": workers(&all), "uptime": uptime(request, &all)}),
+    )
 }
 
 fn uptime(request: &Request, links: &[Figures]) -> Option<u64> {

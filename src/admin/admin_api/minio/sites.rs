@@ -48,12 +48,15 @@ pub async fn status(request: &Request) -> Answer {
 
 async fn members(request: &Request, path: &str) -> Result<Vec<MemberReport>, MinioError> {
     let body = crate::admin_api::relayed(&request.call, Method::GET, path, Bytes::new()).await;
-    let report: SiteReplicationReport = serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)?;
+    let report: SiteReplicationReport =
+        serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)?;
     Ok(report.members)
 }
 
 fn sites(request: &Request, report: &SiteReport, members: &[MemberReport]) -> Map<String, Value> {
-    let entry = |id: &str, endpoint: Option<&str>| (id.to_owned(), json!({"name": id, "deploymentID": id, "endpoint": endpoint}));
+    let entry = |id: &str, endpoint: Option<&str>| {
+        (id.to_owned(), json!({"name": id, "deploymentID": id, "endpoint": endpoint}))
+    };
     let own = entry(&report.site, request.call.headers.get(HOST).and_then(|host| host.to_str().ok()));
     let peers = members.iter().map(|member| {
         entry(&member.site, report.peers.iter().find(|it| it.peer == member.peer).map(|it| it.endpoint.as_str()))
@@ -63,16 +66,24 @@ fn sites(request: &Request, report: &SiteReport, members: &[MemberReport]) -> Ma
 
 /// Returns an item's entry for each site, or `None` if it is in sync at all of them. `fields` are MinIO's names for "exists" and
 /// "differs". An item counts as existing everywhere, because `mc` would otherwise show an empty cell instead of a cross.
-fn differences(own: &str, members: &[MemberReport], fields: [&str; 2], is_in_sync: impl Fn(usize) -> bool) -> Option<Value> {
+fn differences(
+    own: &str,
+    members: &[MemberReport],
+    fields: [&str; 2],
+    is_in_sync: impl Fn(usize) -> bool,
+) -> Option<Value> {
     let [exists, differs] = fields;
-    let entry = |site: &str, is_in_sync: bool| (site.to_owned(), json!({"DeploymentID": site, exists: true, differs: !is_in_sync}));
+    let entry = |site: &str, is_in_sync: bool| {
+        (site.to_owned(), json!({"DeploymentID": site, exists: true, differs: !is_in_sync}))
+    };
     let peers = members.iter().enumerate().map(|(index, member)| entry(&member.site, is_in_sync(index)));
     (!(0..members.len()).all(&is_in_sync)).then(|| peers.chain([entry(own, true)]).collect())
 }
 
 /// Returns the buckets that a member is known to have, and to which no link is blocked or has parked versions.
 fn confirmed_buckets<'a>(report: &SiteReport, member: &'a MemberReport) -> BTreeSet<&'a str> {
-    let mut confirmed = BTreeSet::from_iter(member.shared.iter().map(String::as_str).filter(|_| member.state == MemberState::Ready));
+    let mut confirmed =
+        BTreeSet::from_iter(member.shared.iter().map(String::as_str).filter(|_| member.state == MemberState::Ready));
     for note in member.pending.iter().chain(&member.conflicts) {
         confirmed.remove(note.bucket.as_str());
     }
@@ -83,7 +94,12 @@ fn confirmed_buckets<'a>(report: &SiteReport, member: &'a MemberReport) -> BTree
     confirmed
 }
 
-async fn add_buckets(status: &mut Value, request: &Request, report: &SiteReport, members: &[MemberReport]) -> Result<(), MinioError> {
+async fn add_buckets(
+    status: &mut Value,
+    request: &Request,
+    report: &SiteReport,
+    members: &[MemberReport],
+) -> Result<(), MinioError> {
     let objects = &request.call.objects;
     let local: BTreeSet<String> = objects.buckets().await?.into_iter().map(|bucket| bucket.name).collect();
     let mut names = local.clone();
@@ -103,7 +119,8 @@ async fn add_buckets(status: &mut Value, request: &Request, report: &SiteReport,
         let lifecycle = objects.bucket_document(name, DocumentKind::Lifecycle).await?.unwrap_or_default();
         for (number, _) in lifecycle.split("<Rule>").enumerate().filter(|(_, rule)| rule.contains("Expiration>")) {
             let has_settings = |index: usize| is_confirmed(index) && members[index].agreed().settings;
-            let found = differences(&report.site, members, ["HasILMExpiryRules", "ILMExpiryRuleMismatch"], has_settings);
+            let found =
+                differences(&report.site, members, ["HasILMExpiryRules", "ILMExpiryRuleMismatch"], has_settings);
             expiry.extend(found.map(|found| (format!("{name}/{number}"), found)));
             expiry_count += 1;
         }
@@ -116,19 +133,32 @@ async fn add_buckets(status: &mut Value, request: &Request, report: &SiteReport,
 }
 
 /// Accounts are compared as a whole. Those that a configuration declares are never shared, and are not counted.
-async fn add_accounts(status: &mut Value, request: &Request, own: &str, members: &[MemberReport]) -> Result<(), MinioError> {
+async fn add_accounts(
+    status: &mut Value,
+    request: &Request,
+    own: &str,
+    members: &[MemberReport],
+) -> Result<(), MinioError> {
     let list = request.accounts().await?;
     let users = list.users.into_iter().filter(|it| it.declared_in.is_none()).map(|it| it.name);
     let groups = list.groups.into_iter().filter(|it| it.declared_in.is_none()).map(|it| it.name);
-    let policies = list.policies.into_iter().filter(|it| it.declared_in.is_none() && !it.is_generated).map(|it| it.name);
+    let policies =
+        list.policies.into_iter().filter(|it| it.declared_in.is_none() && !it.is_generated).map(|it| it.name);
     let is_in_sync = |index: usize| {
         let member = &members[index];
-        member.state == MemberState::Ready && member.accounts_error.is_none() && member.accounts_lag_seconds == Some(0.0)
+        member.state == MemberState::Ready
+            && member.accounts_error.is_none()
+            && member.accounts_lag_seconds == Some(0.0)
     };
     for (names, action, [count, listed], fields) in [
         (Vec::from_iter(users), "admin:ListUsers", ["MaxUsers", "UserStats"], ["HasUser", "UserInfoMismatch"]),
         (Vec::from_iter(groups), "admin:ListGroups", ["MaxGroups", "GroupStats"], ["HasGroup", "GroupDescMismatch"]),
-        (Vec::from_iter(policies), "admin:ListUserPolicies", ["MaxPolicies", "PolicyStats"], ["HasPolicy", "PolicyMismatch"]),
+        (
+            Vec::from_iter(policies),
+            "admin:ListUserPolicies",
+            ["MaxPolicies", "PolicyStats"],
+            ["HasPolicy", "PolicyMismatch"],
+        ),
     ] {
         status[count] = json!(names.len());
         let Some(found) = differences(own, members, fields, is_in_sync) else { continue };

@@ -46,9 +46,9 @@ use storage_engine::object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
 use storage_engine::object::site_roles;
+use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::shared_buckets;
-use storage_engine::s3::remote_upload;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};
@@ -276,7 +276,7 @@ fn lacks(operation: &str, error: &Error) -> bool {
 impl Provisioning for NetworkStore {
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         self.ask_json(shared_buckets::OPERATION, request, CONNECT_TIMEOUT).await
-}
+    }
 
     async fn serve_upload(&self, request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
         self.ask_json(remote_upload::OPERATION, request, CONNECT_TIMEOUT).await

@@ -94,7 +94,9 @@ pub fn check_body(uri: &Uri, body: &[u8]) -> S3Result<()> {
     if has_parameter(uri, "lifecycle") {
         check_lifecycle(&String::from_utf8_lossy(body))?;
     }
-    if has_parameter(uri, "replication") && start_tags(&String::from_utf8_lossy(body)).any(|(name, _)| name == "DeleteReplication") {
+    if has_parameter(uri, "replication")
+        && start_tags(&String::from_utf8_lossy(body)).any(|(name, _)| name == "DeleteReplication")
+    {
         return Err(refusal("replication element", "DeleteReplication", "use `isthmus replicate` or the AWS CLI"));
     }
     if has_parameter(uri, "versioning") {

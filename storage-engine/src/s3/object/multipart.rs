@@ -110,7 +110,8 @@ pub async fn upload_part(
     let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
     let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let expect = with_key(expect, key.as_ref());
-    let part = store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
+    let part =
+        store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
     let mut output = UploadPartOutput {
         e_tag: Some(ETag::Strong(part.etag)),
         server_side_encryption: encryption::shown(part.encryption.as_ref()),
@@ -152,7 +153,8 @@ pub async fn upload_part_copy(
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
     let body = bytes_of(&opened, range);
-    let part = store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
+    let part =
+        store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
     let mut result = CopyPartResult {
         e_tag: Some(ETag::Strong(part.etag)),
         last_modified: Some(timestamp(part.modified_millis)),
@@ -189,7 +191,11 @@ async fn store_part(
 }
 
 /// Reads an upload and its parts at the site that began it.
-async fn read_parts(handler: &S3Handler, extensions: &Extensions, [bucket, key, id]: [&str; 3]) -> S3Result<(Upload, Vec<UploadedPart>)> {
+async fn read_parts(
+    handler: &S3Handler,
+    extensions: &Extensions,
+    [bucket, key, id]: [&str; 3],
+) -> S3Result<(Upload, Vec<UploadedPart>)> {
     match extensions.get::<RemoteUpload>() {
         Some(remote) => remote.parts().await,
         None => handler.objects.parts(bucket, key, id).await.map_err(|e| handler.unread(e)),
@@ -239,7 +245,8 @@ pub async fn complete(
     let (written, arrival) = if let Some(remote) = extensions.get::<RemoteUpload>() {
         remote.complete(parts, stated, conditions).await?
     } else {
-        let done = handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
+        let done =
+            handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
         (done.await.map_err(|e| handler.fail(e))?, None)
     };
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
@@ -302,10 +309,10 @@ pub async fn abort(
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
     let input = request.input;
     if let Some(remote) = request.extensions.get::<RemoteUpload>() {
- remote.abort().await?;
- } else {
-    handler.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| handler.fail(e))?;
-}
+        remote.abort().await?;
+    } else {
+        handler.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| handler.fail(e))?;
+    }
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))
 }
 
@@ -314,7 +321,8 @@ pub async fn parts(handler: &S3Handler, request: S3Request<ListPartsInput>) -> S
     let most = limit(input.max_parts, "max-parts")?;
     let after = input.part_number_marker.unwrap_or(0);
     budget::reserve(Need::LISTING).await?;
-    let (upload, mut held) = read_parts(handler, &request.extensions, [&input.bucket, &input.key, &input.upload_id]).await?;
+    let (upload, mut held) =
+        read_parts(handler, &request.extensions, [&input.bucket, &input.key, &input.upload_id]).await?;
     held.sort_by_key(|p| p.number);
     held.retain(|p| i32::from(p.number) > after);
     let shown = &held[..held.len().min(usize::try_from(most).unwrap_or_default())];

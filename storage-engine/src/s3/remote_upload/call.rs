@@ -37,7 +37,13 @@ impl RemoteUpload {
 
     fn ask(&self, step: Step) -> BoxFuture<'static, S3Result<Outcome>> {
         let Location { site, bucket, key, upload, .. } = &*self.location;
-        let request = Request { site: Some(site.clone()), bucket: bucket.clone(), key: key.clone(), upload: upload.clone(), step };
+        let request = Request {
+            site: Some(site.clone()),
+            bucket: bucket.clone(),
+            key: key.clone(),
+            upload: upload.clone(),
+            step,
+        };
         let uploads = self.uploads.clone();
         Box::pin(async move {
             match uploads.send(request).await? {
@@ -91,7 +97,8 @@ impl RemoteUpload {
             Outcome::Completed { version, is_standby } => (version, is_standby),
             other => return Err(other.into_error()),
         };
-        let version = Version::from_bytes(&BASE64_STANDARD.decode(encoded).map_err(unavailable)?).map_err(unavailable)?;
+        let version =
+            Version::from_bytes(&BASE64_STANDARD.decode(encoded).map_err(unavailable)?).map_err(unavailable)?;
         let id = version.id;
         let limit = ARRIVAL_TIMEOUT + Duration::from_secs(version.birth.as_ref().map_or(0, |it| it.size_bytes >> 20));
         let written = WrittenVersion { version, versioned: true };

@@ -45,10 +45,12 @@ impl RemoteUploads {
     /// 503 if a site that may have it does not answer.
     pub async fn locate(self: &Arc<Self>, bucket: &str, key: &str, upload: &str) -> S3Result<Option<RemoteUpload>> {
         let unread = |error: Error| error::from_object(error, false);
-        if uuid::Uuid::try_parse(upload).is_err() || self.objects.destinations(bucket).await.map_err(unread)?.is_none() {
+        if uuid::Uuid::try_parse(upload).is_err() || self.objects.destinations(bucket).await.map_err(unread)?.is_none()
+        {
             return Ok(None);
         }
-        let known = self.known.lock().iter().find(|it| it.upload == upload && it.bucket == bucket && it.key == key).cloned();
+        let known =
+            self.known.lock().iter().find(|it| it.upload == upload && it.bucket == bucket && it.key == key).cloned();
         if let Some(location) = known {
             return Ok(Some(RemoteUpload { uploads: self.clone(), location }));
         }
@@ -56,13 +58,15 @@ impl RemoteUploads {
         if !matches!(self.objects.upload_options(bucket, key, upload).await, Err(Error::NoSuchUpload)) {
             return Ok(None);
         }
-        let search = Request { site: None, bucket: bucket.into(), key: key.into(), upload: upload.into(), step: Step::Find };
+        let search =
+            Request { site: None, bucket: bucket.into(), key: key.into(), upload: upload.into(), step: Step::Find };
         let (site, options) = match self.send(search).await? {
             None => return Ok(None),
             Some((site, Reply(Outcome::Found { options }))) => (site, options),
             Some((_, Reply(other))) => return Err(other.into_error()),
         };
-        let location = Arc::new(Location { site, bucket: bucket.into(), key: key.into(), upload: upload.into(), options });
+        let location =
+            Arc::new(Location { site, bucket: bucket.into(), key: key.into(), upload: upload.into(), options });
         let mut known = self.known.lock();
         known.push_front(location.clone());
         known.truncate(KNOWN_MAX);

@@ -78,7 +78,8 @@ fn check_writable(handler: &S3Handler, bucket: &str) -> S3Result<()> {
 async fn check_decidable(handler: &S3Handler, bucket: &str, key: &str, upload: &str) -> S3Result<()> {
     let destinations = handler.objects.destinations(bucket).await.map_err(|e| handler.unread(e))?;
     let decides = |to: &Destination| {
-        key.starts_with(&to.selection.filter.prefix) && to.guarantees.as_ref().is_some_and(|it| it.deciding_site.is_some())
+        key.starts_with(&to.selection.filter.prefix)
+            && to.guarantees.as_ref().is_some_and(|it| it.deciding_site.is_some())
     };
     if destinations.is_some_and(|all| all.iter().any(decides)) {
         return Ok(());

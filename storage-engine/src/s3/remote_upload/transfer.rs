@@ -159,7 +159,8 @@ struct Joiner {
 }
 
 async fn next_bytes(mut joiner: Joiner) -> io::Result<Option<(Bytes, Joiner)>> {
-    let broken = || io::Error::other(Error::Replication("the transfer of the part between sites was interrupted".into()));
+    let broken =
+        || io::Error::other(Error::Replication("the transfer of the part between sites was interrupted".into()));
     while joiner.end.get().is_none() {
         let Some((chunk, confirm)) = joiner.early.remove(&joiner.sequence) else {
             let delivery = timeout(IDLE_TIMEOUT, joiner.arriving.recv()).await.ok().flatten().ok_or_else(broken)?;

@@ -391,11 +391,12 @@ impl Authorizer {
             Box::pin(self.locate_upload(operation, &target, context)).await?;
         }
         // Most requests are of users without policies in buckets without one: nobody asks anything about them.
-        let is_judged = matches!(operation, "PutBucketInventoryConfiguration" | "PutBucketReplication" | "DeleteBucketReplication")
-            || operation.starts_with("List") && listen::is_asked(context.uri())
-            || user.as_ref().is_none_or(|user| !user.is_unrestricted)
-            || is_ruled
-            || needs.len() > 1;
+        let is_judged =
+            matches!(operation, "PutBucketInventoryConfiguration" | "PutBucketReplication" | "DeleteBucketReplication")
+                || operation.starts_with("List") && listen::is_asked(context.uri())
+                || user.as_ref().is_none_or(|user| !user.is_unrestricted)
+                || is_ruled
+                || needs.len() > 1;
         let facts = Arc::new(if is_judged {
             let options = self.options_of(operation, &target, rules.as_deref(), context).await?;
             let connection = context.extensions_mut().get::<Connection>().copied();
@@ -473,8 +474,10 @@ impl Authorizer {
 
     /// Leaves a [`RemoteUpload`] in the extensions of a request whose multipart upload began at another site.
     async fn locate_upload(&self, operation: &str, target: &Target, context: &mut S3AccessContext<'_>) -> S3Result<()> {
-        if matches!(operation, "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts")
-            && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
+        if matches!(
+            operation,
+            "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts"
+        ) && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
             && let Some(remote) = self.remote_uploads.locate(bucket, key, id).await?
         {
             context.extensions_mut().insert(remote);

@@ -30,7 +30,10 @@ fn key(bucket: &str) -> String {
 }
 
 /// Returns the configuration that was put last, and the name of each rule's destination.
-pub(super) async fn saved(handler: &S3Handler, bucket: &str) -> S3Result<Option<(dto::ReplicationConfiguration, Vec<String>)>> {
+pub(super) async fn saved(
+    handler: &S3Handler,
+    bucket: &str,
+) -> S3Result<Option<(dto::ReplicationConfiguration, Vec<String>)>> {
     let document = handler.objects.0.system.presumed_document(&key(bucket)).await.map_err(|e| handler.unread(e))?;
     let fields = document.map(|document| document.content.fields).unwrap_or_default();
     let Some((xml, names)) = fields.get(XML).zip(fields.get(NAMES)) else { return Ok(None) };
@@ -46,7 +49,9 @@ pub async fn set(
     let rules = wanted::rules(&input.replication_configuration)?;
     // The admin API keeps the name. A bucket of another name could be one that the caller may read.
     let caller = sender(&extensions)?;
-    if rules.iter().any(|rule| rule.bucket != input.bucket) && action::ADMIN.iter().any(|it| caller.may_administer(it).is_err()) {
+    if rules.iter().any(|rule| rule.bucket != input.bucket)
+        && action::ADMIN.iter().any(|it| caller.may_administer(it).is_err())
+    {
         return Err(s3_error!(AccessDenied, "Access denied: replicating to a bucket of another name needs admin:*."));
     }
     let xml = to_xml(&input.replication_configuration)?;
@@ -56,7 +61,10 @@ pub async fn set(
     let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
     if bucket.versioning != Versioning::Enabled {
         // Terraform's provider recognizes this text, and waits for the versioning that it enables in parallel.
-        return Err(s3_error!(InvalidRequest, "Versioning must be 'Enabled' on the bucket to apply a replication configuration."));
+        return Err(s3_error!(
+            InvalidRequest,
+            "Versioning must be 'Enabled' on the bucket to apply a replication configuration."
+        ));
     }
     let names = replace_rules(handler, &bucket.name, rules.clone()).await?;
     let fields = [(XML.to_owned(), xml), (NAMES.to_owned(), names.join("\n"))].into();
@@ -96,9 +104,12 @@ fn authorize(handler: &S3Handler, extensions: &Extensions) -> S3Result<()> {
 
 async fn replace_rules(handler: &S3Handler, bucket: &str, rules: Vec<WantedRule>) -> S3Result<Vec<String>> {
     let body = serde_json::to_string(&WantedRules { bucket: bucket.into(), rules }).map_err(S3Error::internal_error)?;
-    let failed = |code: &'static str, status: StatusCode, why: String| custom(code, status, format!("Cannot change the replication: {why}"));
+    let failed = |code: &'static str, status: StatusCode, why: String| {
+        custom(code, status, format!("Cannot change the replication: {why}"))
+    };
     let reply = handler.relay.send("POST".into(), PATH.into(), body).await;
-    let reply = reply.map_err(|error| failed("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let reply =
+        reply.map_err(|error| failed("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let (code, status) = match reply.status {
         200 => return serde_json::from_slice(&reply.body).map_err(S3Error::internal_error),
         400 | 404 => ("InvalidRequest", StatusCode::BAD_REQUEST),
@@ -110,7 +121,11 @@ async fn replace_rules(handler: &S3Handler, bucket: &str, rules: Vec<WantedRule>
 }
 
 /// Waits until GetBucketReplication shows the change.
-async fn wait_for(handler: &S3Handler, bucket: &str, is_applied: &(dyn Fn(&[Destination]) -> bool + Sync)) -> S3Result<()> {
+async fn wait_for(
+    handler: &S3Handler,
+    bucket: &str,
+    is_applied: &(dyn Fn(&[Destination]) -> bool + Sync),
+) -> S3Result<()> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     while Instant::now() < deadline {
         let destinations = handler.objects.destinations(bucket).await.map_err(|e| handler.unread(e))?;

@@ -65,7 +65,10 @@ pub(super) fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
     check_supported(rule)?;
     let arn = &rule.destination.bucket;
     let name = arn.strip_prefix("arn:aws:s3:::").ok_or_else(|| {
-        s3_error!(InvalidArgument, "Invalid destination {arn}: expected arn:aws:s3:::PEER/BUCKET or arn:aws:s3:::BUCKET.")
+        s3_error!(
+            InvalidArgument,
+            "Invalid destination {arn}: expected arn:aws:s3:::PEER/BUCKET or arn:aws:s3:::BUCKET."
+        )
     })?;
     let (peer, bucket) = name.split_once('/').map_or((None, name), |(peer, bucket)| (Some(peer), bucket));
     let priority = u32::try_from(rule.priority.unwrap_or(0)).ok().filter(|priority| *priority <= PRIORITY_MAX);
@@ -78,11 +81,17 @@ pub(super) fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
         is_suspended: !is_enabled(rule.status.as_str())?,
         // As in S3, a rule in the older form, without a Filter, replicates delete markers.
         sends_delete_markers: markers.map_or(Ok(rule.filter.is_none()), |status| is_enabled(status.as_str()))?,
-        sends_existing: rule.existing_object_replication.as_ref().map_or(Ok(false), |it| is_enabled(it.status.as_str()))?,
+        sends_existing: rule
+            .existing_object_replication
+            .as_ref()
+            .map_or(Ok(false), |it| is_enabled(it.status.as_str()))?,
         objective_minutes: objective_minutes(&rule.destination)?,
     };
     if wanted.sends_delete_markers && !wanted.filter.tags.is_empty() {
-        return Err(s3_error!(InvalidRequest, "A rule that filters by tags cannot replicate delete markers, which have none."));
+        return Err(s3_error!(
+            InvalidRequest,
+            "A rule that filters by tags cannot replicate delete markers, which have none."
+        ));
     }
     Ok(wanted)
 }
@@ -129,7 +138,9 @@ fn objective_minutes(to: &dto::Destination) -> S3Result<Option<u32>> {
     }
     let checked = |minutes: i32| {
         let valid = u32::try_from(minutes).ok().filter(|minutes| (1..=OBJECTIVE_MINUTES_MAX).contains(minutes));
-        valid.ok_or_else(|| s3_error!(InvalidArgument, "ReplicationTime must be from 1 to {OBJECTIVE_MINUTES_MAX} minutes."))
+        valid.ok_or_else(|| {
+            s3_error!(InvalidArgument, "ReplicationTime must be from 1 to {OBJECTIVE_MINUTES_MAX} minutes.")
+        })
     };
     minutes.map(checked).transpose()
 }
