@@ -111,8 +111,18 @@ async fn alternate(layouts: [Layout; 3]) {
 
     fra.kill().await;
     assert_eq!(status(upload.part(ams).send().await), 503);
-    fra.start().await;
-    upload.until_answered(ams, 200).await;
+    // A client would give up its upload after one 404.
+    let until_continued = async || {
+        let is_stored = async || {
+            let status = status(upload.part(ams).send().await);
+            assert_ne!(status, 404);
+            status == 200
+        };
+        wait::until("the upload continues", is_stored).await;
+    };
+    tokio::join!(fra.start(), until_continued());
+    ams.kill().await;
+    tokio::join!(ams.start(), until_continued());
     fra.share(&["ams", "waw"], json!({"accounts": "Disabled"}));
     upload.until_answered(ams, 404).await;
 }

@@ -90,6 +90,13 @@ impl State {
 }
 
 /// Answers a replicator's request. The accounts must be loaded.
+impl Accounts {
+    /// Whether this store accepts the account changes of another site.
+    pub(crate) fn has_members(&self) -> bool {
+        Membership::of(&self.table()).is_some_and(|membership| !membership.sources.is_empty())
+    }
+}
+
 pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Response, Error> {
     let state = &accounts.members;
     let table = accounts.table();

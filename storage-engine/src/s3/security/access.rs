@@ -478,6 +478,7 @@ impl Authorizer {
             operation,
             "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts"
         ) && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
+            && self.accounts.has_members()
             && let Some(remote) = self.remote_uploads.locate(bucket, key, id).await?
         {
             context.extensions_mut().insert(remote);
