@@ -269,7 +269,7 @@ fn columns(queries: &[Query]) -> Json {
         ('A'..).zip(queries).map(|(letter, query)| (name(letter), query.legend.into())).collect();
     json!([
         {"id": "merge", "options": {}},
-        {"id": "organize", "options": {"excludeByName": {"Time": true}, "renameByName": names}},
+        {"id": "organize", "options": {"excludeByName": {"Time": true}, "indexByName": {"site": 0}, "renameByName": names}},
     ])
 }
 

@@ -9,12 +9,12 @@ const fs = require('node:fs');
 const path = require('node:path');
 
 const [packages, dashboards, port] = process.argv.slice(2);
-// Grafana expects a browser's globals.
-globalThis.navigator ??= { languages: ['en'] };
-globalThis.window ??= globalThis;
 const grafana = require(path.join(packages, '@grafana/data'));
 const { lastValueFrom, of } = require(path.join(packages, 'rxjs'));
 
+// Grafana's formats expect a browser's globals.
+globalThis.navigator ??= { languages: ['en'] };
+globalThis.window ??= globalThis;
 const theme = grafana.createTheme();
 const COLOURS = { '#0072B2': 'blue', '#E69F00': 'orange', '#D55E00': 'red', '#999999': 'grey' };
 // A phase lasts longer than the 5 minutes for which Prometheus keeps showing a series that has ended.
