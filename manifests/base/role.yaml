@@ -52,10 +52,10 @@ rules:
     verbs: [patch]
   # Optional kinds, which commands such as `isthmus replicate --all` also write.
   - apiGroups: [replication.isthmus.dev]
-    resources: [sitereplications]
+    resources: [sitereplications, failovergroups]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [replication.isthmus.dev]
-    resources: [sitereplications/status]
+    resources: [sitereplications/status, failovergroups/status]
     verbs: [get, patch]
 ---
 # Drills inject failures, so bind this Role only to users who may start them.

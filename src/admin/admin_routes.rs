@@ -7,6 +7,7 @@ use crate::report::answer::{
     ConflictReport, DeleteReport, Explained, ReleaseReport, RetryReport, RowReport, VersionRow,
 };
 use crate::report::coverage::Coverage;
+use crate::report::failover::{GroupReport, LateWrites};
 use crate::report::guarantee::MovedRole;
 use crate::report::lock::LockPage;
 use crate::report::lost::LostReport;
@@ -117,6 +118,12 @@ operations! {
     CHANGE_RULE: POST "/rules/settings" => String;
     CHANGE_PEER: POST "/peers/settings" => String;
     MOVE_DECIDING_SITE: POST "/deciding-site" => Vec<MovedRole>;
+    LIST_FAILOVER_GROUPS: GET "/failover" => Vec<GroupReport>;
+    ALLOW_FAILOVER: POST "/failover/group" => String;
+    DENY_FAILOVER: DELETE "/failover/group" => String;
+    START_SWITCH: POST "/failover/switch" => u64;
+    FORCE_FAILOVER: POST "/failover/force" => GroupReport;
+    LIST_LATE_WRITES: GET "/failover/late-writes" => LateWrites;
     LIST_DRILLS: GET "/drills" => Vec<Report>;
     GET_DRILL: GET "/drill" => Report;
     START_DRILL: POST "/drill" => Report;

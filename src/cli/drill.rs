@@ -106,7 +106,7 @@ struct ReportArgs {
     markdown: bool,
 }
 
-fn millis(text: &str) -> anyhow::Result<u64> {
+pub(super) fn millis(text: &str) -> anyhow::Result<u64> {
     parse_duration(&DurationText(text.into())).ok_or_else(|| anyhow!("expected a duration such as 30s or 1m30s"))
 }
 

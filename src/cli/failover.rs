@@ -4,6 +4,7 @@
 //! It reads the site's status, asks which settings and users the peer lacks (`joining/readiness.rs`), and changes
 //! nothing. `isthmus failover` also moves the deciding site (`failover/deciding.rs`).
 mod deciding;
+mod roles;
 
 use super::RequestArgs;
 use super::client::{api, call, measured_status};
@@ -33,6 +34,8 @@ pub struct PlanArgs {
 pub(super) enum FailoverCommand {
     /// Show what a failover to a peer would lose, and the steps to perform it.
     Plan(PlanArgs),
+    #[command(flatten)]
+    Roles(roles::RoleCommand),
     /// Make a peer the deciding site. All sites must be reachable, and nothing is lost.
     HandOver(MoveArgs),
     /// Make this site the deciding site in place of a peer.
@@ -61,6 +64,7 @@ impl FailoverCommand {
     pub async fn run(self) -> u8 {
         let (MoveArgs { peer, rule }, how) = match self {
             Self::Plan(args) => return plan(&args).await,
+            Self::Roles(command) => return command.run().await,
             Self::Drill(args) => return super::drill::run(&args).await,
             Self::HandOver(role) => (role, RoleMove::HandOver),
             Self::TakeOver { role, force } => (role, if force { RoleMove::Force } else { RoleMove::TakeOver }),

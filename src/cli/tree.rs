@@ -30,7 +30,7 @@ pub(super) enum Command {
     /// List, change, pause and verify replication rules, and show their lag and failures.
     #[command(subcommand)]
     Rule(rule::RuleCommand),
-    /// Plan and rehearse a failover, or move the site that decides conditional writes.
+    /// Switch the active site, and plan, rehearse or force a failover.
     #[command(subcommand)]
     Failover(failover::FailoverCommand),
     /// Move buckets and users from MinIO or another S3 store without downtime.

@@ -41,6 +41,7 @@ pub(super) trait Reconciler: Send + Sync {
 pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
     let users = services.users.clone();
     let site = services.site.clone();
+    let failover = services.failover.clone();
     vec![
         status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.causes))),
         status_only(Kind::Site, |pass, site| {
@@ -65,6 +66,12 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
                     &site.members(),
                     &pass.causes,
                 )
+            })
+        }),
+        status_only(Kind::FailoverGroup, move |pass, group| {
+            let is_ours = pass.writer.may_write(Kind::FailoverGroup) && pass.view.is_ours(group);
+            is_ours.then(|| {
+                status::failover_group::status(&pass.view, group, pass.accepted().as_slice(), &failover.reports())
             })
         }),
         Box::new(rule::RuleReconciler::new(services.site.clone())),

@@ -3,6 +3,7 @@ use super::Controller;
 use super::status::Writer;
 use crate::replicator::Replicator;
 use crate::replicator::drill::DrillRunner;
+use crate::replicator::failover::Failover;
 use crate::replicator::jobs::Jobs;
 use crate::replicator::store_users::UserStates;
 use crate::report::cause::Causes;
@@ -20,13 +21,20 @@ pub(crate) struct Services {
     pub(super) site: Arc<dyn SiteState>,
     pub(super) jobs: Arc<Jobs>,
     pub(super) drills: Arc<DrillRunner>,
+    pub(super) failover: Arc<Failover>,
     pub(super) users: Option<watch::Receiver<UserStates>>,
 }
 
 impl Services {
     /// Selects the services of a replicator. Without `users`, StoreUser resources get no status.
     pub fn new(replicator: Arc<Replicator>, users: Option<watch::Receiver<UserStates>>) -> Self {
-        Services { jobs: replicator.jobs.clone(), drills: replicator.drill_runner.clone(), site: replicator, users }
+        Services {
+            jobs: replicator.jobs.clone(),
+            drills: replicator.drill_runner.clone(),
+            failover: replicator.failover.clone(),
+            site: replicator,
+            users,
+        }
     }
 }
 

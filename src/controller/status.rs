@@ -5,6 +5,7 @@
 //! server-side apply, so omitted fields are removed and manual edits cause no conflict. The spec is never modified.
 pub mod drill;
 pub mod events;
+pub(super) mod failover_group;
 pub mod job;
 pub(super) mod migration;
 mod reason;

@@ -14,6 +14,7 @@ use crate::replicator::admin::history::History;
 use crate::replicator::admin::page::Door;
 use crate::replicator::compare::proof::Pace;
 use crate::replicator::external_site::{self, ExternalSite};
+use crate::replicator::failover;
 use crate::replicator::read::neighbour::Neighbours;
 use crate::replicator::read::remote_store;
 use crate::replicator::refill;
@@ -142,6 +143,18 @@ impl Replication {
         match &self.source {
             Source::Folder(loaded) => watch_directory::read(&self.settings.rules_dir, Some(loaded)).snapshot,
             Source::Kubernetes(watching) => watching.tell.borrow().clone(),
+        }
+    }
+
+    /// Tells a store in this process about the site's failover groups. Call it before the store serves clients.
+    pub(super) async fn restore_roles(&self, store: &dyn Store) {
+        let consents = match &self.source {
+            Source::Folder(loaded) => failover::consents(&loaded.snapshot, &self.site.name),
+            Source::Kubernetes(watching) => failover::consents(&watching.tell.borrow(), &self.site.name),
+        };
+        // A store that cannot save this accepts no other write either.
+        if let Err(error) = failover::restore(store, consents).await {
+            tracing::warn!(%error, "Cannot apply the failover groups; will retry.");
         }
     }
 

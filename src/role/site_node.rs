@@ -56,6 +56,14 @@ pub async fn run(
     }
 }
 
+/// Whether a manifest may have a FailoverGroup. Validating thousands of rules would delay the node's start.
+fn mentions_failover_group(rules_dir: &Path) -> bool {
+    let files = std::fs::read_dir(rules_dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut texts =
+        files.filter(|path| crate::rule::watch_directory::is_manifest(path)).flat_map(std::fs::read_to_string);
+    texts.any(|text| text.contains(crate::report::Kind::FailoverGroup.word()))
+}
+
 async fn serve(
     file: &Path,
     mut store: config::Store,
@@ -75,7 +83,10 @@ async fn serve(
     };
     let compact_metrics = is_configured && config::has_compact_metrics(replicator_file).map_err(Configuration)?;
     let private_files = PrivateFiles::prepare(None, Some(&settings));
-    let (stop_node, options) = (CancellationToken::new(), OpenOptions::default());
+    let stop_node = CancellationToken::new();
+    // Empty drives do not say whether the site is a standby.
+    let options =
+        OpenOptions { wait_for_replicator: mentions_failover_group(&settings.rules_dir), ..OpenOptions::default() };
     let (bound, handle, node) =
         Box::pin(node::start(file, store, cluster, new_store, options, &mut reserved, stop_node.clone())).await?;
     let (to_replicator, from_nodes) = mpsc::channel(1);

@@ -266,6 +266,8 @@ fn setup() -> Vec<Route> {
 }
 
 fn failover() -> Vec<Route> {
+    const GROUP: &str = "The failover group. Default: site.";
+    const CONSENT: &[&str] = &["admin:Failover", "admin:ConfigureReplication"];
     vec![
         Route::new(api::GET_FAILOVER_READINESS, "GetFailoverReadiness", &["admin:ServerInfo", "admin:ListUsers"])
             .about("List the buckets, settings and accounts that a peer lacks for a failover.")
@@ -275,6 +277,35 @@ fn failover() -> Vec<Route> {
             .required::<String>("peer", "The peer.")
             .required::<RoleMove>("how", "How the role moves.")
             .optional::<String>("rule", "Only this rule."),
+        Route::new(api::LIST_FAILOVER_GROUPS, "ListFailoverGroups", INFO)
+            .about("List the failover groups, with their roles and switches."),
+        Route::new(api::ALLOW_FAILOVER, "AllowFailover", CONSENT)
+            .about("Create or change a FailoverGroup. Lists are separated by commas.")
+            .optional::<String>("group", GROUP)
+            .optional::<String>("peers", "The other members. Default: the peers that replicate in both directions.")
+            .optional::<String>("include", "The names and patterns of the buckets.")
+            .optional::<String>("exclude", "The names and patterns to leave out."),
+        Route::new(api::DENY_FAILOVER, "DenyFailover", CONSENT)
+            .about("Remove a FailoverGroup whose sites are all active.")
+            .optional::<String>("group", GROUP),
+        Route::new(api::START_SWITCH, "StartSwitch", &["admin:Failover"])
+            .about("Start a planned switch, and return its ID.")
+            .required::<String>("to", "The next active site, or * for all sites.")
+            .optional::<String>("group", GROUP)
+            .optional::<u64>("timeout_millis", "The time after which it is undone. Default: 30000.")
+            .optional::<String>("without", "The standbys not to wait for, separated by commas.")
+            .optional::<bool>("maintenance", "Let synchronous rules continue without the old active site.")
+            .optional::<u64>("from_term", "Refuse the request in any other term."),
+        Route::new(api::FORCE_FAILOVER, "ForceFailover", &["admin:Failover"])
+            .about("Make this site active without the lost sites, whose last writes may be missing.")
+            .required::<String>("lost", "All unreachable members, separated by commas.")
+            .optional::<String>("group", GROUP)
+            .optional::<bool>("active_active", "Make all sites active."),
+        Route::new(api::LIST_LATE_WRITES, "ListLateWrites", INSPECT)
+            .about("List a page of the writes that a lost site delivered after a forced failover.")
+            .required::<String>("site", "The lost site.")
+            .optional::<String>("group", GROUP)
+            .optional::<String>("after", "The position that the previous page returned."),
         Route::new(api::LIST_DRILLS, "ListDrills", INFO).about("List the reports of drills, newest first."),
         Route::new(api::GET_DRILL, "GetDrill", INFO)
             .about("Get the report of a drill.")

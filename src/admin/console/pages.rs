@@ -4,6 +4,7 @@
 mod accounts;
 mod buckets;
 mod drills;
+mod failover;
 mod lag;
 mod lifecycle;
 mod listing;
@@ -43,6 +44,7 @@ pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result
         "/attention" => replication::attention(visit).boxed(),
         "/rules" => rules::list(visit).boxed(),
         "/sites" => rules::sites(visit).boxed(),
+        "/failover" => failover::show(visit).boxed(),
         "/drills" => drills::list(visit).boxed(),
         "/drill" => drills::report(visit).boxed(),
         "/browse" => listing::browse(visit).boxed(),
@@ -69,6 +71,9 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/rules/delete" => rules::delete(visit).boxed(),
         "/sites/invite" => rules::invite(visit).boxed(),
         "/sites/join" => rules::join(visit).boxed(),
+        "/failover/allow" => failover::allow(visit).boxed(),
+        "/failover/switch" => failover::switch(visit).boxed(),
+        "/failover/force" => failover::force(visit).boxed(),
         "/drills/run" => drills::run(visit).boxed(),
         "/drills/abort" => drills::abort(visit).boxed(),
         "/buckets/create" => buckets::create(visit).boxed(),

@@ -17,6 +17,7 @@ macro_rules! embed {
 
 const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "access.html", "attention.html", "browse.html", "buckets.html", "document.html", "drill.html", "drills.html",
+    "failover.html",
     "error.html", "fragment.html", "groups.html", "layout.html", "login.html", "object.html", "overview.html",
     "policies.html", "result.html", "rules.html", "settings.html", "sites.html", "storage.html", "ui.html", "user.html",
     "users.html");

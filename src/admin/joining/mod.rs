@@ -14,6 +14,7 @@ mod consent;
 mod decide;
 mod documents;
 mod error;
+mod failover_group;
 pub(crate) mod finish;
 mod folder;
 pub(crate) mod group;

@@ -140,6 +140,8 @@ pub fn routes(joining: Arc<Joining>) -> Router {
         .serve(setup::SET_UP_SITE_REPLICATION, replicate_site)
         .serve(setup::GET_REPLICATION_SETUP, read_back)
         .serve(setup::GET_PEER_ACCESS, peer_access)
+        .serve(api::ALLOW_FAILOVER, super::failover_group::allow)
+        .serve(api::DENY_FAILOVER, super::failover_group::remove)
         .serve(setup::GET_FAILOVER_READINESS, readiness)
         .serve(api::LIST_RESOURCES, resources)
         .serve(api::CREATE_RULE, create_rule)

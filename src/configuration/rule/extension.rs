@@ -4,6 +4,7 @@
 //! validate it like any other, and [`accepted`] reads it from a snapshot. Its CRD is optional on Kubernetes.
 use super::RuleSet;
 use super::accept::UnusableField;
+use super::failover_group::DeclaredGroup;
 use super::judge::{Finding, StoredDocument, check_schema, finding, report_cel};
 use super::resource::{RULE_SET_KINDS, check_cel, crd};
 use super::site_replication::SiteGroup;
@@ -18,7 +19,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// All extension kinds.
-pub(super) const KINDS: &[Entry] = &[Entry::of::<SiteGroup>()];
+pub(super) const KINDS: &[Entry] = &[Entry::of::<SiteGroup>(), Entry::of::<DeclaredGroup>()];
 
 /// The plain value of a kind of resource.
 pub(crate) trait Extension: Sized + 'static {

@@ -11,6 +11,7 @@ pub mod changes;
 pub mod check;
 pub(crate) mod derived;
 pub(crate) mod extension;
+pub(crate) mod failover_group;
 mod guarantees;
 mod import;
 pub(crate) mod index;

@@ -16,6 +16,7 @@
 pub mod changes;
 pub mod crd;
 pub mod drill;
+pub(crate) mod failover_group;
 pub mod job;
 pub mod migration;
 pub mod peer;

@@ -20,6 +20,7 @@ const HEAL_STATUS: &str = "isthmus storage status";
 
 /// The reason codes of the conditions among a report's problems, and what each counts.
 const CONDITIONS: &[(&str, &str)] = &[
+    ("FailoverProblem", "problems of failover groups"),
     ("MemberNotReady", "peers with which site replication is not ready"),
     ("IntroductionPending", "sites of the group that are not members here"),
     ("BucketConflict", "peers with conflicting buckets"),

@@ -4,6 +4,7 @@ pub mod answer;
 pub mod cause;
 pub mod consumer;
 pub(crate) mod coverage;
+pub(crate) mod failover;
 pub mod forecast;
 pub mod guarantee;
 pub mod health;

@@ -39,6 +39,7 @@ word_enum! {
         User = "StoreUser",
         Migration = "Migration",
         SiteReplication = "SiteReplication",
+        FailoverGroup = "FailoverGroup",
         Job = "ReplicationJob",
         Drill = "FailoverDrill",
     }

@@ -5,6 +5,7 @@ pub mod catalogue;
 mod compact;
 mod drill;
 pub mod exported_spans;
+pub(crate) mod failover;
 mod filter;
 mod guarantees;
 pub(crate) mod link_records;

@@ -5,6 +5,7 @@ pub mod accounts;
 pub mod commands;
 mod drills;
 pub mod explain;
+mod failover;
 pub mod history;
 mod locks;
 mod methods;
@@ -82,6 +83,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .serve(api::GET_LOCATIONS, locations)
         .merge(requests::routes())
         .merge(drills::routes())
+        .merge(failover::routes())
         .merge(pools::routes())
         .serve(api::GET_VERIFICATION, verify_report)
         .serve(api::START_VERIFICATION, verify)

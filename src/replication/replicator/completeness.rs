@@ -3,6 +3,7 @@
 //!
 //! The evidence comes from the journal, from the Kubernetes API server if the journal was lost too, and otherwise from the
 //! peers. If none of them remembers an earlier store, the site is new.
+use super::failover::Groups;
 use super::members::Members;
 use super::refill::Refill;
 use super::resources::SiteResources;
@@ -28,6 +29,8 @@ enum Error {
     Store(#[from] store::Error),
     #[error(transparent)]
     Journal(#[from] journal::Error),
+    #[error(transparent)]
+    Roles(#[from] crate::admin_error::AdminError),
     #[error("too few drives are online, or the journal cannot be written")]
     Undecided,
 }
@@ -36,6 +39,7 @@ enum Error {
 pub(super) struct CompletenessCheck {
     store: Arc<dyn Store>,
     journal: Arc<dyn Journal>,
+    groups: Arc<Groups>,
     refill: Arc<Refill>,
     members: Arc<Members>,
     rules: watch::Receiver<Snapshot>,
@@ -51,9 +55,11 @@ impl CompletenessCheck {
         refill: Arc<Refill>,
         rules: watch::Receiver<Snapshot>,
         members: Arc<Members>,
+        groups: Arc<Groups>,
     ) -> Self {
         let SiteResources { store, journal, .. } = shared.clone();
         CompletenessCheck {
+            groups,
             store,
             journal,
             refill,
@@ -112,6 +118,10 @@ impl CompletenessCheck {
                 return Ok(());
             }
             tracing::warn!(peer, "A peer has not said whether it remembers this site; assuming that the site is new.");
+        }
+        // An empty store must not accept writes before it knows that it may be a standby.
+        if is_unchecked && self.groups.is_needed() {
+            self.groups.configure().await?;
         }
         self.store.completeness(Some((self.known_state(), end))).await?;
         self.is_awaited.store(false, Ordering::Relaxed);

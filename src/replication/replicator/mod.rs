@@ -26,6 +26,7 @@ mod drill_registry;
 pub mod elsewhere;
 pub mod event_settings;
 pub(crate) mod external_site;
+pub(crate) mod failover;
 mod grants;
 pub mod health;
 pub mod import;
@@ -148,6 +149,7 @@ pub struct Replicator {
     restorer: Restorer,
     consumers: Consumers,
     coordination: Arc<Coordination>,
+    pub(crate) failover: Arc<failover::Failover>,
     health: Arc<Health>,
     commands: Commands,
     explainer: Explainer,
@@ -206,6 +208,10 @@ impl Replicator {
             refill: refill.clone(),
         });
         let coordination = Arc::new(Coordination::new(name.clone(), &shared, links.clone(), refill.clone()));
+        let groups = Arc::new(failover::Groups::new(&status, refill.clone()));
+        let votes =
+            failover::Votes::new(groups.clone(), elsewhere.clone(), status.clone(), members.clone(), drills.clone());
+        let failover = failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
         Replicator {
             job_runner: JobRunner { jobs: jobs.clone(), comparer: comparer.clone(), tasks: tasks.clone() },
             drill_runner: Arc::new(DrillRunner::new(DrillSetup {
@@ -233,7 +239,7 @@ impl Replicator {
                 connections: connections.clone(),
                 comparer,
             },
-            completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone()),
+            completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone(), groups),
             receive: Arc::new(SiteReceiver {
                 site_id: site_id.clone(),
                 rules: rules.clone(),
@@ -286,6 +292,7 @@ impl Replicator {
             channel,
             connections,
             coordination,
+            failover,
             links,
             status,
             suspensions,
@@ -350,6 +357,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.job_runner.run()),
             stopping.run_until_cancelled(destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.coordination.run()),
+            stopping.run_until_cancelled(self.failover.run()),
             stopping.run_until_cancelled(self.status.share(&self.shared)),
             stopping.run_until_cancelled(self.own_versions.run()),
             stopping.run_until_cancelled(self.completeness.run()),
@@ -468,6 +476,7 @@ impl Replicator {
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
         let guarantees = self.coordination.reports();
         let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
+        let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());
         let snapshot = self.rules.borrow();
         SiteReport {
             site: self.site_id.clone(),
@@ -476,7 +485,7 @@ impl Replicator {
             blocked_incoming: self.status.observations.blocked_incoming(now),
             migrations: self.migrations.reports(&snapshot.rules),
             guarantees,
-            problems: snapshot.problems.iter().map(ProblemReport::from).chain(of_members).collect(),
+            problems: snapshot.problems.iter().map(ProblemReport::from).chain(of_members).chain(of_groups).collect(),
             conflicts: self.receive.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.refused.load(Ordering::Relaxed),
             store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),

@@ -49,6 +49,21 @@ pub(super) const SITE: Section = Section {
             "For a rule with `synchronous`: 1 if writes can be replicated before they are acknowledged, and 1 if \
              acknowledged writes are not at enough peers (`onTimeout: Continue`)",
         ),
+        gauge(
+            &["failover_role"],
+            &["group", "role"],
+            "1 for this site's [role](guides/failover.md#roles) in a failover group, and 0 for the other roles",
+        ),
+        gauge(
+            &["failover_term", "failover_problems"],
+            &["group"],
+            "The group's term, which increases with each change of the roles, and the number of its problems",
+        ),
+        gauge(
+            &["failover_missing_since_timestamp_seconds"],
+            &["group", "peer"],
+            "After a forced failover, the time from which the lost site's writes may be missing, until it has returned",
+        ),
         histogram(&["journal_commit_seconds"], &[], "Time to commit a link's checkpoint to the journal"),
         gauge(
             &["journal_rows"],

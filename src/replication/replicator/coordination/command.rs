@@ -4,6 +4,7 @@ use crate::admin_error::AdminError;
 use crate::report::guarantee::{MovedRole, RoleMove};
 use crate::store::Error;
 use storage_engine::object::coordination::{Reply, Request, RoleView};
+use storage_engine::object::site_roles::Term;
 
 /// The states of this site and of its link to the peer that can make a move unsafe.
 #[derive(Clone, Copy, Default)]
@@ -76,6 +77,53 @@ impl Coordination {
         Ok(moved)
     }
 
+    /// Moves the roles for the buckets of a failover group to this site, by force if the failover was forced. Returns whether it
+    /// decides for all of them. It can be repeated.
+    pub async fn take_roles(&self, failover: &Term) -> Result<bool, AdminError> {
+        let links = self.option_links.borrow().clone();
+        let mut result = Ok(true);
+        for link in links.iter() {
+            let rule = &link.view.rule;
+            if !link.has_deciding_site() || !failover.buckets.contains(&rule.bucket) {
+                continue;
+            }
+            let view = self.view(link).await?;
+            if view.is_deciding {
+                continue;
+            }
+            result = result.map(|_| false);
+            let other = link.view.peer.site_id();
+            let is_there = view.term.as_ref().is_none_or(|term| term.site == other);
+            let is_gone =
+                |it: &OptionLink| failover.lost.contains_key(&it.view.peer.site_id()) && self.connection(it).is_none();
+            let how = match (is_there, view.waits_for.contains(&other)) {
+                (true, _) if links.iter().any(|it| it.view.rule.bucket == rule.bucket && is_gone(it)) => {
+                    RoleMove::Force
+                }
+                (true, _) => RoleMove::TakeOver,
+                (false, true) if is_gone(link) => RoleMove::Force,
+                (false, _) => continue,
+            };
+            let mut role = MovedRole { to: link.view.site.site_id.clone(), ..MovedRole::default() };
+            if let Err(why) = self.move_role(link, how, &mut role).await {
+                result = Err(AdminError::Conflict(format!(
+                    "the deciding site of rule {} has not moved yet: {why}",
+                    rule.name
+                )));
+            }
+        }
+        result
+    }
+
+    async fn view(&self, link: &OptionLink) -> Result<RoleView, Error> {
+        let request =
+            Request::View { bucket: link.view.rule.bucket.clone(), prefix: link.view.rule.filter.prefix.clone() };
+        Ok(match self.store.coordinate(request, None).await?.0 {
+            Reply::View(view) => view.unwrap_or_default(),
+            _ => RoleView::default(),
+        })
+    }
+
     fn hazards(&self, link: &OptionLink) -> Hazards {
         let rule = &link.view.rule;
         let role = self.roles().into_iter().find(|it| it.bucket == rule.bucket && it.prefix == rule.filter.prefix);
@@ -91,11 +139,7 @@ impl Coordination {
 
     async fn move_role(&self, link: &OptionLink, how: RoleMove, role: &mut MovedRole) -> Result<(), Error> {
         let (bucket, prefix) = (link.view.rule.bucket.clone(), link.view.rule.filter.prefix.clone());
-        let request = Request::View { bucket: bucket.clone(), prefix: prefix.clone() };
-        let view = match self.store.coordinate(request, None).await?.0 {
-            Reply::View(view) => view.unwrap_or_default(),
-            _ => RoleView::default(),
-        };
+        let view = self.view(link).await?;
         role.from = view.term.map(|term| term.site);
         let is_forced = how == RoleMove::Force;
         // A forced command also frees a site that has the role but waits for a lost one.

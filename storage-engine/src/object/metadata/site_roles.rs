@@ -29,6 +29,8 @@ pub const OPERATION: &str = "SiteRoles";
 const PREFIX: &str = "site-roles/";
 /// The field of the system object that holds the state, as JSON.
 const FIELD: &str = "group";
+/// The name prefix of a drill's bucket. A group with the name of such a bucket takes it out of all other groups.
+const DRILL_PREFIX: &str = "isthmus-drill-";
 /// The most groups in use. Every write is compared with each of them.
 const GROUPS_MAX: usize = 64;
 /// The largest state of one group. It bounds what a peer can make this site save.
@@ -129,7 +131,9 @@ impl SiteRoles {
         let now = self.sets.clock.now_millis();
         let saved = self.saved.borrow();
         let groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.buckets().contains(bucket));
-        groups.map(|it| (it.role(now), it.group.term.at)).max().unwrap_or_default()
+        let of_drill = saved.as_ref().and_then(|all| all.get(bucket)).filter(|_| bucket.starts_with(DRILL_PREFIX));
+        let role = |saved: &Saved| (saved.role(now), saved.group.term.at);
+        of_drill.map(role).or_else(|| groups.map(role).max()).unwrap_or_default()
     }
 
     /// Returns the sites for which the synchronous rules of a bucket do not fail.
@@ -196,7 +200,8 @@ impl SiteRoles {
         let is_command = matches!(event, Event::Start(_) | Event::Force { .. });
         let confirms = matches!(event, Event::Hear(_) | Event::NoGroupAt(_) | Event::Force { .. });
         let rivals = self.names_where(|other| other.has_roles() && other.buckets().overlaps(before.buckets()));
-        if let Some(other) = rivals.first().filter(|_| is_command && !before.has_roles()) {
+        let rival = rivals.iter().find(|other| !other.starts_with(DRILL_PREFIX) && !name.starts_with(DRILL_PREFIX));
+        if let Some(other) = rival.filter(|_| is_command && !before.has_roles()) {
             let advice = "exclude them from one group, or return that group to active-active";
             return Err(Error::Conflict(format!("group {other} already has roles for some of the buckets; {advice}")));
         }

@@ -3,9 +3,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The name prefix of the buckets of drills, which no pattern matches.
-const DRILL_PREFIX: &str = "isthmus-drill-";
-
 /// What a site does with the writes of clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -53,7 +50,7 @@ pub struct Patterns {
 
 /// Whether `entry` matches a bucket name, or every name that another entry matches.
 fn covers(entry: &str, name: &str) -> bool {
-    entry == name || entry.strip_suffix('*').is_some_and(|it| name.starts_with(it) && !name.starts_with(DRILL_PREFIX))
+    entry == name || entry.strip_suffix('*').is_some_and(|it| name.starts_with(it))
 }
 
 impl Patterns {

@@ -1,0 +1,104 @@
+//! Writes and removes the FailoverGroup resource, with which a site consents to switches.
+use super::Joining;
+use super::error::Error;
+use super::stored::{StoredResource, manifest};
+use crate::admin_error::RouteGroup;
+use crate::report::Kind;
+use crate::report::failover::DEFAULT_GROUP;
+use crate::rule::extension::{self, Extension};
+use crate::rule::failover_group::DeclaredGroup;
+use axum::extract::{Query, State};
+use axum::response::Response;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage_engine::object::site_roles::Request;
+
+const KIND: &str = Kind::FailoverGroup.word();
+
+/// The parameters of a request. Lists are separated by commas, and an empty one keeps what the resource has.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct GroupQuery {
+    group: Option<String>,
+    peers: String,
+    include: String,
+    exclude: String,
+}
+
+pub(super) async fn allow(State(joining): State<Arc<Joining>>, Query(query): Query<GroupQuery>) -> Response {
+    RouteGroup::Joining.respond(write(&joining, &query).await)
+}
+
+pub(super) async fn remove(State(joining): State<Arc<Joining>>, Query(query): Query<GroupQuery>) -> Response {
+    RouteGroup::Joining.respond(delete(&joining, query.group.as_deref().unwrap_or(DEFAULT_GROUP)).await)
+}
+
+fn unwritable(error: anyhow::Error) -> Error {
+    Error::Resources(format!("{error:#}"))
+}
+
+/// Returns the spec of a group, if it exists and isthmus may change it.
+async fn stored(joining: &Joining, name: &str) -> Result<Option<Json>, Error> {
+    match joining.documents.resources_of(KIND).await.map_err(unwritable)?.find(KIND, name) {
+        Some(StoredResource { managed_by: Some(manager), place, .. }) => {
+            Err(Error::Conflict(format!("{KIND} {name} ({place}) is managed by {manager}; change it there")))
+        }
+        found => Ok(found.map(|resource| resource.spec.clone()).filter(Json::is_object)),
+    }
+}
+
+/// Returns the peers that this site both sends to and receives from.
+fn two_way_peers(joining: &Joining) -> BTreeSet<String> {
+    let snapshot = joining.rules.borrow();
+    let set = &snapshot.rules;
+    let sent_to = set.links_of(&joining.site).filter_map(|(_, to)| set.peers.get(&to.peer));
+    let members = crate::rule::site_replication::members(&snapshot, &joining.site).into_iter();
+    let members = members.filter(|member| member.sends && member.receives).map(|member| member.peer);
+    sent_to.filter(|peer| !peer.inbound.is_empty()).map(|peer| peer.name.clone()).chain(members).collect()
+}
+
+async fn write(joining: &Joining, query: &GroupQuery) -> Result<String, Error> {
+    let _turn = joining.turn.lock().await;
+    let name = query.group.as_deref().unwrap_or(DEFAULT_GROUP);
+    let list = |text: &str| Json::from_iter(text.split(',').map(str::trim).filter(|item| !item.is_empty()));
+    let new = || json!({"siteRef": {"name": joining.site}, "peers": two_way_peers(joining)});
+    let mut spec = stored(joining, name).await?.unwrap_or_else(new);
+    if !query.peers.is_empty() {
+        spec["peers"] = list(&query.peers);
+    }
+    if !query.include.is_empty() || !query.exclude.is_empty() {
+        let include = if query.include.is_empty() { "*" } else { query.include.as_str() };
+        spec["buckets"] = json!({"include": list(include), "exclude": list(&query.exclude)});
+    }
+    if spec["peers"] == json!([]) {
+        return Err(Error::NotFound(
+            "no peer replicates with this site in both directions; see `isthmus replicate`".into(),
+        ));
+    }
+    let group: DeclaredGroup =
+        extension::validate(&manifest(KIND, name, &spec)).map_err(|error| Error::Invalid(format!("{error:#}")))?;
+    group.spec.peers.iter().try_for_each(|peer| joining.peer(peer).map(drop))?;
+    let objection = group.objections(&joining.rules.borrow().rules, &[]).pop();
+    if let Some(objection) = objection {
+        return Err(Error::Unsupported(objection.message));
+    }
+    let place = joining.documents.put_resource(KIND, name, &spec).await.map_err(unwritable)?;
+    joining.in_force(|now| extension::accepted::<DeclaredGroup>(now, &joining.site).contains(&group)).await?;
+    Ok(place)
+}
+
+async fn delete(joining: &Joining, name: &str) -> Result<String, Error> {
+    let _turn = joining.turn.lock().await;
+    stored(joining, name).await?.ok_or_else(|| Error::NotFound(format!("{KIND} {name:?} not found")))?;
+    let groups = joining.store.failover(Request::List).await?.unwrap_or_default();
+    if groups.get(name).is_some_and(|(group, _)| group.has_roles()) {
+        return Err(Error::Conflict(format!("group {name} has standbys; run `isthmus failover active-active` first")));
+    }
+    let place = joining.documents.remove_resource(KIND, name).await.map_err(unwritable)?;
+    joining
+        .in_force(|now| extension::accepted::<DeclaredGroup>(now, &joining.site).iter().all(|it| it.name != name))
+        .await?;
+    Ok(place)
+}

@@ -1,0 +1,271 @@
+//! The `isthmus failover` commands that show and move the active role.
+use crate::cli::client::{api, call};
+use crate::cli::drill::millis;
+use crate::cli::resource::OnePeer;
+use crate::cli::socket::Error;
+use crate::cli::{RequestArgs, output};
+use crate::exit;
+use crate::report::failover::{DEFAULT_GROUP, GroupReport, LateWrite, Role};
+use crate::words::{count, utc};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the site may take to ask its peers, or to write a resource.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait, beyond a switch's timeout, for the new active site to confirm its role.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(clap::Subcommand, Debug)]
+pub(in crate::cli) enum RoleCommand {
+    /// Show which site is active, and the progress of a switch.
+    Status {
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// Let peers make this site the active site or a standby.
+    Allow {
+        /// All other members of the group. Default: the peers that replicate in both directions.
+        peers: Vec<String>,
+        /// Include only these buckets, or patterns that end in `*`.
+        #[arg(long, value_name = "PATTERN")]
+        include: Vec<String>,
+        /// Leave out these buckets or patterns.
+        #[arg(long, value_name = "PATTERN")]
+        exclude: Vec<String>,
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// Withdraw this site's consent to switches.
+    Deny {
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// Make a peer, or this site, the only active site without losing a write.
+    Switch {
+        #[command(flatten)]
+        peer: OnePeer,
+        /// Undo the switch if it takes longer than this.
+        #[arg(long, value_parser = millis, default_value = "30s")]
+        timeout: u64,
+        /// Let synchronous rules continue without the old active site until the next switch, so that it can be stopped.
+        #[arg(long)]
+        maintenance: bool,
+        /// Do not wait for this standby, because it is down.
+        #[arg(long, value_name = "SITE")]
+        without: Vec<String>,
+        #[command(flatten)]
+        group: GroupName,
+    },
+    /// Make this site active after another one was lost. Writes that it had not sent are missing.
+    Force {
+        /// Go on without this site. Name every member that is unreachable.
+        #[arg(long, value_name = "SITE", required = true)]
+        lost: Vec<String>,
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// Let every site accept writes again.
+    ActiveActive {
+        /// Go on without this unreachable site, as `force` does.
+        #[arg(long, value_name = "SITE")]
+        lost: Vec<String>,
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// List the writes that a lost site delivered only after a forced failover.
+    LateWrites {
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct GroupName {
+    /// Use the failover group with this name.
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_GROUP)]
+    group: String,
+}
+
+impl RoleCommand {
+    pub async fn run(self) -> u8 {
+        Box::pin(self.try_run()).await.unwrap_or_else(|error| error.report())
+    }
+
+    async fn try_run(self) -> Result<u8, Error> {
+        match self {
+            Self::Status { request } => status(&request).await,
+            Self::Allow { peers, include, exclude, group: GroupName { group }, request } => {
+                let [peers, include, exclude] = [peers, include, exclude].map(|list| list.join(","));
+                let query = [("group", &*group), ("peers", &*peers), ("include", &*include), ("exclude", &*exclude)];
+                let place =
+                    call(&request.socket, api::ALLOW_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
+                let peers = find(&request, &group).await?.unwrap_or_default().peers.join(", ");
+                Ok(output::done(request.output, &format!("{peers} may switch the roles of group {group} ({place})")))
+            }
+            Self::Deny { group: GroupName { group }, request } => {
+                let remove = call(&request.socket, api::DENY_FAILOVER).query(&[("group", &*group)]);
+                Ok(output::done(request.output, &format!("removed {}", remove.within(START_TIMEOUT).send().await?)))
+            }
+            Self::Switch { peer, timeout, maintenance, without, group: GroupName { group } } => {
+                let without = without.join(",");
+                let query = vec![("to", peer.name()), ("without", &*without), ("maintenance", word(maintenance))];
+                switch(&peer.request, &group, query, timeout).await
+            }
+            Self::ActiveActive { lost, group, request } if lost.is_empty() => {
+                switch(&request, &group.group, vec![("to", "*")], crate::report::failover::DEFAULT_TIMEOUT_MILLIS).await
+            }
+            Self::ActiveActive { lost, group, request } => force(&request, &group.group, &lost.join(","), true).await,
+            Self::Force { lost, group, request } => force(&request, &group.group, &lost.join(","), false).await,
+            Self::LateWrites { group, request } => late_writes(&request, &group.group).await,
+        }
+    }
+}
+
+fn word(is_on: bool) -> &'static str {
+    if is_on { "true" } else { "false" }
+}
+
+async fn find(request: &RequestArgs, group: &str) -> Result<Option<GroupReport>, Error> {
+    Ok(call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?.into_iter().find(|report| report.group == group))
+}
+
+/// Creates the default group if it is missing. Whoever starts a failover consents to it.
+async fn consent(request: &RequestArgs, group: &str) -> Result<(), Error> {
+    if group == DEFAULT_GROUP && find(request, group).await?.is_none() {
+        let place = call(&request.socket, api::ALLOW_FAILOVER).within(START_TIMEOUT).send().await?;
+        eprintln!("Created failover group {group} for all buckets ({place}).");
+    }
+    Ok(())
+}
+
+fn show(request: &RequestArgs, verdict: &str, report: &GroupReport) {
+    if request.output.is_data() {
+        return output::data(request.output, report);
+    }
+    say!("{verdict}  {}", report.summary());
+    report.switch.iter().for_each(|step| say!("RUNNING  {step}"));
+    report.problems.iter().for_each(|problem| say!("WARNING  {problem}"));
+    report.notes.iter().for_each(|note| say!("NOTE  {note}"));
+}
+
+async fn status(request: &RequestArgs) -> Result<u8, Error> {
+    let reports = call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?;
+    if request.output.is_data() {
+        output::data(request.output, &reports);
+    } else if reports.is_empty() {
+        say!("ACTIVE  this site is in no failover group, and accepts all writes");
+    } else {
+        reports.iter().for_each(|report| show(request, &report.role.name().to_uppercase(), report));
+    }
+    let is_fine = |report: &GroupReport| report.problems.is_empty() && report.role != Role::Unconfirmed;
+    Ok(if reports.iter().all(is_fine) { exit::OK } else { exit::DEGRADED })
+}
+
+/// Prints a group once `verdict` has one for it, or the time is up. The site may restart meanwhile.
+async fn follow(
+    request: &RequestArgs,
+    group: &str,
+    limit: Duration,
+    verdict: impl Fn(&GroupReport) -> Option<(&'static str, u8)>,
+) -> Result<u8, Error> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let is_late = Instant::now() >= deadline;
+        match find(request, group).await {
+            Ok(Some(report)) => {
+                if let Some((word, code)) = verdict(&report).or(is_late.then_some(("PENDING", exit::UNKNOWN))) {
+                    output::progress("");
+                    show(request, word, &report);
+                    return Ok(code);
+                }
+                output::progress(report.switch.as_deref().unwrap_or("waiting for the active site to confirm its role"));
+            }
+            Ok(None) => {
+                return Ok(output::done(request.output, &format!("group {group} no longer exists at this site")));
+            }
+            Err(error) if is_late => return Err(error),
+            Err(_) => {}
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn switch(
+    request: &RequestArgs,
+    group: &str,
+    options: Vec<(&str, &str)>,
+    timeout_millis: u64,
+) -> Result<u8, Error> {
+    consent(request, group).await?;
+    let timeout = timeout_millis.to_string();
+    let query = [vec![("group", group), ("timeout_millis", &*timeout)], options].concat();
+    let id = call(&request.socket, api::START_SWITCH).query(&query).within(START_TIMEOUT).send().await?;
+    let verdict = |report: &GroupReport| {
+        Some(if report.outcome(id)?.undone.is_some() { ("UNDONE", exit::DEGRADED) } else { ("SWITCHED", exit::OK) })
+    };
+    follow(request, group, Duration::from_millis(timeout_millis) + SETTLE_TIMEOUT, verdict).await
+}
+
+async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) -> Result<u8, Error> {
+    consent(request, group).await?;
+    let query = [("group", group), ("lost", lost), ("active_active", word(is_shared))];
+    call(&request.socket, api::FORCE_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
+    let verdict =
+        |report: &GroupReport| (report.is_settled && report.role == Role::Active).then_some(("FORCED", exit::OK));
+    follow(request, group, SETTLE_TIMEOUT, verdict).await
+}
+
+async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
+    let outages = find(request, group).await?.unwrap_or_default().outages;
+    if outages.is_empty() {
+        return Err(Error::refused(format!("this site has survived no forced failover of group {group}")));
+    }
+    let mut writes = Vec::new();
+    for outage in &outages {
+        let mut after: Option<String> = None;
+        loop {
+            let mut query = vec![("group", group), ("site", &*outage.site)];
+            query.extend(after.as_deref().map(|after| ("after", after)));
+            let page = call(&request.socket, api::LIST_LATE_WRITES).query(&query).within(START_TIMEOUT).send().await?;
+            writes.extend(page.writes);
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    let awaited = Vec::from_iter(outages.iter().filter(|it| it.returned_at.is_none()).map(|it| &*it.site)).join(", ");
+    if request.output.is_data() {
+        output::data(request.output, &serde_json::json!({"outages": outages, "writes": writes}));
+    } else {
+        let found = count(writes.len(), "late write");
+        if awaited.is_empty() {
+            say!("COMPLETE  {found}; the lost sites have sent all that they still had");
+        } else {
+            say!("INCOMPLETE  {found} so far; more may come from {awaited}");
+        }
+        if !writes.is_empty() {
+            let head = ["WRITTEN", "SITE", "OBJECT", "VERSION", "CHANGE", "LATEST"];
+            say_all!(format_args!("\n{}\n", output::table(&head, writes.into_iter().map(row).collect())));
+        }
+    }
+    Ok(if awaited.is_empty() { exit::OK } else { exit::UNKNOWN })
+}
+
+fn row(write: LateWrite) -> Vec<String> {
+    let change = if write.is_delete { "delete" } else { "write" };
+    let latest = if write.is_latest { "yes" } else { "no" };
+    let object = format!("{}/{}", write.bucket, write.key);
+    vec![utc(write.written_at), write.site, object, write.version_id, change.into(), latest.into()]
+}

@@ -1,0 +1,44 @@
+//! Computes the status of a FailoverGroup resource, without I/O. No decision reads it back.
+use super::replication::{View, conditions, first_failing, verdict};
+use crate::report::failover::{GroupReport, Role};
+use crate::rule::failover_group::DeclaredGroup;
+use crate::rule::resource::failover_group::FailoverGroupStatus;
+use crate::rule::watch_kube::Object;
+
+/// Returns the status of a FailoverGroup. It is Ready while the roles are settled, and are those that the resource asks for.
+pub(crate) fn status(
+    view: &View<'_>,
+    object: &Object,
+    declared: &[DeclaredGroup],
+    reports: &[GroupReport],
+) -> FailoverGroupStatus {
+    let report = reports.iter().find(|report| report.group == object.name);
+    let declared = declared.iter().find(|declared| declared.name == object.name);
+    let active_site = report.map(|report| report.active_site.clone().unwrap_or_else(|| "*".into()));
+    let asked = declared.and_then(|declared| declared.spec.switch.as_ref());
+    let mut all = view.documents(object);
+    all.push(first_failing(&all).unwrap_or_else(|| match report {
+        None => verdict("Ready", "Unknown", "Applying", "the group is being sent to the store"),
+        Some(GroupReport { switch: Some(step), .. }) => verdict("Ready", "False", "Switching", step),
+        Some(report) if !report.problems.is_empty() => {
+            verdict("Ready", "False", "FailoverProblem", report.problems.join("; "))
+        }
+        Some(report) if declared.is_some_and(|declared| declared.request(report.term).is_some()) => {
+            verdict("Ready", "False", "Switching", "the switch is about to start")
+        }
+        Some(report) if !report.is_settled || report.role == Role::Unconfirmed => {
+            verdict("Ready", "Unknown", "Unconfirmed", report.summary())
+        }
+        Some(report) if asked.is_some_and(|switch| Some(&switch.to) != active_site.as_ref()) => {
+            verdict("Ready", "False", "OtherTerm", format!("spec.switch is for another term; {}", report.summary()))
+        }
+        Some(report) => verdict("Ready", "True", "Settled", report.summary()),
+    }));
+    FailoverGroupStatus {
+        observed_generation: i64::try_from(object.generation).ok(),
+        conditions: conditions(all, object, view.now),
+        role: report.map(|report| report.role.name().into()),
+        active_site,
+        term: report.and_then(|report| i64::try_from(report.term).ok()),
+    }
+}
