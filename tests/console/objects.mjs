@@ -224,7 +224,7 @@ await run({
     await alice.go("/settings", { bucket });
     await alice.sees("You may not see the settings of this bucket");
     assert.equal(await alice.page.locator("main form").count(), 0);
-    for (const route of ["/attention", "/rules", "/sites", "/drills", "/users", "/groups", "/policies", "/access", "/storage"]) {
+    for (const route of ["/attention", "/rules", "/sites", "/failover", "/drills", "/users", "/groups", "/policies", "/access", "/storage"]) {
       assert.equal((await alice.go(route)).status(), 403, route);
     }
     await alice.inspect("denied");

@@ -2,6 +2,7 @@
 //!
 //! The proxies run on the test's runtime, so give it worker threads.
 mod accounts;
+mod failover;
 mod following;
 mod membership;
 mod outages;

@@ -524,6 +524,7 @@ impl Replicator {
             &transport::reports(&self.connections, &self.links, &report.links),
             &self.members.report(),
             |gauges| {
+                crate::telemetry::failover::register(gauges, &self.failover.reports());
                 crate::telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
             },
         )

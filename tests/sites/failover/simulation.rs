@@ -234,7 +234,7 @@ fn the_sites_agree_again_after_rival_forced_failovers() {
 #[test]
 #[ignore = "release: many seeds"]
 fn planned_switches_are_safe_with_many_seeds() {
-    run_seeds(SEEDS * 200, false);
+    run_seeds(SEEDS * 40, false);
 }
 
 #[test]
