@@ -1,0 +1,6 @@
+//! Tests of the buckets and settings that sites share: in a simulation, between stores in this process, and at real sites.
+mod clients;
+mod conflicts;
+mod settings;
+mod simulation;
+mod stores;

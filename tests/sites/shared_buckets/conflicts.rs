@@ -1,0 +1,171 @@
+//! The identity of buckets between stores: creation, deletion, recreation, and sites that both have data.
+use super::stores::{BUCKET, Store, everything, exchange, pair, policy};
+use futures::future::join_all;
+use storage_engine::config::{AuditBucket, BucketSettings, Settings};
+use storage_engine::object::DocumentKind::Policy;
+use storage_engine::object::{Error, NewObject, Versioning};
+use storage_engine::shared_buckets::BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
+use storage_engine::shared_buckets::entry::Setting;
+use storage_engine::shared_buckets::{Request, Scope};
+use tokio::time::Instant;
+
+#[tokio::test]
+async fn a_deletion_removes_only_empty_copies_and_can_be_undone() {
+    let (fra, ams) = pair().await;
+    let waw = Store::open("waw", |_| {}).await;
+    fra.create().await;
+    exchange(&fra, &ams).await;
+    exchange(&ams, &waw).await;
+    assert!(ams.resolve(None).await.is_err(), "there is nothing to resolve");
+    ams.put().await;
+    assert!(matches!(ams.objects.delete_bucket(BUCKET).await, Err(Error::BucketNotEmpty)));
+    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    let fra = fra.restart().await;
+    exchange(&fra, &ams).await;
+    exchange(&ams, &waw).await;
+    ams.expect(&fra, Conflict, "isthmus bucket resolve media --keep").await;
+    fra.expect(&ams, Conflict, "ams has kept its copy").await;
+    assert_eq!((ams.count_versions().await, ams.cleared(&fra).await), (1, None));
+    assert!(fra.objects.bucket(BUCKET).await.is_err() && waw.objects.bucket(BUCKET).await.is_err());
+
+    ams.resolve(None).await.unwrap();
+    for other in [&fra, &waw] {
+        exchange(&ams, other).await;
+        other.expect(&ams, InSync, "").await;
+    }
+    waw.objects.create_upload(BUCKET, "large", NewObject::default(), None).await.unwrap();
+    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    exchange(&fra, &waw).await;
+    waw.expect(&fra, Conflict, "has kept its copy").await;
+}
+
+#[tokio::test]
+async fn nothing_of_a_deleted_bucket_enters_its_successor() {
+    let (fra, ams) = pair().await;
+    let waw = Store::open("waw", |_| {}).await;
+    fra.create().await;
+    fra.set(Policy, Some(policy("Allow", "*"))).await;
+    exchange(&fra, &ams).await;
+    exchange(&fra, &waw).await;
+    let old_name = fra.cleared(&waw).await.unwrap().exact_name(BUCKET);
+    waw.put().await;
+    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    fra.objects.create_bucket_of("bob", BUCKET, false).await.unwrap();
+    assert_eq!(fra.cleared(&waw).await, None);
+    let version = waw.objects.versions(BUCKET, "waw").await.unwrap().remove(0);
+    assert!(matches!(fra.objects.apply(&old_name, version, None, None).await, Err(Error::NoSuchBucket(_))));
+
+    exchange(&fra, &ams).await;
+    exchange(&ams, &waw).await;
+    exchange(&fra, &waw).await;
+    ams.expect(&fra, InSync, "bob (owner) has no access").await;
+    waw.expect(&fra, Conflict, "--merge-with fra").await;
+    assert_eq!([fra.get(Policy).await, ams.get(Policy).await], ["", ""]);
+    assert_eq!((waw.count_versions().await, waw.cleared(&fra).await), (1, None));
+    assert!(waw.resolve(None).await.is_err(), "the name is taken");
+    waw.resolve(Some("fra")).await.unwrap();
+    exchange(&fra, &waw).await;
+    waw.expect(&fra, InSync, "").await;
+    assert_eq!([fra.get(Policy).await, waw.get(Policy).await], ["", ""]);
+}
+
+#[tokio::test]
+async fn buckets_of_one_name_merge_only_if_they_have_the_same_owner() {
+    for (user, secret, state) in [("ann", "one", InSync), ("ann", "other", Conflict), ("bob", "one", Conflict)] {
+        let (fra, ams) = pair().await;
+        for (store, user, secret) in [(&fra, "ann", "one"), (&ams, user, secret)] {
+            store.add_user(user, secret).await;
+            store.objects.create_bucket_of(user, BUCKET, false).await.unwrap();
+        }
+        fra.put().await;
+        exchange(&fra, &ams).await;
+        for (store, peer) in [(&fra, &ams), (&ams, &fra)] {
+            store.expect(peer, state, if state == Conflict { "differ in owner" } else { "" }).await;
+            assert_eq!(store.cleared(peer).await.is_some(), state == InSync);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_configured_bucket_on_new_drives_gets_its_settings_back_and_bindings_outlast_a_restart() {
+    let configure = |it: &mut Settings| it.buckets = vec![BucketSettings { name: BUCKET.into(), ..Default::default() }];
+    let (fra, ams) = (Store::open("fra", configure).await, Store::open("ams", configure).await);
+    exchange(&fra, &ams).await;
+    ams.set(Policy, Some(policy("Deny", "*"))).await;
+    ams.put().await;
+    let ams = ams.restart().await;
+    ams.expect(&fra, Pending, "").await;
+    assert!(ams.status(&fra).await.buckets[BUCKET].binding.is_some());
+    let fra = Store::open("fra", configure).await;
+    exchange(&fra, &ams).await;
+    ams.expect(&fra, InSync, "").await;
+    assert_eq!((fra.get(Policy).await, ams.count_versions().await), (policy("Deny", "*"), 1));
+}
+
+#[tokio::test]
+async fn internal_and_unselected_buckets_stay_at_their_site() {
+    let with_audit = |settings: &mut Settings| {
+        settings.audit_dir = settings.encryption_keys_file.as_ref().map(|keys| keys.with_file_name("audit"));
+        settings.audit_bucket = Some(AuditBucket { name: "audit".into(), keep_days: 1 });
+    };
+    let (fra, ams) = (Store::open("fra", with_audit).await, Store::open("ams", |_| {}).await);
+    fra.share(Scope { exclude: vec!["scratch-*".into()], ..everything() }).await;
+    ams.share(Scope { exclude: vec![BUCKET.into()], ..everything() }).await;
+    for name in [BUCKET, "scratch-1", "isthmus-drill-1"] {
+        fra.objects.create_bucket(name, Versioning::Unversioned).await.unwrap();
+    }
+    assert!(!fra.message_for(&ams).await.notices.contains_key("scratch-1"));
+    exchange(&fra, &ams).await;
+    let status = fra.status(&ams).await;
+    let states = Vec::from_iter(status.buckets.iter().map(|(name, it)| (name.as_str(), it.state)));
+    assert_eq!(states, [("audit", Skipped), ("isthmus-drill-1", Skipped), (BUCKET, Declined)]);
+    assert!(ams.objects.buckets().await.unwrap().is_empty());
+    assert_eq!(fra.objects.bucket("scratch-1").await.unwrap().versioning, Versioning::Unversioned);
+}
+
+#[tokio::test]
+async fn a_malformed_notice_creates_nothing() {
+    let (fra, ams) = pair().await;
+    fra.create().await;
+    fra.set(Policy, Some("not a policy".into())).await;
+    exchange(&fra, &ams).await;
+    fra.expect(&ams, Blocked, "ams cannot apply the policy").await;
+    fra.set(Policy, None).await;
+    let mut message = fra.message_for(&ams).await;
+    let bucket = message.notices.get_mut(BUCKET).unwrap().bucket.as_mut().unwrap();
+    bucket.settings.get_mut(&Setting::Policy).unwrap().hlc = u64::MAX;
+    ams.answer(&fra, &message).await;
+    ams.expect(&fra, Blocked, "too far in the future").await;
+    message.notices.insert("a/b".into(), Default::default());
+    assert!(ams.try_ask(Request::Answer { peer: "fra".into(), message }).await.is_err());
+    assert!(ams.objects.buckets().await.unwrap().is_empty());
+}
+
+async fn share_many(count: usize) {
+    let (fra, ams) = pair().await;
+    let names = Vec::from_iter((0..count).map(|number| format!("bucket-{number}")));
+    for some in names.chunks(50) {
+        let created = join_all(some.iter().map(|name| fra.objects.create_bucket(name, Versioning::Unversioned))).await;
+        assert!(created.iter().all(Result::is_ok));
+    }
+    let log_ends = || [&fra, &ams].map(|store| *store.objects.drives()[0].head().borrow());
+    let began = Instant::now();
+    exchange(&fra, &ams).await;
+    let ends = log_ends();
+    eprintln!("{count} buckets were shared in {:?}; the logs end at {ends:?}", began.elapsed());
+    assert_eq!(fra.status(&ams).await.buckets.values().filter(|it| it.state == InSync).count(), count);
+    exchange(&ams, &fra).await;
+    assert_eq!(log_ends(), ends, "idle stores write nothing");
+    assert!(serde_json::to_vec(&fra.message_for(&ams).await).unwrap().len() < 300);
+}
+
+#[tokio::test]
+async fn more_buckets_than_fit_in_a_message_arrive_and_then_cost_nothing() {
+    share_many(300).await;
+}
+
+#[tokio::test]
+#[ignore = "a measurement"]
+async fn time_to_share_a_thousand_buckets() {
+    share_many(1_000).await;
+}
