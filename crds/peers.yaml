@@ -112,7 +112,7 @@ spec:
                         documents:
                           default: Disabled
                           description: |-
-                            Accepts the bucket's lifecycle, tag and CORS configuration. Bucket policies are never replicated. Default:
+                            Accepts the bucket's lifecycle, tag and CORS configuration. Policies need a SiteReplication. Default:
                             Disabled.
                           enum:
                           - Enabled

@@ -263,8 +263,8 @@ spec:
                   bucketDocuments:
                     default: Disabled
                     description: |-
-                      Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Bucket policies are never
-                      replicated. No effect for a Peer of type S3. Default: Disabled.
+                      Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Policies need a
+                      SiteReplication. No effect for a Peer of type S3. Default: Disabled.
                     enum:
                     - Enabled
                     - Disabled

@@ -83,6 +83,17 @@ impl Exchange {
         self.theirs.get(name)
     }
 
+    /// Returns the number of this store's notice for a name.
+    pub fn number_of(&self, name: &str) -> u64 {
+        self.ours.get(name).map_or(u64::MAX, |(number, _)| *number)
+    }
+
+    /// Whether the peer has acknowledged the notice with this number. Objects must wait for that, or each site could judge
+    /// by an outdated notice of the other, and the two could mean different buckets.
+    pub fn has_confirmed(&self, number: u64) -> bool {
+        self.confirmed >= Some(number)
+    }
+
     /// Whether all of the peer's notices have arrived once.
     pub fn is_known(&self) -> bool {
         self.is_known

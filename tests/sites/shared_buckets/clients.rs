@@ -97,7 +97,10 @@ async fn conflicts_keep_all_objects_and_the_printed_commands_resolve_them() {
     }
     ams.until_bucket("empty", false).await;
     assert!(!fra.has_bucket("forced").await && !fra.has_bucket("written").await);
-    assert_eq!([ams.keys("forced").await, ams.keys("written").await, ams.keys("twice").await], [["old"], ["new"], ["ams"]]);
+    assert_eq!(
+        [ams.keys("forced").await, ams.keys("written").await, ams.keys("twice").await],
+        [["old"], ["new"], ["ams"]]
+    );
 
     let commands = ["bucket resolve written --keep", "bucket resolve twice --merge-with fra"];
     ams.until_prints("status", &commands).await;

@@ -45,7 +45,8 @@ async fn set_all(store: &Store, number: Option<u32>) {
         store.set(kind, number.map(text)).await;
     }
     let retention = |days| DefaultRetention { mode: RetentionMode::Governance, period: Period::Days(days) };
-    let encryption = |number: u32| DefaultEncryption { encryption: Encryption::by_store(), uses_bucket_key: number == 1 };
+    let encryption =
+        |number: u32| DefaultEncryption { encryption: Encryption::by_store(), uses_bucket_key: number == 1 };
     store.objects.set_lock(BUCKET, BucketLock { default_retention: number.map(retention) }).await.unwrap();
     store.objects.set_encryption(BUCKET, number.map(encryption)).await.unwrap();
     store.objects.set_quota(BUCKET, Quota { bytes: None, objects: number.map(u64::from) }).await.unwrap();
@@ -56,7 +57,11 @@ async fn get_all(store: &Store) -> Vec<String> {
     let mut all = vec![format!("{:?}", (bucket.lock, bucket.encryption, bucket.quota))];
     for kind in KINDS {
         let text = store.get(kind).await;
-        all.push(if kind == Lifecycle { format!("{:?}", storage_engine::lifecycle::Lifecycle::parse(&text)) } else { text });
+        all.push(if kind == Lifecycle {
+            format!("{:?}", storage_engine::lifecycle::Lifecycle::parse(&text))
+        } else {
+            text
+        });
     }
     all
 }
@@ -222,9 +227,7 @@ async fn transitions_stay_local_and_an_archive_keeps_its_own_expiry() {
 async fn a_history_window_levels_off_usage_and_its_absence_is_reported() {
     let (fra, ams) = pair().await;
     let waw = Store::open("waw", |_| {}).await;
-    let is_unbounded = async |store: &Store| {
-        matches!(store.ask(Request::UnboundedHistory).await, Response::Buckets(names) if names == [BUCKET])
-    };
+    let is_unbounded = async |store: &Store| matches!(store.ask(Request::UnboundedHistory).await, Response::Buckets(names) if names == [BUCKET]);
     fra.create().await;
     exchange(&fra, &waw).await;
     assert!(is_unbounded(&fra).await);

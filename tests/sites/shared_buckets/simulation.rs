@@ -82,7 +82,8 @@ impl Simulation {
         let sites = Vec::from_iter((0..rng.range(3, 6)).map(|_| Site { skew: rng.range(0, 200), ..Site::default() }));
         let archive = rng.chance(30).then_some(sites.len() - 1);
         let (in_flight, now, deleted, predecessors, written_at, is_resolving) = Default::default();
-        let mut run = Simulation { rng, bug, sites, archive, in_flight, now, deleted, predecessors, written_at, is_resolving };
+        let mut run =
+            Simulation { rng, bug, sites, archive, in_flight, now, deleted, predecessors, written_at, is_resolving };
         (0..run.sites.len()).try_for_each(|site| run.restart(site))?;
         (0..EVENTS).try_for_each(|number| run.event().with_context(|| format!("event {number}")))?;
         run.recover()
@@ -104,7 +105,13 @@ impl Simulation {
     fn notice(&self, site: usize, name: usize) -> Notice {
         let Stored { bucket, local_id, tombstones, .. } = &self.sites[site].drives[name];
         let consent = Consent { sends: self.archive != Some(site), receives: true, settings: true };
-        Notice { consent, bucket: bucket.clone(), local_id: local_id.clone(), tombstones: tombstones.clone(), ..Notice::default() }
+        Notice {
+            consent,
+            bucket: bucket.clone(),
+            local_id: local_id.clone(),
+            tombstones: tombstones.clone(),
+            ..Notice::default()
+        }
     }
 
     /// Returns the notices of a site and its peer, as the site has them.
@@ -182,7 +189,9 @@ impl Simulation {
             }
             (Some(bucket), _) => {
                 let owner = bucket.digest(Setting::Owner).map(str::to_owned);
-                stored.objects.insert(unique, Object { owner, ids: bucket.ids.clone(), policy_hlc: policy_hlc(bucket) });
+                stored
+                    .objects
+                    .insert(unique, Object { owner, ids: bucket.ids.clone(), policy_hlc: policy_hlc(bucket) });
             }
         }
         self.settle(site, name)
@@ -197,7 +206,9 @@ impl Simulation {
 
     fn deliver(&mut self, from: usize, to: usize, message: Message) -> Result<()> {
         let changed = self.sites[to].exchanges.get_mut(&from).expect("a peer").receive(message);
-        (0..NAMES.len()).filter(|name| changed.iter().any(|it| it == NAMES[*name])).try_for_each(|name| self.settle(to, name))
+        (0..NAMES.len())
+            .filter(|name| changed.iter().any(|it| it == NAMES[*name]))
+            .try_for_each(|name| self.settle(to, name))
     }
 
     fn exchange(&mut self, site: usize, peer: usize) -> Result<()> {
@@ -237,7 +248,8 @@ impl Simulation {
             match change {
                 Some(Step::Remember(tombstones)) => stored.tombstones = tombstones,
                 Some(Step::Delete) => {
-                    let was_deleted = stored.bucket.iter().flat_map(|it| it.ids.keys()).any(|id| self.deleted.contains(id));
+                    let was_deleted =
+                        stored.bucket.iter().flat_map(|it| it.ids.keys()).any(|id| self.deleted.contains(id));
                     ensure!(was_deleted && stored.objects.is_empty(), "destroyed: {stored:?}");
                     *stored = Stored { tombstones: stored.tombstones.clone(), ..Stored::default() };
                 }
@@ -264,7 +276,9 @@ impl Simulation {
     /// Copies objects if both ends allow it, each by its own view.
     fn replicate(&mut self, from: usize, to: usize, name: usize) -> Result<()> {
         let Some((sender, receiver)) = self.view(from, to, name).zip(self.view(to, from, name)) else { return Ok(()) };
-        let may_send = sender.1.is_ready_for(sender.0) || self.bug == Some(Bug::SendsBeforeSettings);
+        let exchange = &self.sites[from].exchanges[&to];
+        let is_confirmed = exchange.has_confirmed(exchange.number_of(NAMES[name]));
+        let may_send = is_confirmed && sender.1.is_ready_for(sender.0) || self.bug == Some(Bug::SendsBeforeSettings);
         let may_receive = receiver.0.is_ready_for(receiver.1) && receiver.1.local_id == sender.0.local_id;
         if may_send && may_receive {
             let objects = self.sites[from].drives[name].objects.clone();
@@ -282,7 +296,8 @@ impl Simulation {
             ensure!(written_at.is_none_or(|at| *at == value.hlc), "reordered: {value:?} was written at {written_at:?}");
         }
         for object in stored.objects.values() {
-            let is_former = bucket.ids.keys().any(|id| object.ids.keys().any(|it| self.predecessors[id].contains_key(it)));
+            let is_former =
+                bucket.ids.keys().any(|id| object.ids.keys().any(|it| self.predecessors[id].contains_key(it)));
             let is_foreign = object.owner.as_deref() != bucket.digest(Setting::Owner);
             ensure!(!is_former && !is_foreign, "mixed: {object:?} is in {bucket:?}");
             ensure!(object.policy_hlc <= policy_hlc(bucket), "unprotected: {object:?} is in {bucket:?}");
@@ -309,7 +324,8 @@ impl Simulation {
             match state {
                 Some((BucketState::Conflict, _)) if has_archive => {}
                 Some((BucketState::Conflict, _)) => conflicts.push((here.living(&there).is_some(), site, peer, name)),
-                None | Some((BucketState::InSync | BucketState::Declined, _)) if has_archive || here.bucket == there.bucket => {}
+                None | Some((BucketState::InSync | BucketState::Declined, _))
+                    if has_archive || here.bucket == there.bucket => {}
                 _ => bail!("diverged: {state:?} between {here:?} and {there:?}"),
             }
         }

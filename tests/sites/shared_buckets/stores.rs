@@ -37,7 +37,8 @@ pub async fn pair() -> (Store, Store) {
 /// Returns a policy that allows or denies reading the bucket.
 pub fn policy(effect: &str, principal: &str) -> String {
     let resource = format!("arn:aws:s3:::{BUCKET}/*");
-    let statement = json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": "s3:GetObject", "Resource": resource});
+    let statement =
+        json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": "s3:GetObject", "Resource": resource});
     json!({"Version": "2012-10-17", "Statement": [statement]}).to_string()
 }
 
@@ -126,7 +127,8 @@ impl Store {
 
     /// Returns the binding if the bucket's objects may go to the peer now.
     pub async fn cleared(&self, peer: &Store) -> Option<Binding> {
-        let request = Request::Clear { peer: peer.name.into(), buckets: vec![BUCKET.into()], is_sending: true, wait_millis: 0 };
+        let request =
+            Request::Clear { peer: peer.name.into(), buckets: vec![BUCKET.into()], is_sending: true, wait_millis: 0 };
         let Response::Cleared(mut cleared) = self.ask(request).await else { panic!("expected bindings") };
         cleared.remove(BUCKET)
     }

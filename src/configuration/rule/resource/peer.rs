@@ -65,7 +65,7 @@ pub struct Inbound {
     /// Accepts permanent deletes of versions. Object Lock still applies. Default: Disabled.
     #[serde(default = "off")]
     pub version_deletes: Switch,
-    /// Accepts the bucket's lifecycle, tag and CORS configuration. Bucket policies are never replicated. Default:
+    /// Accepts the bucket's lifecycle, tag and CORS configuration. Policies need a SiteReplication. Default:
     /// Disabled.
     #[serde(default = "off")]
     pub documents: Switch,

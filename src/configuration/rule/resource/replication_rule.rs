@@ -71,8 +71,8 @@ pub struct Replicate {
     /// Also replicates versions that were written before the rule was created. Default: Enabled.
     #[serde(default = "on")]
     pub existing_objects: Switch,
-    /// Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Bucket policies are never
-    /// replicated. No effect for a Peer of type S3. Default: Disabled.
+    /// Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Policies need a
+    /// SiteReplication. No effect for a Peer of type S3. Default: Disabled.
     #[serde(default = "off")]
     pub bucket_documents: Switch,
 }

@@ -120,9 +120,11 @@ impl BucketSharing {
                         continue;
                     };
                     let (source, destination) = if is_sending { (ours, theirs) } else { (theirs, ours) };
-                    let first = required.entry(name.clone()).or_insert_with(|| source.clone());
-                    let is_ready = destination.is_ready_for(source)
+                    let (number, first) =
+                        required.entry(name.clone()).or_insert_with(|| (peer.exchange.number_of(name), source.clone()));
+                    let has_settings = destination.is_ready_for(source)
                         || first.local_id == source.local_id && destination.is_ready_for(first);
+                    let is_ready = has_settings && (!is_sending || peer.exchange.has_confirmed(*number));
                     cleared.extend(standing::binding(ours, theirs).filter(|_| is_ready).map(|it| (name.clone(), it)));
                 }
                 if !cleared.is_empty() || Instant::now() >= deadline {
