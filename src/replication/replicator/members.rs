@@ -78,6 +78,8 @@ pub(super) struct Known {
     heard_in: Option<u64>,
     /// The buckets that may receive objects, each with the session in which the store said so.
     admitted: BTreeMap<String, (Option<u64>, Binding)>,
+    /// The session of the store in which it has merged the member's accounts.
+    pub accounts_heard_in: Option<u64>,
     /// When the accounts were last alike, in Unix milliseconds.
     accounts_alike_at: Option<u64>,
     accounts_error: Option<String>,
@@ -87,7 +89,7 @@ pub(super) struct Known {
 
 /// The members of a site, by the names of their Peer resources.
 pub(crate) struct Members {
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) provisioning: OnceLock<Arc<dyn Provisioning>>,
     /// No other lock is taken while this one is held, except to notify.
@@ -172,12 +174,14 @@ impl Members {
         SiteReplicationReport { members: members.into_iter().flatten().collect() }
     }
 
-    /// Returns the members that may have buckets of which the local store has not learned since it started.
+    /// Returns the members that may have buckets or accounts of which the local store has not learned since it started.
     pub fn unheard(&self) -> Vec<String> {
         let session = self.store.session();
         self.select(|member, known| {
             let has_declined = matches!(known.contact.state, MemberState::AwaitingConsent | MemberState::Unsupported);
-            let is_heard = session.is_some() && known.heard_in == session;
+            let sends_accounts = member.accounts && known.contact.there.is_none_or(|it| it.accounts && it.sends);
+            let has_accounts = !sends_accounts || known.accounts_heard_in == session;
+            let is_heard = session.is_some() && known.heard_in == session && has_accounts;
             (member.receives && !has_declined && !is_heard).then(|| member.peer.clone())
         })
     }

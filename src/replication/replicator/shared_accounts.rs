@@ -222,7 +222,9 @@ impl SharedAccounts {
             };
             let update: Update = self.channel.call(peer, TOPIC, &poll, CALL_LIMIT).await?;
             let Some(member) = source() else { return Ok(false) };
+            let session = self.members.store.session();
             if matches!(self.ask(Request::Take { member, update }).await?, Response::Done) {
+                self.members.with(peer, |_, known| known.accounts_heard_in = session);
                 return Ok(true);
             }
         }

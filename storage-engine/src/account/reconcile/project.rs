@@ -59,7 +59,7 @@ fn project(pass: &mut Pass<'_>, id: &Id) -> bool {
     slot.problem = (candidates.len() > 1).then(|| collision(id, &slot.record, &candidates));
     let preferred = candidates.iter().find(|identity| is_from_here(pass, &slot.record, identity));
     if bound.is_none()
-        && let Some(identity) = preferred.or(candidates.first().filter(|_| candidates.len() == 1))
+        && let Some(identity) = preferred.or(candidates.first())
     {
         match obstacle(pass, id, identity) {
             None => {

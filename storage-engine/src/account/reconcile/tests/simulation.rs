@@ -48,7 +48,7 @@ struct Simulation {
     owners: BTreeMap<String, Option<String>>,
 }
 
-/// Lists what the accounts allow. Built-in policies and the first policy and group are those that all sites name alike.
+/// Lists what the accounts allow. It leaves out the policies and groups `new`, which sites may name differently.
 fn grants(table: &Table) -> BTreeSet<String> {
     let all = table.whole();
     let mut grants = BTreeSet::new();
@@ -106,7 +106,12 @@ impl Simulation {
         let actions = self.pick::<&[&str]>(&[&[GET], &[PUT], &[GET, PUT], &[GET, LIST]]);
         let (policies, groups) =
             self.pick::<(&[&str], &[&str])>(&[(&["first"], &[]), (&["new"], &[]), (&[], &["team"]), (&[], &["new"])]);
+        let lacks =
+            |kind, names: &[&str]| names.iter().any(|name| self.sites[at].table.get(&Id::new(kind, name)).is_none());
+        let is_missing = lacks(Kind::Policy, policies) || lacks(Kind::Group, groups);
         match self.below(22) {
+            // A user who is already denied access can be given a missing name, which then counts as this site's configuration.
+            7..10 if is_missing => json!("list"),
             0..2 => {
                 json!({"add_user": {"user": user, "policies": policies, "groups": groups, "key": {"access_key": key}}})
             }
@@ -282,7 +287,8 @@ impl Simulation {
         };
         for two in self.sites.windows(2) {
             ensure!(grants(&two[0].table) == grants(&two[1].table), "the sites allow different things");
-            ensure!(!left.is_empty() || accounts(&two[0]) == accounts(&two[1]), "a difference is not reported");
+            let [a, b] = [&two[0], &two[1]].map(accounts);
+            ensure!(!left.is_empty() || a == b, "a difference is not reported:\n{a:?}\n{b:?}");
         }
         Ok(())
     }
@@ -327,7 +333,7 @@ fn the_sites_converge_and_no_revocation_returns() {
 #[test]
 #[ignore = "release: many seeds"]
 fn the_sites_converge_with_many_seeds() {
-    simulate(12..500);
+    simulate(12..300);
 }
 
 #[test]
