@@ -201,6 +201,39 @@ async fn copied_users_become_shared_and_outlive_their_site() {
     until_reads(&[ams], &["of-waw"], false).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_shared_bucket_policy_applies_to_neither_a_namesake_nor_a_successor() {
+    let sites = Sites::start(2).await;
+    let both @ [fra, ams] = sites.first();
+    let grant = async || {
+        let users = json!({"AWS": ["arn:aws:iam:::user/ann", "arn:aws:iam:::user/bob"]});
+        let allow =
+            json!({"Effect": "Allow", "Principal": users, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/*"});
+        let policy = json!({"Version": "2012-10-17", "Statement": [allow]}).to_string();
+        fra.s3.put_bucket_policy().bucket("data").policy(policy).send().await.unwrap();
+    };
+    for (site, user, key) in [(fra, "ann", "ann"), (fra, "bob", "bob"), (ams, "bob", "namesake")] {
+        add_user(site, user, key, SECRET, &[]).await;
+    }
+    add_data(&[fra]).await;
+    grant().await;
+    fra.share(&["ams"], json!({}));
+    ams.share(&["fra"], json!({}));
+    until_reads(&both, &["ann"], true).await;
+    assert_eq!(may_read(&ams.client("namesake", SECRET)).await, Some(false));
+
+    ams.run("user remove bob", 0).await;
+    ams.run("user remove ann", 0).await;
+    add_user(ams, "ann", "successor", SECRET, &[]).await;
+    fra.until_prints("key list", &["successor"]).await;
+    for site in both {
+        assert_eq!(may_read(&site.client("successor", SECRET)).await, Some(false), "{}", site.name);
+    }
+    grant().await;
+    until_reads(&both, &["successor", "bob"], true).await;
+}
+
 async fn mc(site: &Site, line: &str) {
     let mc = Mc::new(&site.dir, &site.endpoint, &format!("{ACCESS_KEY}:{SECRET_KEY}")).expect("mc is installed");
     mc.expect(&[(line, 0, "")]).await;
