@@ -59,6 +59,13 @@ async fn nothing_flows_until_both_sites_agree_and_then_the_rule_commands_work() 
     fra.put("again", "first").await;
     sites.heal();
     ams.until_has("again", "first").await;
+
+    // No link sends a site its own versions, yet they return with a bucket that the peer has kept.
+    fra.purge("again").await;
+    fra.s3.delete_bucket().bucket("again").send().await.unwrap();
+    ams.until_member("fra", |it| it.conflicts.len() == 1).await;
+    ams.run("bucket resolve again --keep", 0).await;
+    fra.until_has("again", "first").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

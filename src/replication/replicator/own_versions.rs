@@ -39,6 +39,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(5);
 /// Everything must have been done for this long before the refill ends. Every link of a peer has asked by then.
 const SETTLED: Duration = Duration::from_secs(10);
+/// Stands for the time of a data loss after a shared bucket was deleted here. Every real loss is later.
+const DELETION: u64 = 1;
 /// Versions per page; one digest tells whether a page is complete.
 const PAGE_ITEMS: usize = 2_048;
 /// Buckets fetched, and versions of one bucket fetched, at once.
@@ -82,7 +84,12 @@ impl OwnVersions {
                 Some(loss) => worker.pass(self.resync(loss, &mut failed, &mut done_since)).await,
                 None => {
                     (failed, done_since) = Default::default();
-                    worker.wait("no data loss detected");
+                    let due = self.recreated_links();
+                    if due.is_empty() {
+                        worker.wait("no data loss detected");
+                    } else if let Some((_, (_, why))) = worker.pass(self.fetch_bucket(due, DELETION)).await.first() {
+                        worker.wait(why);
+                    }
                 }
             }
         }
@@ -146,6 +153,24 @@ impl OwnVersions {
         let is_site = |view: &LinkView| matches!(view.peer, FarDoc::Site(_)) && !is_canary(&view.rule.bucket);
         let is_due = |link: &ActiveLink| is_site(&link.view) && !self.refill.has_fetched(&link_key(&link.name), loss);
         self.links.active().into_iter().filter(is_due).collect()
+    }
+
+    /// The links of shared buckets that were deleted here and have come back, over which nothing was fetched yet.
+    fn recreated_links(&self) -> Vec<ActiveLink> {
+        let of_members = self.members.select(|member, known| {
+            let name = |uid: &String| LinkName { rule: uid.clone(), peer: member.peer.clone() };
+            Some(Vec::from_iter(known.derivation.recreated.iter().map(name)))
+        });
+        let runs = |link: LinkWatch| link.route.borrow().is_some() && link.far_end.borrow().is_some();
+        let mut due = of_members.concat();
+        due.retain(|name| {
+            !self.refill.has_fetched(&link_key(name), DELETION) && self.links.watch(name).is_some_and(runs)
+        });
+        if due.is_empty() {
+            return Vec::new();
+        }
+        due.sort();
+        self.links.active().into_iter().filter(|link| due.binary_search(&link.name).is_ok()).collect()
     }
 
     /// What peers have yet to do before everything is back here.

@@ -223,7 +223,7 @@ impl SiteReceiver {
         let applied = match portion {
             Portion::Whole => self.take_whole(&bucket, target, version, body, traceparent).await,
             Portion::Piece { piece_bytes, number, crc64nvme } => {
-                self.take_chunk(&bucket, &version, piece_bytes, (number, crc64nvme), body).await
+                self.take_chunk(target, &version, piece_bytes, (number, crc64nvme), body).await
             }
             Portion::Assemble { piece_bytes } => {
                 self.assemble(&bucket, target, version, piece_bytes, traceparent).await
@@ -280,7 +280,7 @@ impl SiteReceiver {
         let (chunks, layout) = self.layout(&version, piece_bytes)?;
         let born = version.clone();
         match chunks.apply_pieces(target, version, layout, traceparent).await? {
-            Applied::NeedsBody => Ok(Ack::NeedsPieces { held: chunks.held_pieces(bucket, born.id, layout).await? }),
+            Applied::NeedsBody => Ok(Ack::NeedsPieces { held: chunks.held_pieces(target, born.id, layout).await? }),
             applied => Ok(self.ack_applied(bucket, &born, applied).await),
         }
     }

@@ -108,6 +108,9 @@ pub struct Binding {
     /// Whether both sites share the bucket's settings.
     pub shares_settings: bool,
     pub object_lock: bool,
+    /// Whether a bucket of this name was deleted. The peer may then have kept versions that this site wrote and now lacks.
+    #[serde(default)]
+    pub has_predecessor: bool,
 }
 
 impl Binding {

@@ -107,6 +107,7 @@ pub fn binding(ours: &Notice, theirs: &Notice) -> Option<Binding> {
         receives: agreed.receives,
         shares_settings: agreed.settings,
         object_lock: own.digest(Setting::Lock).is_some(),
+        has_predecessor: !ours.tombstones.is_empty(),
     })
 }
 

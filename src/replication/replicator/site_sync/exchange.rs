@@ -18,6 +18,8 @@ const CALL_MAX: Duration = Duration::from_secs(60);
 /// The pauses after an exchange that did not succeed. A peer that returns or consents ends them.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The most messages of one comparison, which is enough for a quarter of a million buckets.
+const PAGES_MAX: usize = 1_000;
 /// The most sources of a peer that are remembered.
 const SOURCES_MAX: usize = 64;
 
@@ -120,13 +122,13 @@ impl Exchange {
         }
     }
 
-    /// Delivers one message and records the outcome. Returns whether the store has taken the peer's answer.
+    /// Runs one comparison, which begins with `message`, and records the outcome. Returns whether it was completed.
     async fn pass(&self, peer: &str, message: Result<Message, StoreError>) -> bool {
         let Some((member, last)) = self.members.with(peer, |member, known| (member.clone(), known.contact.clone()))
         else {
             return false;
         };
-        let result = self.deliver(&member, message).await;
+        let result = self.compare(&member, message).await;
         let has_answered = result.is_ok();
         let contact = result.unwrap_or_else(|Setback(state, why)| {
             match state {
@@ -140,7 +142,7 @@ impl Exchange {
         has_answered
     }
 
-    async fn deliver(&self, member: &Member, message: Result<Message, StoreError>) -> Result<Contact, Setback> {
+    async fn compare(&self, member: &Member, message: Result<Message, StoreError>) -> Result<Contact, Setback> {
         let (peer, began) = (&member.peer, self.members.clock.now_millis());
         if member.is_suspended {
             return Err(Setback(
@@ -148,8 +150,20 @@ impl Exchange {
                 "the SiteReplication, the Peer or the Site is suspended".into(),
             ));
         }
-        let offer = Offer { allowed: allowed(member), message: message? };
-        match self.channel.call::<Offer, Reply>(peer, TOPIC, &offer, CALL_MAX).await? {
+        let mut offer = Offer { allowed: allowed(member), message: message? };
+        for _ in 0..PAGES_MAX {
+            if let Some(contact) = self.deliver(member, &offer).await? {
+                return Ok(Contact { compared_at: Some(began), ..contact });
+            }
+            offer.message = self.message(Request::Next { peer: peer.clone(), wait_millis: 0 }).await?;
+        }
+        Err(Setback(MemberState::Failing, format!("the stores did not agree within {PAGES_MAX} messages")))
+    }
+
+    /// Delivers one message, and passes the answer to the store. Returns `None` if either store has more to say.
+    async fn deliver(&self, member: &Member, offer: &Offer) -> Result<Option<Contact>, Setback> {
+        let peer = &member.peer;
+        match self.channel.call::<Offer, Reply>(peer, TOPIC, offer, CALL_MAX).await? {
             Reply::NoMember { known_as } => {
                 // An operator will paste this name into a shell.
                 let is_plain = |c: &char| c.is_ascii_alphanumeric() || ['-', '.'].contains(c);
@@ -158,11 +172,12 @@ impl Exchange {
             }
             Reply::Suspended => Err(Setback(MemberState::Suspended, format!("it is suspended at {peer}"))),
             Reply::Answer { allowed: there, message, is_connected, mut sources } => {
+                let is_complete = message.completes(&offer.message);
                 self.members.ask(Request::Take { peer: peer.clone(), message }).await?;
                 self.members.progress.send_replace(());
                 sources.truncate(SOURCES_MAX);
                 let (state, message) = judge(peer, offer.allowed, there, is_connected);
-                Ok(Contact { state, message, there: Some(there), compared_at: Some(began), sources })
+                Ok(is_complete.then_some(Contact { state, message, there: Some(there), compared_at: None, sources }))
             }
         }
     }
