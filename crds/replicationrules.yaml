@@ -85,7 +85,7 @@ spec:
                     type: integer
                   percent:
                     default: 50
-                    description: "Percentage of the bucket's versions that must be deleted within the window to engage the brake. Default: 50."
+                    description: "Percentage of the bucket's versions, or of its current objects, that must be deleted within the window to engage the brake. Default: 50."
                     format: int32
                     maximum: 100.0
                     minimum: 1.0

@@ -12,11 +12,14 @@ use storage_engine::version::{Origin, Version, VersionKind};
 
 /// A window is counted in this many slots: it slides in steps of 1/64 of its length.
 const SLOTS: u64 = 64;
+/// Current objects are counted until this many times the present delete markers would be no mass delete.
+const COUNT_AHEAD: u64 = 4;
 
 /// The thresholds at which the mass-delete brake engages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// The threshold as a percentage of the bucket's versions, from 1 to 100.
+    /// The threshold as a percentage of the bucket's versions, from 1 to 100. For delete markers, it also applies to the
+    /// current objects.
     pub percent: u32,
     pub window_millis: u64,
     /// Fewer deletes than this within the window never engage the brake.
@@ -24,12 +27,13 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Whether this many deletes, of which this many are markers, are a mass delete in a bucket with this many
-    /// versions.
-    fn is_mass(&self, (deletes, markers): (u64, u64), versions: u64) -> bool {
-        // The markers themselves are versions in the bucket too.
-        let before = versions.saturating_sub(markers);
-        deletes >= self.versions_min && u128::from(deletes) * 100 >= u128::from(self.percent) * u128::from(before)
+    /// Whether this many deletes, of which this many are markers, are a mass delete in a bucket of this size.
+    fn is_mass(&self, (deletes, markers): (u64, u64), total: &Total) -> bool {
+        let reaches = |part: u64, whole: u64| {
+            part >= self.versions_min && u128::from(part) * 100 >= u128::from(self.percent) * u128::from(whole)
+        };
+        // The markers themselves are versions in the bucket too. One marker hides an object with all its versions.
+        reaches(deletes, total.versions.saturating_sub(markers)) || total.objects.is_some_and(|objects| reaches(markers, objects))
     }
 }
 
@@ -95,6 +99,8 @@ pub(super) struct Brake {
     /// The most (deletes, markers) within any window since the last decision.
     peak: (u64, u64),
     total: Option<Total>,
+    /// The current objects that the outstanding count has found.
+    objects: Option<u64>,
     /// The peak when the outstanding count was asked for; `None`: no count is outstanding.
     count_asked_at: Option<(u64, u64)>,
     held_versions: u64,
@@ -122,6 +128,8 @@ fn is_marker(version: &Version) -> bool {
 #[derive(Clone, Copy, Debug)]
 struct Total {
     versions: u64,
+    /// The current objects before the counted markers hid some, if known. It may be a lower bound.
+    objects: Option<u64>,
     at: Millis,
     /// The peak when the count was asked for: the bucket may have grown since.
     count_asked_at: (u64, u64),
@@ -180,6 +188,7 @@ impl Brake {
             waiting: Waiting::default(),
             peak: (0, 0),
             total: None,
+            objects: None,
             count_asked_at: None,
             held_versions: 0,
             held_oldest: None,
@@ -253,7 +262,7 @@ impl Brake {
         let slot = slot(terms, since);
         self.waiting.add(slot, &change.version);
         let (sent, waiting) = (self.sent.within(slot), self.waiting.slots.within(slot));
-        self.peak = self.peak.max((sent.0 + waiting.0, sent.1 + waiting.1));
+        self.peak = (self.peak.0.max(sent.0 + waiting.0), self.peak.1.max(sent.1 + waiting.1));
         Verdict::Goes
     }
 
@@ -282,11 +291,26 @@ impl Brake {
     pub(super) fn forget(&mut self) {
         self.forget_waiting();
         (self.sent, self.total) = (Slots::default(), None);
+        self.count_asked_at = self.count_asked_at.map(|_| (0, 0));
+    }
+
+    /// Returns the number of current objects at which the outstanding count may stop. A count that stops there cannot engage
+    /// the brake, and is repeated with a higher limit if the markers keep coming.
+    pub(super) fn objects_wanted(&self, terms: &Terms) -> u64 {
+        let (_, markers) = self.count_asked_at.unwrap_or_default();
+        markers.saturating_mul(100 * COUNT_AHEAD) / u64::from(terms.percent.max(1))
+    }
+
+    /// Records the number of current objects, for the next call of [`Brake::counted`].
+    pub(super) fn objects_counted(&mut self, objects: Option<u64>) {
+        self.objects = objects;
     }
 
     /// Records the number of versions in the bucket, to which the percentage threshold applies.
     pub(super) fn counted(&mut self, now: Millis, versions: u64) {
-        self.total = Some(Total { versions, at: now, count_asked_at: self.count_asked_at.take().unwrap_or_default() });
+        let count_asked_at = self.count_asked_at.take().unwrap_or_default();
+        let objects = self.objects.take().map(|left| left.saturating_add(count_asked_at.1));
+        self.total = Some(Total { versions, objects, at: now, count_asked_at });
     }
 
     /// Decides whether the queued deletes may be sent, need a count of the bucket's versions first, or engage the brake.
@@ -301,8 +325,8 @@ impl Brake {
         }
         let must_wait = peak.0 >= terms.versions_min;
         match self.total.filter(|total| now.saturating_sub(total.at) < terms.window_millis) {
-            Some(total) if terms.is_mass(peak, total.versions) => {
-                if !terms.is_mass(total.count_asked_at, total.versions) {
+            Some(total) if terms.is_mass(peak, &total) => {
+                if !terms.is_mass(total.count_asked_at, &total) {
                     return self.ask(true);
                 }
                 self.state.get_or_insert_default().engaged_at = Some(now);

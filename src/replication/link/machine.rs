@@ -130,6 +130,16 @@ impl Link {
         out
     }
 
+    /// Returns how many current objects an [`Action::Count`] needs to find at most.
+    pub(crate) fn objects_wanted(&self) -> u64 {
+        self.settings.brake.as_ref().map_or(0, |terms| self.brake.objects_wanted(terms))
+    }
+
+    /// Adds the number of current objects to the [`Event::Counted`] that follows.
+    pub(crate) fn objects_counted(&mut self, objects: Option<u64>) {
+        self.brake.objects_counted(objects);
+    }
+
     /// Frees the memory that empty collections keep after use.
     pub(crate) fn shrink(&mut self) {
         if self.flights.is_empty() && self.queue.len() == 0 && self.pending.versions == 0 {

@@ -6,7 +6,8 @@
 mod apply;
 mod batch;
 mod begin;
-pub mod existing;
+pub mod count;
+mod existing;
 pub mod feed;
 mod idle;
 mod measure;

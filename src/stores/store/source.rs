@@ -1,5 +1,5 @@
 //! The [`Source`] trait: what a link needs from the side that it reads, which is the local store or an external bucket.
-use super::{Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store};
+use super::{Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
 use async_trait::async_trait;
 use std::sync::Arc;
 use storage_engine::version::{Version, VersionId};
@@ -15,6 +15,10 @@ pub trait Source: Send + Sync + 'static {
     async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
     /// Measures the changes that come after `cursor` and match `interest`.
     async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
+    /// Returns a page of the bucket as [`Store::stretch`] does, or `None` if the source cannot list its keys.
+    async fn records(&self, _bucket: &str, _after: Option<&str>, _limit: usize) -> Result<Option<Stretch>, Error> {
+        Ok(None)
+    }
     /// Returns a version's record, or `None` if there is none.
     async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
     /// Returns the record to send in place of `version`, or `None` if `version` is final. See [`Store::prepare`].
@@ -38,6 +42,9 @@ struct Local(Arc<dyn Store>);
 
 #[async_trait]
 impl Source for Local {
+    async fn records(&self, bucket: &str, after: Option<&str>, limit: usize) -> Result<Option<Stretch>, Error> {
+        self.0.stretch(bucket, "", after, limit).await.map(Some)
+    }
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         self.0.bucket(name).await
     }

@@ -93,7 +93,7 @@ impl Default for Replicate {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Brake {
-    /// Percentage of the bucket's versions that must be deleted within the window to engage the brake. Default: 50.
+    /// Percentage of the bucket's versions, or of its current objects, that must be deleted within the window to engage the brake. Default: 50.
     #[serde(default = "brake_percent")]
     #[schemars(range(min = 1, max = 100))]
     pub percent: i32,

@@ -39,7 +39,10 @@ impl RunningLink<'_> {
             LinkInput::Reported => return Ok(()),
             LinkInput::Read(read) => self.feed_read(read),
             LinkInput::Surveyed(surveyed) => self.surveyed(surveyed),
-            LinkInput::Counted { versions } => Event::Counted { versions },
+            LinkInput::Counted(size) => {
+self.link.objects_counted(size.objects);
+Event::Counted { versions: size.versions }
+}
             LinkInput::FarEnd { is_up } => {
                 // Pushes over the old connection will never be answered.
                 self.under_way.flights = FuturesUnordered::new();

@@ -1,5 +1,6 @@
 //! Waits for the next input of a running link. All sources are polled here, and no state changes except that a
 //! completed operation is cleared.
+use super::count::BucketSize;
 use super::existing::Surveyed;
 use super::feed::{BackfillError, FeedRead};
 use super::measure::Measurement;
@@ -34,9 +35,7 @@ pub(super) enum LinkInput {
     /// A backfill read finished.
     Surveyed(Result<Surveyed, BackfillError>),
     /// The store finished counting the bucket's versions for the mass-delete brake. The count is approximate.
-    Counted {
-        versions: u64,
-    },
+    Counted(BucketSize),
     /// The connection to the peer opened or closed.
     FarEnd {
         is_up: bool,
@@ -72,7 +71,7 @@ pub(super) struct UnderWay {
     pub reporting: Option<BoxFuture<'static, ()>>,
     pub backfill_read: Option<BoxFuture<'static, Result<Surveyed, BackfillError>>>,
     /// The request in progress that counts the bucket's versions for the mass-delete brake.
-    pub counting: Option<BoxFuture<'static, u64>>,
+    pub counting: Option<BoxFuture<'static, BucketSize>>,
     /// When the link's timer fires next, in Unix milliseconds.
     pub wake_at: Option<u64>,
 }
@@ -94,7 +93,7 @@ impl RunningLink<'_> {
             () = wait(reporting) => return LinkInput::Reported,
             read = wait(reading) => return LinkInput::Read(read),
             surveyed = wait(backfill_read) => return LinkInput::Surveyed(surveyed),
-            versions = wait(counting) => return LinkInput::Counted { versions },
+            size = wait(counting) => return LinkInput::Counted(size),
             changed = self.far_end.changed() => return match changed {
                 Ok(()) => LinkInput::FarEnd { is_up: self.far_end.borrow_and_update().is_some() },
                 Err(_) => LinkInput::DestinationGone,

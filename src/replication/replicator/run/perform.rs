@@ -1,5 +1,6 @@
 //! Executes the actions of a link's state machine: starts transfers, writes checkpoints to the journal, and starts or
 //! stops reads of the change feed.
+use super::count::{self, BucketSize};
 use super::feed::PAUSE;
 use super::{RunningLink, receipt};
 use crate::journal;
@@ -8,7 +9,6 @@ use crate::peer::client::Priority;
 use crate::replicator::send::attempts::Attempt;
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::push::{Pushed, Route};
-use crate::store::Interest;
 use futures::future::{BoxFuture, OptionFuture};
 use std::sync::Arc;
 use storage_engine::version::VersionId;
@@ -154,13 +154,13 @@ impl RunningLink<'_> {
         })
     }
 
-    /// Counts the versions in the bucket approximately; repeats until the store answers.
-    fn start_counting(&self) -> BoxFuture<'static, u64> {
-        let route = self.route.clone();
+    /// Measures the bucket for the brake; repeats until the store answers.
+    fn start_counting(&self) -> BoxFuture<'static, BucketSize> {
+        let (route, enough) = (self.route.clone(), self.link.objects_wanted());
         Box::pin(async move {
             loop {
-                match route.source.backlog(&route.bucket, None, &Interest::default()).await {
-                    Ok(all) => return all.versions,
+                match count::measure(&*route.source, &route.bucket, enough).await {
+                    Ok(size) => return size,
                     Err(e) => {
                         tracing::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions for the mass-delete brake; deletes wait until the count succeeds.");
                         tokio::time::sleep(PAUSE).await;

@@ -5,7 +5,7 @@ use super::{Error as ImportError, Importer};
 use crate::store::external::{BucketState, Depth, ExternalStore};
 use crate::store::s3::Dialect;
 use crate::store::source::Source;
-use crate::store::{Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest};
+use crate::store::{Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
 use async_trait::async_trait;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -130,6 +130,9 @@ impl Source for Importer {
     }
     async fn backlog(&self, _: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
         self.remote.open().await?.backlog(&self.source_bucket, cursor, interest).await
+    }
+    async fn records(&self, _: &str, after: Option<&str>, limit: usize) -> Result<Option<Stretch>, Error> {
+        self.remote.open().await?.stretch(&self.source_bucket, "", after, limit).await.map(Some)
     }
     async fn stat(&self, _: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
         self.remote.open().await?.stat(&self.source_bucket, key, id).await
