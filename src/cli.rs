@@ -46,6 +46,7 @@ pub mod drill;
 pub mod explain;
 pub mod explain_access;
 pub mod failover;
+mod gaps;
 mod generated_files;
 pub mod heal;
 mod help;

@@ -15,6 +15,7 @@ use crate::report::migration::MigrationReport;
 use crate::report::requests::RequestRate;
 use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome};
 use crate::report::site_replication::SiteReplicationReport;
+use crate::report::sites::SitesReport;
 use crate::report::software::SoftwareReport;
 use crate::report::transport::TransportReport;
 use crate::report::{
@@ -90,6 +91,7 @@ operations! {
     GET_SOFTWARE: GET "/software" => SoftwareReport;
     GET_SITE_REPLICATION: GET "/site-replication" => SiteReplicationReport;
     GET_TRANSPORT: GET "/transport" => Vec<TransportReport>;
+    GET_SITES: GET "/sites" => SitesReport;
     GET_LAG_HISTORY: GET "/lag-history" => Vec<LagHistory>;
     LIST_RESOURCES: GET "/resources" => Vec<ResourceReport>;
     LIST_MIGRATIONS: GET "/migrations" => Vec<MigrationReport>;

@@ -1,25 +1,26 @@
 //! `isthmus failover plan PEER`: shows what would be lost if this site failed now, and the steps to fail over to
 //! the peer.
 //!
-//! It reads the site's status, asks which settings and users the peer lacks (`joining/readiness.rs`), and changes
+//! It reads the site's status, asks which data, settings and users the peer lacks (`failover/findings.rs`), and changes
 //! nothing. `isthmus failover` also moves the deciding site (`failover/deciding.rs`).
 mod deciding;
+mod findings;
 mod roles;
 
 use super::RequestArgs;
-use super::client::{api, call, measured_status};
+use super::client::measured_status;
 use super::long_list;
 use super::output::{self, Format};
 use super::resource::OnePeer;
 use super::socket;
+use super::{gaps, status};
 use crate::exit;
-use crate::joining::readiness::{self, Readiness};
-use crate::joining::verdict::Difference;
 use crate::report::LinkState;
 use crate::report::guarantee::RoleMove;
 use crate::report::{LinkReport, SiteReport};
 use crate::words::printable;
 use anyhow::bail;
+use findings::Findings;
 use serde::Serialize;
 use std::collections::HashMap;
 
@@ -101,21 +102,25 @@ pub struct Args {
 }
 
 /// What a switch would cost now.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, Serialize)]
 struct Cost {
     peer: String,
     is_peer_up: bool,
     /// Versions that the peer does not have, and that are lost if this site fails permanently; `None` if unknown.
     versions: Option<u64>,
-    /// The size of the backlog. Versions that were deleted at the peer are not included.
+    /// The size of these versions. Those that were deleted at the peer are not included.
     bytes: Option<u64>,
     /// Age of the oldest of them.
     rpo_seconds: Option<f64>,
     links: Vec<Link>,
     /// What to do, in order.
     steps: Vec<String>,
-    /// What the peer lacks besides versions.
-    readiness: Readiness,
+    /// The part of `versions` that no rule of this site sends to the peer.
+    unsent_versions: u64,
+    /// Whether everything was compared, nothing but the backlog is missing, and the reverse direction has caught up.
+    is_ready: bool,
+    #[serde(flatten)]
+    findings: Findings,
     /// Whether the site's store is external, so that a write whose event was lost is not counted.
     is_store_external: bool,
 }
@@ -161,9 +166,13 @@ async fn print_plan(request: &RequestArgs, peer: &str) -> u8 {
         Err(e) => return e.report(),
     };
     let cost = match cost(&report, peer, request.output) {
-        Ok(cost) => Cost { readiness: ask_readiness(request, peer).await, ..cost },
+        Ok(cost) => cost,
         Err(why) => return socket::Error::refused(why).report(),
     };
+    let query = [("peer", peer)];
+    let (readiness, view) = tokio::join!(gaps::ask(request, peer), status::sites::ask(&request.socket, &query));
+    let sent = cost.links.iter().map(|link| link.bucket.clone()).collect();
+    let cost = cost.with(Findings::new(peer, sent, readiness, view));
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &cost),
         format => say_all!(text(&cost, format)),
@@ -175,59 +184,20 @@ async fn print_plan(request: &RequestArgs, peer: &str) -> u8 {
     }
 }
 
-/// Asks the site what the peer lacks besides versions.
-async fn ask_readiness(request: &RequestArgs, peer: &str) -> Readiness {
-    let why = match call(&request.socket, api::GET_FAILOVER_READINESS)
-        .query(&[("peer", peer)])
-        .within(readiness::TIMEOUT * 2)
-        .send()
-        .await
-    {
-        Ok(readiness) => return readiness,
-        Err(socket::Error::Refused(why)) if why.is_empty() => {
-            "the running site is an older version; restart it with this version of isthmus".into()
-        }
-        Err(socket::Error::Refused(why)) => why,
-        Err(socket::Error::Unknown(error)) => format!("{error:#}"),
-    };
-    Readiness { unknown: vec![why], ..Readiness::default() }
-}
-
-/// The lines that say what the peer lacks besides versions.
-fn readiness_lines(readiness: &Readiness, peer: &str, format: Format) -> Vec<String> {
-    let Readiness { gaps, unreplicated_buckets, partial_rules, unknown } = readiness;
-    let mut lines = Vec::new();
-    for gap in gaps {
-        let what = match &gap.bucket {
-            Some(bucket) => format!("{} of bucket {bucket}", gap.name),
-            None => format!("{} {}", gap.kind, gap.name),
+impl Cost {
+    /// Adds what the links do not know.
+    fn with(self, findings: Findings) -> Cost {
+        let (unsent_versions, unsent_bytes) = findings.unsent();
+        let versions =
+            self.versions.map(|sent| sent + unsent_versions).filter(|all| *all > 0 || !findings.is_incomplete());
+        let bytes = versions.and(self.bytes).map(|sent| sent + unsent_bytes);
+        let is_sending = |link: &Link| {
+            link.stuck == 0 && matches!(LinkState::parse(&link.state), Some(LinkState::Live | LinkState::CatchingUp))
         };
-        let state = match gap.state {
-            Difference::Missing => "is missing",
-            Difference::Different if gap.kind == "access key" => "has a different secret key or user",
-            Difference::Different => "is different",
-            Difference::Disabled => "is disabled or has expired",
-            Difference::OnlyAtPeer => "is set only",
-        };
-        lines.push(format!("GAP  {what} {state} at {peer}"));
+        let has_findings = !findings.text(&self.peer, Format::Table).is_empty();
+        let is_ready = versions.is_some() && !has_findings && self.links.iter().all(is_sending);
+        Cost { versions, bytes, unsent_versions, is_ready, findings, ..self }
     }
-    let kinds = [
-        lines,
-        unreplicated_buckets
-            .iter()
-            .map(|bucket| format!("GAP  no rule replicates bucket {bucket} to {peer}"))
-            .collect(),
-        partial_rules.iter().map(|limit| format!("GAP  {limit}")).collect(),
-        unknown
-            .iter()
-            .map(|why| format!("UNCHECKED  cannot compare settings, users or keys with {peer}: {why}"))
-            .collect(),
-    ];
-    let mut lines: Vec<String> = kinds.into_iter().flat_map(|kind| long_list::lines(format, kind)).collect();
-    if lines.is_empty() {
-        lines.push(format!("READY  {peer} has every bucket, setting, user and key of this site"));
-    }
-    lines
 }
 
 /// Computes the cost from the status of the site. Pure.
@@ -257,17 +227,24 @@ fn cost(report: &SiteReport, peer: &str, format: Format) -> anyhow::Result<Cost>
     let lags = links.iter().map(|l| l.lag_seconds).collect::<Option<Vec<_>>>();
     let (versions, bytes) = (sum(|l| Some(l.versions? + l.deleted_at_peer.unwrap_or(0))), sum(|l| l.bytes));
     let rpo_seconds = lags.map(|lags| lags.into_iter().fold(0.0, f64::max));
-    let steps = steps(&links, peer, peer_report.is_up, deciding::steps(report, peer), format);
-    let (is_peer_up, readiness) = (peer_report.is_up, Readiness::default());
+    let mut steps = repairs(&links, peer, peer_report.is_up, format);
+    // Only isthmus stores have roles.
+    if report.external_store.is_none() && peer_report.dialect.is_none() {
+        steps.extend(switch_steps(&report.site, peer));
+    } else {
+        steps.extend(manual_steps(&links, peer, deciding::steps(report, peer), format));
+    }
     Ok(Cost {
         peer: peer.into(),
-        is_peer_up,
+        is_peer_up: peer_report.is_up,
         versions,
         bytes,
         rpo_seconds,
         links,
         steps,
-        readiness,
+        unsent_versions: 0,
+        is_ready: false,
+        findings: Findings::default(),
         is_store_external: report.external_store.is_some(),
     })
 }
@@ -289,8 +266,8 @@ fn link(l: &LinkReport) -> Link {
     }
 }
 
-/// What to do to switch to the peer, in order.
-fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>, format: Format) -> Vec<String> {
+/// What to fix before a failover.
+fn repairs(links: &[Link], peer: &str, is_up: bool, format: Format) -> Vec<String> {
     let mut all = Vec::new();
     if !is_up {
         all.push(format!(
@@ -325,9 +302,26 @@ fn steps(links: &[Link], peer: &str, is_up: bool, for_options: Vec<String>, form
             ));
         }
     }
-    let mut all = long_list::lines(format, all);
-    all.push("stop the clients that write to these buckets at this site".into());
-    all.push(format!("wait until isthmus rule backlog shows nothing for {peer}"));
+    long_list::lines(format, all)
+}
+
+fn switch_steps(site: &str, peer: &str) -> [String; 4] {
+    [
+        format!("once, at {peer}: isthmus failover allow {site}"),
+        format!(
+            "isthmus failover switch --peer {peer}; if this site is already lost, at {peer}: isthmus failover force --lost {site}"
+        ),
+        format!("point clients at {peer}, unless a load balancer follows the health URLs"),
+        format!("to fail back: isthmus failover switch --peer {site}"),
+    ]
+}
+
+/// The steps of a failover from or to an external store.
+fn manual_steps(links: &[Link], peer: &str, for_options: Vec<String>, format: Format) -> Vec<String> {
+    let mut all = vec![
+        "stop the clients that write to these buckets at this site".to_owned(),
+        format!("wait until isthmus rule backlog shows nothing for {peer}"),
+    ];
     if long_list::is_cut(format, links.len()) {
         all.push(format!("verify replication: isthmus rule verify RULE, for each of the {} rules", links.len()));
     } else {
@@ -356,6 +350,15 @@ fn text(cost: &Cost, format: Format) -> String {
             cost.peer
         ),
         Some(0) => format!("NOTHING  would be lost now: every write that the rules select is at {}{state}", cost.peer),
+        Some(n) if cost.unsent_versions > 0 => format!(
+            "{n} VERSIONS  ({bytes}) are not at {}{state}, and no rule of this site sends {}. Clients would miss them \
+             even after a planned failover",
+            cost.peer,
+            if n == cost.unsent_versions { "them".into() } else { format!("{} of them", cost.unsent_versions) }
+        ),
+        None if cost.links.iter().all(|l| l.versions.is_some()) => {
+            format!("UNKNOWN  the rules have no backlog for {}{state}, but what they leave out is not known", cost.peer)
+        }
         Some(n) if cost.links.iter().all(|l| l.versions == Some(0)) => {
             format!("{n} VERSIONS  were permanently deleted at {}{state}. They are lost if this site fails", cost.peer)
         }
@@ -381,8 +384,13 @@ fn text(cost: &Cost, format: Format) -> String {
     let rank = |l: &Link| (l.stuck, l.versions.unwrap_or(u64::MAX), l.deleted_at_peer);
     let table = long_list::table(format, &head, &cost.links, |a, b| rank(b).cmp(&rank(a)), row);
     let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format_escaped!("{n}. {step}\n")).collect();
-    let mut gaps: String =
-        readiness_lines(&cost.readiness, &cost.peer, format).iter().map(|it| printable(it) + "\n").collect();
+    let mut gaps = cost.findings.text(&cost.peer, format);
+    if cost.is_ready {
+        gaps += &format_escaped!(
+            "READY  {} has every bucket, setting, user and key of this site, accepts its clients, and replicates back\n",
+            cost.peer
+        );
+    }
     if cost.is_store_external {
         gaps +=
             "UNCHECKED  changes in the external store that no event has reported; isthmus rule verify scans for them\n";
@@ -434,7 +442,7 @@ mod tests {
             "{}",
             text(&cost)
         );
-        assert!(cost.steps.iter().any(|s| s.contains("isthmus rule verify b")), "{:?}", cost.steps);
+        assert!(cost.steps.iter().any(|s| s.contains("isthmus failover switch --peer ams")), "{:?}", cost.steps);
     }
 
     #[test]

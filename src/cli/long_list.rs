@@ -46,6 +46,11 @@ pub(super) fn lines(format: Format, mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
+/// Formats each entry as an escaped line that begins with `heading`.
+pub(super) fn headed(format: Format, heading: &str, entries: Vec<String>) -> String {
+    lines(format, entries).iter().map(|line| format_escaped!("{heading}  {line}\n")).collect()
+}
+
 /// Formats a table of links. A long one follows the totals and the causes that its links share.
 pub(super) fn links(
     format: Format,

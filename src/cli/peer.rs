@@ -36,6 +36,8 @@ pub(super) enum PeerCommand {
     Suspend(OnePeer),
     /// Resume replication to a peer.
     Resume(OnePeer),
+    /// Compare the bucket settings and accounts with those of a peer.
+    Verify(OnePeer),
     /// Show why a peer is behind, or measure the link to it.
     Explain {
         #[command(flatten)]
@@ -97,6 +99,7 @@ impl PeerCommand {
             Self::Set { peer, address } => change(&peer.request, peer.name(), vec![("address", &address)]).await,
             Self::Suspend(peer) => Ok(suspend::suspend(&links(peer)).await),
             Self::Resume(peer) => Ok(suspend::resume(&links(peer)).await),
+            Self::Verify(peer) => super::gaps::verify(&peer.request, peer.name()).await,
             Self::Explain { peer, measure } => explain::peer(&peer.request, peer.name(), measure).await,
         }
     }

@@ -5,6 +5,7 @@ pub(super) mod access;
 mod members;
 pub(super) mod pools;
 mod scans;
+pub(super) mod sites;
 
 use super::client::{api, call, fresh_status};
 use super::long_list;
@@ -14,10 +15,14 @@ use super::target::TargetArgs;
 use super::watch::Watch;
 use crate::exit;
 use crate::joining::access::PeerAccess;
+use crate::report::failover::GroupReport;
 use crate::report::health::node_reasons;
 use crate::report::locations::{shared_disks, zones};
+use crate::report::protection::{NOT_RELAYED, ProtectionReport};
+use crate::report::received::ReceivedReport;
 use crate::report::requests::RequestRate;
 use crate::report::site_replication::SiteReplicationReport;
+use crate::report::sites::SitesReport;
 use crate::report::software::SoftwareReport;
 use crate::report::verdict::{verdict, why};
 use crate::report::{
@@ -39,6 +44,9 @@ pub(super) struct StatusArgs {
     /// List the background workers instead, with their state, progress and last error.
     #[arg(long)]
     workers: bool,
+    /// Show all sites instead, with the replication between them in both directions.
+    #[arg(long, conflicts_with = "workers")]
+    all: bool,
     #[command(flatten)]
     target: TargetArgs,
     /// Choose the output format.
@@ -50,10 +58,18 @@ pub(super) struct StatusArgs {
 
 impl StatusArgs {
     pub async fn run(self) -> Result<u8, Error> {
-        let StatusArgs { site, workers, mut target, output, watch } = self;
+        let StatusArgs { site, workers, all, mut target, output, watch } = self;
         target.site.selected = site.or(target.site.selected);
         let site = target.resolve().map_err(Error::refused)?;
-        let show = async || if workers { super::workers::show(&site, output).await } else { run(&site, output).await };
+        let show = async || {
+            if workers {
+                super::workers::show(&site, output).await
+            } else if all {
+                sites::run(&site, output).await
+            } else {
+                run(&site, output).await
+            }
+        };
         Ok(watch.run(show).await)
     }
 }
@@ -68,6 +84,9 @@ struct Status<'a> {
     /// `None` if the process does not say.
     software: Option<SoftwareReport>,
     site_replication: SiteReplicationReport,
+    protection: ProtectionReport,
+    received: Option<ReceivedReport>,
+    failover_groups: Vec<GroupReport>,
     locations: Locations,
     external_requests: Vec<RequestRate>,
 }
@@ -83,11 +102,28 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     let site_replication = call(path, api::GET_SITE_REPLICATION).read().await.unwrap_or_default();
     let locations = locations(path).await;
     let external_requests = external_requests(path).await;
+    let view = sites::ask(path, &[("local", "true")]).await;
+    if !view.sites.is_empty() {
+        // The search has just been repeated.
+        report.problems.retain(|problem| problem.reason != NOT_RELAYED);
+        report.problems.extend(view.protection.conditions());
+    }
     let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
+        let SitesReport { protection, received, groups: failover_groups, .. } = view;
         output::data(
             format,
-            &Status { report: &report, peer_access, software, site_replication, locations, external_requests },
+            &Status {
+                report: &report,
+                peer_access,
+                software,
+                site_replication,
+                protection,
+                received,
+                failover_groups,
+                locations,
+                external_requests,
+            },
         );
     } else {
         let access =
@@ -97,9 +133,11 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         let mut links = std::mem::take(&mut report.links);
         links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
         let report = SiteReport { links, ..output::escaped(&report) };
+        let remarks: String = view.protection.remarks().iter().map(|remark| format_escaped!("; {remark}")).collect();
         say_all!(
-            render(&report, format)
+            render(&report, format).replacen('\n', &(remarks + "\n"), 1)
                 + &members::text(&site_replication, format)
+                + &sites::details(&view, format)
                 + &request_lines(&external_requests)
                 + &location_lines(&locations)
                 + &format!("\nRELEASE  {releases}\n{access}")

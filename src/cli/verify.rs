@@ -129,7 +129,9 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
         (None, Outcome::Repaired) => format!("{verdict}  {place}: {} versions resent. {cost}\n", link.repaired),
         (None, _) => {
             let next = format!(" Next: isthmus rule verify {} --repair", report.rule);
-            let next = if report.repair || link.held.is_some() { "" } else { next.as_str() };
+            // A difference with a reason is not one that a repair would send.
+            let is_explained = !link.samples.is_empty() && link.samples.iter().all(|sample| sample.reason.is_some());
+            let next = if report.repair || link.held.is_some() || is_explained { "" } else { next.as_str() };
             format!("{verdict}  {place}: {} versions.{next}\n{cost}\n", link.differences())
         }
     };

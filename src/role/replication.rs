@@ -352,6 +352,7 @@ impl Bound {
             store: provisioning.clone(),
         };
         let uploads = uploads.start();
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(admin::sites::serve(replicator.clone()))));
         replicator.open_drills(settings.admin_socket.with_file_name("drills"));
         // Tells the watch of the folder that a document was written there.
         let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();

@@ -409,6 +409,19 @@ pub fn subject_of(chain: Option<&[CertificateDer<'_>]>) -> Result<CertificateSub
     }
 }
 
+/// Reads the DNS names of the first certificate in a PEM file, in lower case.
+pub(crate) async fn dns_names(path: &Path) -> Result<Vec<String>, Error> {
+    let chain = certificates(path, &read(path).await?)?;
+    let invalid = |reason: String| Error::Pem { path: path.into(), reason };
+    let (_, certificate) = X509Certificate::from_der(&chain[0]).map_err(|error| invalid(error.to_string()))?;
+    let names = certificate.subject_alternative_name().map_err(|error| invalid(error.to_string()))?;
+    let names = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    });
+    Ok(names.collect())
+}
+
 /// Unix milliseconds of start and end of a certificate's validity.
 fn validity_millis(certificate: &CertificateDer<'_>) -> anyhow::Result<(u64, u64)> {
     let (_, certificate) = X509Certificate::from_der(certificate)?;

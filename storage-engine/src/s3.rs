@@ -124,7 +124,13 @@ pub(crate) fn limited_gate(
     };
     let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
     let sharing = bucket::sharing::BucketSharing::new(handler.clone(), audit_bucket.clone());
-    let provisioner = Arc::new(provision::Provisioner { handler: handler.clone(), audit_bucket, sharing });
+    let provisioner = Arc::new(provision::Provisioner {
+        domains: settings.s3_domains.clone(),
+        tls_directory: settings.s3_tls_dir.clone(),
+        handler: handler.clone(),
+        audit_bucket,
+        sharing,
+    });
     let admin = Arc::new(admin::AdminGate::new(authorizer.clone(), provisioner.clone()));
     let mut second = builder(handler.clone(), &domains);
     second.set_auth(auth::Secrets::new(None, objects.clone()));

@@ -132,14 +132,23 @@ await run({
   },
 
   async "the overview follows a peer that fails, and a page that cannot refresh says so"() {
+    await fra.createBucket("scratch");
     await fra.follow("Overview");
     await fra.sees("In sync");
+    await fra.row(/ams to fra\s*1\s*Current/).waitFor();
+    await fra.page.getByRole("img", { name: "ams, both ways" }).waitFor();
+    await fra.sees("No rule replicates scratch (empty).");
+    await fra.inspect("overview-sites");
     await ams.site.stop();
     await fra.sees("Unreachable");
     await fra.sees("is degraded");
+    await fra.row(/ams to fra\s*1\s*Unknown/).waitFor();
     await fra.inspect("overview");
     await fra.follow("See what needs attention");
     await fra.sees("has a problem with ams");
+    await fra.follow("Buckets");
+    for (const text of ["to and from ams: peer down", "Not replicated", /^degraded$/]) await fra.sees(text);
+    await fra.inspect("buckets-degraded");
     await ams.sees("cannot be refreshed");
   },
 

@@ -41,6 +41,7 @@ const ELSEWHERE: &[&str] = &[
     "peer_frames_refused",
     "peer_links",
     "peer_links_owned",
+    "peer_unrelayed_versions",
     "store_node_role",
     "store_node_problems",
     "store_cluster_problems",

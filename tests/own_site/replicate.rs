@@ -221,8 +221,11 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
     assert_contains(&pair.run("fra", "replicate of-blue --to ams", 0), &["\"blue\", is not a user at ams"]);
 
     pair.run("ams", "store user disable red", 0);
-    let gaps = pair.run("fra", "failover --dry-run --peer ams", 0);
-    assert!(gaps.starts_with("NOTHING") && !gaps.contains("green") && !gaps.contains("key shared"), "{gaps}");
+    let gaps = pair.run("fra", "failover --dry-run --peer ams", 1);
+    assert!(
+        gaps.contains("no rule of this site sends") && !gaps.contains("green") && !gaps.contains("key shared"),
+        "{gaps}"
+    );
     let expected = [
         "policy of bucket vault is missing",
         "user blue is missing",
@@ -240,7 +243,7 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
     let refusal = pair.run("fra", "replicate vault --to ams --copy-settings", 64);
     assert!(!pair.run("ams", last_command(&refusal), 0).contains("Bucket settings"));
     assert!(!has(&red_at_ams, "vault", "private").await);
-    let gaps = pair.run("fra", "failover --dry-run --peer ams", 0);
+    let gaps = pair.run("fra", "failover --dry-run --peer ams", 1);
     assert!(!gaps.contains("of bucket vault") && !gaps.contains("key red"), "{gaps}");
 
     pair.ams.process.kill().await;

@@ -11,6 +11,7 @@ mod shared_buckets;
 mod site;
 mod traffic;
 mod uploads;
+mod verdicts;
 
 use crate::process::files::{self, Scratch};
 use crate::wait;

@@ -1,5 +1,7 @@
 """Separates a site from its peers, in a drill and for real."""
 
+import json
+
 from harness.expect import expect, log, wait
 from harness.faults import node_killed, partitioned
 from harness.kube import Json, condition
@@ -55,12 +57,21 @@ def partition(mesh: Mesh) -> None:
     site.kube.wait_condition(SITE, "Healthy")
 
 
+def plan_has_no_backlog(site: Site, peer: Site) -> bool:
+    """Reads the failover plan. Its exit code also counts the unreplicated buckets that other scenarios leave."""
+    line = site.isthmus("failover", "plan", peer.name, "-o", "json", check=False).partition("\n")[0]
+    if not line.startswith("{"):
+        return False
+    plan = json.loads(line)
+    return bool(plan["versions"] == plan["unsent_versions"])
+
+
 def failover(mesh: Mesh) -> None:
     """Lose a site that has a backlog, move its client to a peer, and fail back."""
     primary, standby = mesh.sites[:2]
     replicated = mesh.write(primary)
     mesh.verify()
-    wait("the failover plan reports no loss", lambda: primary.isthmus("failover-plan", "--peer", standby.name))
+    wait("the failover plan reports no backlog", lambda: plan_has_no_backlog(primary, standby))
 
     with partitioned(primary, mesh.peers(primary)):
         with mesh.load(primary):

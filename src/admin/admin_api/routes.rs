@@ -102,6 +102,11 @@ fn status() -> Vec<Route> {
             .optional::<bool>("fresh", "Compare the buckets with each peer first."),
         Route::new(api::GET_TRANSPORT, "GetTransport", INFO)
             .about("Get the rate, round trip and limit of the network path to each connected peer."),
+        Route::new(api::GET_SITES, "GetSites", INFO)
+            .about("Get the health of all sites, the replication in each direction, and the data that no rule sends.")
+            .optional::<bool>("local", "Report only on this site, and ask no peer for its status.")
+            .optional::<bool>("fresh", "Measure the links and search the buckets first.")
+            .optional::<String>("peer", "Ask only this peer, and report what no rule sends to it."),
         Route::new(api::GET_LAG_HISTORY, "GetLagHistory", INFO)
             .about("Get the recent lag of each link.")
             .optional::<String>(

@@ -13,6 +13,7 @@ mod pager;
 mod replication;
 mod rules;
 mod settings;
+mod sites;
 mod storage;
 mod tags;
 pub mod transfer;
@@ -41,6 +42,7 @@ pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result
     Some(match path {
         "/" if visit.may("admin:ServerInfo") => replication::overview(visit).boxed(),
         "/" | "/buckets" => buckets::list(visit).boxed(),
+        "/site-health" => sites::health(visit).boxed(),
         "/attention" => replication::attention(visit).boxed(),
         "/rules" => rules::list(visit).boxed(),
         "/sites" => rules::sites(visit).boxed(),

@@ -13,6 +13,7 @@ mod cluster;
 mod consent;
 mod decide;
 mod documents;
+mod endpoint;
 mod error;
 mod failover_group;
 pub(crate) mod finish;
@@ -213,6 +214,11 @@ impl Reception for Joining {
         }
         if let Some(peer) = &visitor.peer
             && let Some(answer) = self.answer_about_relays(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_endpoint(&peer.peer, &question).await
         {
             return answer;
         }

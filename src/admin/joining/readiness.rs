@@ -10,6 +10,7 @@ use super::verdict::{Difference, differences};
 use crate::drill::is_canary;
 use crate::rule::PeerDoc;
 use crate::rule::index::Index;
+use crate::rule::site_replication::{Member, members};
 use crate::store::{ProvisionAnswer, ProvisionRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -30,7 +31,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(20);
 #[serde(default)]
 pub struct Readiness {
     pub gaps: Vec<Gap>,
-    /// The local buckets that no rule sends to the peer.
+    /// The local buckets that no rule sends to the peer, except those that the peer may write to.
     pub unreplicated_buckets: Vec<String>,
     /// Descriptions of the rule restrictions that leave part of a bucket unreplicated.
     pub partial_rules: Vec<String>,
@@ -41,12 +42,31 @@ pub struct Readiness {
 /// A bucket, setting, user or key of this site that is missing or different at the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
-    /// The kind of item: bucket, bucket setting, user, group, policy, access key or encryption key.
+    /// The kind of item: bucket, bucket setting, user, group, policy, access key, encryption key, region, S3 domain,
+    /// certificate name, identity provider or store setting.
     pub kind: String,
     pub name: String,
     /// The bucket that the setting belongs to, if the item is a bucket setting.
     pub bucket: Option<String>,
     pub state: Difference,
+}
+
+word_enum! {
+    /// The values of [`Gap::kind`].
+    pub(crate) enum GapKind {
+        Bucket = "bucket",
+        BucketSetting = "bucket setting",
+        User = "user",
+        Group = "group",
+        Policy = "policy",
+        AccessKey = "access key",
+        EncryptionKey = "encryption key",
+        Region = "region",
+        Domain = "S3 domain",
+        CertificateName = "certificate name",
+        IdentityProvider = "identity provider",
+        StoreSetting = "store setting",
+    }
 }
 
 impl Joining {
@@ -64,7 +84,8 @@ impl Joining {
         let index = Index::of(&rules);
         for bucket in list.buckets.iter().filter(|name| !list.reserved.contains_key(*name) && !is_canary(name)) {
             let sending = side::rules(&index.subset(&rules, bucket), (&self.site, peer), (bucket, false), &[]);
-            if sending.is_empty() {
+            let is_received = rules.peers.get(peer).is_some_and(|doc| index.grant(doc, bucket).is_some());
+            if sending.is_empty() && !is_received {
                 found.unreplicated_buckets.push(bucket.clone());
             }
             found.partial_rules.extend(sending.into_iter().flat_map(|rule| rule.limits));
@@ -72,7 +93,9 @@ impl Joining {
         let is_up = (self.report)().peers.iter().any(|it| it.peer == peer && it.is_up);
         match rules.peers.get(peer) {
             None => found.unknown.push(format!("{peer} is not an isthmus site")),
-            Some(_) if sent.is_empty() => found.unknown.push(format!("no rule replicates to {peer}")),
+            Some(_) if sent.is_empty() && self.member_named(peer).is_none_or(|it| !it.sends) => {
+                found.unknown.push(format!("no rule replicates to {peer}"))
+            }
             Some(_) if !is_up => found.unknown.push(format!("{peer} is down")),
             Some(doc) => {
                 if tokio::time::timeout(TIMEOUT, self.find_gaps(doc, sent, &mut found)).await.is_err() {
@@ -101,7 +124,9 @@ impl Joining {
                 Err(error) => add(Err(error)),
             }
         }
-        add(self.account_gaps(peer).await);
+        let (endpoint, accounts) = tokio::join!(self.endpoint_gaps(peer), self.account_gaps(peer));
+        add(endpoint);
+        add(accounts);
     }
 
     /// Compares a local bucket with its destination at the peer `name`.
@@ -135,7 +160,7 @@ impl Joining {
             };
             gaps.extend(states.into_iter().filter_map(|(index, state)| {
                 let Fingerprint { kind, name, .. } = asked.get(index)?;
-                Some(Gap { kind: kind_name(*kind).into(), name: name.clone(), bucket: None, state })
+                Some(Gap { kind: kind_of(*kind).into(), name: name.clone(), bucket: None, state })
             }));
         }
         Ok(gaps)
@@ -149,18 +174,28 @@ impl Joining {
         Ok(answer.fingerprints)
     }
 
-    /// Answers a peer's request to compare accounts, reporting which of its digests differ here. The request is refused
-    /// unless the peer's Peer resource has an `inbound` entry.
+    /// Answers a peer's request to compare accounts, reporting which of its digests differ here.
     pub(super) async fn compare(&self, peer: &str, salt: &str, asked: &[Fingerprint]) -> Result<Answer, Error> {
+        self.may_compare(peer)?;
+        self.wait_to_compare().await;
+        compare(asked, &self.fingerprints(salt).await?).map(Answer::Compared)
+    }
+
+    fn member_named(&self, peer: &str) -> Option<Member> {
+        members(&self.rules.borrow(), &self.site).into_iter().find(|member| member.peer == peer)
+    }
+
+    /// Refuses a comparison unless the peer may replicate to this site.
+    pub(super) fn may_compare(&self, peer: &str) -> Result<(), Error> {
         let (doc, site) = (self.peer(peer)?, self.own()?);
-        if doc.inbound.is_empty() || doc.suspend || site.suspend {
+        let may_send = !doc.inbound.is_empty() || self.member_named(peer).is_some_and(|member| member.receives);
+        if !may_send || doc.suspend || site.suspend {
             return Err(Error::Denied(format!(
                 "{peer} has no active inbound grant at {}, so it may not compare users",
                 site.site_id
             )));
         }
-        self.wait_to_compare().await;
-        compare(asked, &self.fingerprints(salt).await?).map(Answer::Compared)
+        Ok(())
     }
 
     /// Waits until a peer may compare secret keys again.
@@ -192,7 +227,12 @@ fn compare(asked: &[Fingerprint], own: &[Fingerprint]) -> Result<Vec<(usize, Dif
 
 fn bucket_gaps(bucket: &str, own: &BucketSettings, theirs: Option<&BucketSettings>) -> Vec<Gap> {
     let Some(theirs) = theirs else {
-        return vec![Gap { kind: "bucket".into(), name: bucket.into(), bucket: None, state: Difference::Missing }];
+        return vec![Gap {
+            kind: GapKind::Bucket.into(),
+            name: bucket.into(),
+            bucket: None,
+            state: Difference::Missing,
+        }];
     };
     let has_other_owner = own.owner.as_ref().zip(theirs.owner.as_ref()).is_some_and(|(a, b)| !a.is_same(b));
     let basic = [
@@ -201,17 +241,17 @@ fn bucket_gaps(bucket: &str, own: &BucketSettings, theirs: Option<&BucketSetting
         (own.object_lock && !theirs.object_lock, "Object Lock", Difference::Missing),
     ];
     let basic = basic.into_iter().filter(|(differs, ..)| *differs).map(|(_, name, state)| (name.to_owned(), state));
-    let gap = |(name, state)| Gap { kind: "bucket setting".into(), name, bucket: Some(bucket.into()), state };
+    let gap = |(name, state)| Gap { kind: GapKind::BucketSetting.into(), name, bucket: Some(bucket.into()), state };
     basic.chain(differences(own, theirs)).map(gap).collect()
 }
 
-fn kind_name(kind: FingerprintKind) -> &'static str {
+fn kind_of(kind: FingerprintKind) -> GapKind {
     match kind {
-        FingerprintKind::User => "user",
-        FingerprintKind::Group => "group",
-        FingerprintKind::Policy => "policy",
-        FingerprintKind::AccessKey => "access key",
-        FingerprintKind::EncryptionKey => "encryption key",
+        FingerprintKind::User => GapKind::User,
+        FingerprintKind::Group => GapKind::Group,
+        FingerprintKind::Policy => GapKind::Policy,
+        FingerprintKind::AccessKey => GapKind::AccessKey,
+        FingerprintKind::EncryptionKey => GapKind::EncryptionKey,
     }
 }
 

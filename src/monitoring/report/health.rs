@@ -21,6 +21,7 @@ const HEAL_STATUS: &str = "isthmus storage status";
 /// The reason codes of the conditions among a report's problems, and what each counts.
 const CONDITIONS: &[(&str, &str)] = &[
     ("FailoverProblem", "problems of failover groups"),
+    (super::protection::NOT_RELAYED, "buckets of which a peer will never get a third site's versions"),
     ("MemberNotReady", "peers with which site replication is not ready"),
     ("IntroductionPending", "sites of the group that are not members here"),
     ("BucketConflict", "peers with conflicting buckets"),

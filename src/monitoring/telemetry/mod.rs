@@ -16,6 +16,7 @@ pub mod metrics;
 mod nodes;
 pub mod peer_listener;
 mod pools;
+pub(crate) mod protection;
 pub(crate) mod received;
 mod redundancy;
 pub mod report_gauges;

@@ -33,7 +33,8 @@ impl Terms {
             part >= self.versions_min && u128::from(part) * 100 >= u128::from(self.percent) * u128::from(whole)
         };
         // The markers themselves are versions in the bucket too. One marker hides an object with all its versions.
-        reaches(deletes, total.versions.saturating_sub(markers)) || total.objects.is_some_and(|objects| reaches(markers, objects))
+        reaches(deletes, total.versions.saturating_sub(markers))
+            || total.objects.is_some_and(|objects| reaches(markers, objects))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The admin HTTP listeners. The network port serves health probes, metrics and the status page. The local Unix socket
-//! also serves requests that reveal object keys or change state. Responses come from snapshots, and only `explain` and
-//! drills wait for a peer.
+//! also serves requests that reveal object keys or change state. Responses come from snapshots, and only `explain`, the
+//! view of all sites and drills wait for a peer.
 pub mod accounts;
 pub mod commands;
 mod drills;
@@ -12,6 +12,7 @@ mod methods;
 pub mod page;
 mod pools;
 mod requests;
+pub(crate) mod sites;
 pub mod suspend;
 pub(crate) mod workers;
 /// The former name of [`commands`].
@@ -75,6 +76,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .serve(api::GET_SITE_REPLICATION, site_replication)
         .serve(api::GET_TRANSPORT, transports)
         .serve(api::MEASURE_TRANSPORT, measure_transport)
+        .serve(api::GET_SITES, sites::get)
         .serve(api::LIST_MIGRATIONS, migrations)
         .serve(api::GET_MIGRATION_COVERAGE, coverage)
         .serve(api::LIST_EXTERNAL_REQUESTS, async || Json(crate::store::s3::meter::rates()))
@@ -207,7 +209,8 @@ async fn verify(State(replicator): State<Arc<Replicator>>, Query(query): Query<V
     RouteGroup::Comparison.respond(if content && replicator.verifications.runs_without_content(&rule) {
         Err(AdminError::Conflict(format!("rule {rule} is already being verified without its contents; wait for that")))
     } else {
-        replicator.verifications.start(&rule, None, Scope { repair, existing, content }).ok_or_else(|| no_rule(&rule))
+        let started = replicator.verifications.start(&rule, None, Scope { repair, existing, content });
+        started.inspect(|report| replicator.protection.start_verifying(report)).ok_or_else(|| no_rule(&rule))
     })
 }
 
@@ -215,7 +218,8 @@ async fn verify_report(
     State(replicator): State<Arc<Replicator>>,
     Query(query): Query<VerifyQuery>,
 ) -> impl IntoResponse {
-    RouteGroup::Comparison.respond(replicator.verified(&query.rule).ok_or_else(|| no_rule(&query.rule)))
+    let report = replicator.verified(&query.rule).map(|report| replicator.protection.complete(report));
+    RouteGroup::Comparison.respond(report.ok_or_else(|| no_rule(&query.rule)))
 }
 
 fn no_rule(name: &str) -> AdminError {

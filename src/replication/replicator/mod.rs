@@ -38,6 +38,7 @@ pub(crate) mod members;
 pub(crate) mod migration;
 mod observations;
 mod own_versions;
+mod protection;
 pub mod read;
 pub mod receive;
 pub(crate) mod received;
@@ -85,6 +86,8 @@ use link_status::LinkStatus;
 use links::Links;
 use members::Members;
 use own_versions::OwnVersions;
+use protection::Protection;
+use protection::holdings::Holdings;
 use read::ReadSources;
 use read::neighbour::Neighbours;
 use receive::{SiteReceiver, stale_pieces};
@@ -148,6 +151,7 @@ pub struct Replicator {
     reads: Arc<ReadSources>,
     restorer: Restorer,
     consumers: Consumers,
+    protection: Arc<Protection>,
     coordination: Arc<Coordination>,
     pub(crate) failover: Arc<failover::Failover>,
     health: Arc<Health>,
@@ -200,6 +204,15 @@ impl Replicator {
         let verifications = Arc::new(Verifications::new(links.clone(), comparer.clone(), tasks.clone()));
         let jobs = Arc::new(Jobs::new(journal.clone(), clock.clone(), links.clone()));
         let migrations = migration::Migrations::new(&name, &shared, &rules, &links, &replan);
+        let holdings = Holdings {
+            site: name.clone(),
+            rules: rules.clone(),
+            store: store.clone(),
+            drills: drills.clone(),
+            channel: channel.clone(),
+        };
+        let protection =
+            Arc::new(Protection::new(holdings, links.clone(), health.clone(), clock.clone(), tasks.clone()));
         let reads = Arc::new(ReadSources {
             site: name.clone(),
             links: links.clone(),
@@ -255,6 +268,7 @@ impl Replicator {
             }),
             restorer: Restorer::new(store.clone(), reads.clone()),
             reads,
+            protection,
             consumers: Consumers { shared: shared.clone(), rules: rules.clone(), health: health.clone() },
             commands: Commands {
                 migrations: migrations.clone(),
@@ -474,6 +488,7 @@ impl Replicator {
         };
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
+        let unrelayed = self.protection.conditions();
         let guarantees = self.coordination.reports();
         let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
         let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());
@@ -485,7 +500,14 @@ impl Replicator {
             blocked_incoming: self.status.observations.blocked_incoming(now),
             migrations: self.migrations.reports(&snapshot.rules),
             guarantees,
-            problems: snapshot.problems.iter().map(ProblemReport::from).chain(of_members).chain(of_groups).collect(),
+            problems: snapshot
+                .problems
+                .iter()
+                .map(ProblemReport::from)
+                .chain(of_members)
+                .chain(of_groups)
+                .chain(unrelayed)
+                .collect(),
             conflicts: self.receive.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.refused.load(Ordering::Relaxed),
             store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),
@@ -525,6 +547,9 @@ impl Replicator {
             &self.members.report(),
             |gauges| {
                 crate::telemetry::failover::register(gauges, &self.failover.reports());
+                if let Some(protection) = &*self.protection.published.borrow() {
+                    crate::telemetry::protection::register(gauges, protection);
+                }
                 crate::telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
             },
         )

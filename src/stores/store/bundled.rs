@@ -21,6 +21,7 @@ use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, Mig
 use storage_engine::object::site_roles;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::s3::provision::Provisioner;
+use storage_engine::s3::provision::endpoint::EndpointSettings;
 use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::shared_buckets;
@@ -43,6 +44,10 @@ impl Administration for Accounts {
 
 #[async_trait]
 impl Provisioning for Provisioner {
+    async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
+        self.endpoint().await.map(Some)
+    }
+
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         Provisioner::share_buckets(self, request).await.map(Some)
     }

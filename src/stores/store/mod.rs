@@ -33,6 +33,7 @@ pub use storage_engine::object::{
     Applied, Body, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout,
     Stretch,
 };
+use storage_engine::s3::provision::endpoint::EndpointSettings;
 pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{Serving, Verdict};
@@ -258,6 +259,11 @@ pub trait Provisioning: Send + Sync {
     /// Executes another site's call on a multipart upload. Returns `None` if the store does not support that.
     #[doc(hidden)]
     async fn serve_upload(&self, _request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
+        Ok(None)
+    }
+    /// Describes the S3 endpoint, or returns `None` for an external or older store.
+    #[doc(hidden)]
+    async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
         Ok(None)
     }
     /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.

@@ -1,6 +1,7 @@
 // Dialogs, forms and live updates. The server renders and escapes all HTML, and this file only moves it into the page.
 const REFRESH_MILLIS = 3000;
 const REFRESH_TIMEOUT_MILLIS = 15000;
+const HEALTH_MILLIS = 15000;
 
 export const csrf = document.querySelector("meta[name=csrf]")?.getAttribute("content") ?? "";
 const headers = { "x-csrf-token": csrf };
@@ -56,6 +57,21 @@ async function keepFresh() {
   if (!document.querySelector("#live:not([data-final])")) return;
   if (!document.hidden && !document.querySelector("dialog[open], [aria-busy]")) await refresh();
   setTimeout(keepFresh, refreshMillis());
+}
+
+/** Marks the menu's link to the overview while the site is not known to be healthy. */
+async function showHealth() {
+  const badge = document.getElementById("health");
+  if (!badge) return;
+  if (!document.hidden) {
+    const health = await fetch("/site-health", { headers, signal: AbortSignal.timeout(REFRESH_TIMEOUT_MILLIS) })
+      .then((response) => (response.ok ? response.text() : "unknown"))
+      .catch(() => "unknown");
+    badge.textContent = health;
+    badge.className = health === "degraded" ? "badge bad" : "badge warn";
+    badge.hidden = health === "healthy";
+  }
+  setTimeout(showHealth, HEALTH_MILLIS);
 }
 
 /** @param {Element | null} dialog */
@@ -147,3 +163,4 @@ if (location.hash.startsWith("#new-")) {
 open(document.querySelector("dialog[data-opened]"));
 labelCells(document);
 setTimeout(keepFresh, refreshMillis());
+showHealth();

@@ -1,14 +1,13 @@
 //! Listing, creating and deleting buckets.
 use super::listing::millis;
-use super::{Reply, Visit, section, settings};
+use super::{Reply, Visit, section, settings, sites};
 use crate::admin_api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
-use crate::report::LinkReport;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 const PAGE_BUCKETS: &str = "200";
 
@@ -34,23 +33,24 @@ struct Bucket {
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let path = url("/", &[("max-buckets", PAGE_BUCKETS), ("continuation-token", visit.params.text("after"))]);
-    let (page, store, status) = tokio::join!(
+    let (page, store, status, view) = tokio::join!(
         visit.client.read::<Page>(&path),
         visit.part("admin:ServerInfo", api::GET_STORE, &[]),
         visit.part("admin:ServerInfo", api::GET_STATUS, &[]),
+        sites::read(visit),
     );
     let (store, status) = (store.and_then(Result::ok), status.and_then(Result::ok));
     let usage: HashMap<_, _> = store.iter().flat_map(|store| &store.buckets).map(|it| (&it.bucket, it)).collect();
-    let mut links: HashMap<&String, Vec<&LinkReport>> = HashMap::new();
-    for link in status.iter().flat_map(|status| &status.links) {
-        links.entry(&link.bucket).or_default().push(link);
-    }
+    let relations = status.as_ref().map(|status| sites::relations(&status.links, view.as_ref()));
+    let unprotected: HashSet<&String> =
+        view.iter().flat_map(|view| &view.protection.unprotected).map(|it| &it.bucket).collect();
     let row = |bucket: &Bucket| {
         json!({
             "name": bucket.name,
             "created": millis(&bucket.creation_date),
             "usage": usage.get(&bucket.name),
-            "links": status.as_ref().map(|_| links.get(&bucket.name).cloned().unwrap_or_default()),
+            "peers": relations.as_ref().map(|all| Vec::from_iter(all.get(&bucket.name).into_iter().flatten())),
+            "is_unprotected": unprotected.contains(&bucket.name),
         })
     };
     let page = page.map(|page| {

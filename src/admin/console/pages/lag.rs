@@ -1,5 +1,6 @@
 //! Derives the picture of the sites and the lag charts from a status report. Pure.
 use crate::report::resources::LagHistory;
+use crate::report::sites::{Flow, FlowState};
 use crate::report::{LinkReport, PeerReport};
 use crate::words::seconds;
 use serde::Serialize;
@@ -30,7 +31,17 @@ pub fn link_state(link: &LinkReport) -> (Tone, &'static str) {
     }
 }
 
-/// A peer in the picture, with the worst of its links.
+/// Returns the state of what a peer sends here.
+pub fn flow_state(state: FlowState) -> (Tone, &'static str) {
+    match state {
+        FlowState::Current => (Tone::Good, "In sync"),
+        FlowState::Behind => (Tone::Warn, "Incoming behind"),
+        FlowState::Stalled => (Tone::Bad, "Incoming stalled"),
+        FlowState::Unknown => (Tone::Warn, "Incoming unknown"),
+    }
+}
+
+/// A peer in the picture, with the worst of its links in both directions.
 #[derive(Serialize)]
 pub struct Edge<'a> {
     peer: &'a PeerReport,
@@ -38,21 +49,23 @@ pub struct Edge<'a> {
     state: &'static str,
     lag_seconds: Option<f64>,
     sends: bool,
-    imports: bool,
+    receives: bool,
 }
 
-pub fn edge<'a>(peer: &'a PeerReport, links: &[LinkReport]) -> Edge<'a> {
+pub fn edge<'a>(peer: &'a PeerReport, links: &[LinkReport], incoming: Option<&Flow>) -> Edge<'a> {
     let own = || links.iter().filter(|link| link.peer == peer.peer);
-    let worst = own().map(link_state).max().unwrap_or((Tone::Idle, "No outgoing rule"));
+    let worst = own().map(link_state).chain(incoming.map(|flow| flow_state(flow.state))).max();
+    let worst = worst.unwrap_or((Tone::Idle, "No outgoing rule"));
     let (tone, state) = if peer.is_up { worst } else { (Tone::Bad, "Unreachable") };
-    let lag_seconds = own().max_by(|one, other| one.by_lag(other)).and_then(|link| link.lag_seconds);
+    let mut lags = own().map(|link| link.lag_seconds).chain(incoming.map(|flow| flow.lag_seconds));
+    let lag_seconds = lags.try_fold(0.0, |worst, lag| Some(f64::max(worst, lag?)));
     Edge {
         peer,
         tone,
         state,
         lag_seconds,
         sends: own().any(|link| !link.is_import),
-        imports: own().any(|link| link.is_import),
+        receives: incoming.is_some_and(|flow| !flow.buckets.is_empty()) || own().any(|link| link.is_import),
     }
 }
 
@@ -102,9 +115,9 @@ mod tests {
         let live = LinkReport { state: "live".into(), backlog_versions: Some(0), ..LinkReport::default() };
         let synced = LinkReport { lag_seconds: Some(0.0), ..live.clone() };
         assert_eq!(link_state(&synced), (Tone::Good, "In sync"));
-        assert_eq!(edge(&PeerReport::default(), std::slice::from_ref(&synced)).tone, Tone::Bad);
+        assert_eq!(edge(&PeerReport::default(), std::slice::from_ref(&synced), None).tone, Tone::Bad);
         let peer = PeerReport { is_up: true, ..PeerReport::default() };
-        let both = edge(&peer, &[synced, live]);
+        let both = edge(&peer, &[synced, live], None);
         assert_eq!((both.tone, both.lag_seconds), (Tone::Warn, None));
     }
 }

@@ -1,6 +1,6 @@
 //! The overview of replication, the list of what needs attention, and the commands for links.
 use super::pager::Pager;
-use super::{Reply, Visit, lag, refresh_seconds, section, storage};
+use super::{Reply, Visit, lag, refresh_seconds, section, sites, storage};
 use crate::admin_api::operations as api;
 use crate::console::error::Result;
 use crate::report::LinkState;
@@ -21,7 +21,8 @@ const ROWS_MAX: usize = 100;
 const NOTES_MAX: usize = 10;
 
 pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
-    let mut report = match visit.client.call(api::GET_STATUS, &[("fresh", "true")]).await {
+    let (report, view) = tokio::join!(visit.client.call(api::GET_STATUS, &[("fresh", "true")]), sites::read(visit));
+    let mut report = match report {
         // The cause is often a node or a drive, which the store can report by itself.
         Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
         answer => answer?,
@@ -41,10 +42,13 @@ pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
     })?;
     let histories = histories(visit, &shown).await?;
     let by_link: HashMap<_, _> = histories.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
+    let relations = sites::relations(&links, view.as_ref());
+    let incoming = |peer: &str| view.as_ref().and_then(|view| view.incoming(peer));
     let row = |link: &&LinkReport| {
+        let receives = relations[&link.bucket][&link.peer].receives;
         let (tone, state) = lag::link_state(link);
         let chart = by_link.get(&(&link.rule, &link.peer)).copied().map(lag::chart);
-        json!({ "link": link, "tone": tone, "state": state, "why": verdict::why(link), "chart": chart })
+        json!({ "link": link, "receives": receives, "tone": tone, "state": state, "why": verdict::why(link), "chart": chart })
     };
     let rows: Vec<Json> = shown.iter().map(row).collect();
     let step_seconds = histories.iter().map(|history| history.step_seconds).fold(1, u64::max);
@@ -53,8 +57,9 @@ pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
         "report": { "site": report.site, "peers": report.peers, "conflicts": report.conflicts, "last_drill": report.last_drill },
         "has_buckets": report.store.as_ref().is_some_and(|store| !store.buckets.is_empty()),
         "reasons": reasons,
+        "view": view.as_ref().map(sites::values),
         "outlook": report.store.as_ref().and_then(storage::outlook),
-        "edges": report.peers.iter().map(|peer| lag::edge(peer, &links)).collect::<Vec<_>>(),
+        "edges": report.peers.iter().map(|peer| lag::edge(peer, &links, incoming(&peer.peer))).collect::<Vec<_>>(),
         "links": links.len(),
         "refresh_seconds": refresh_seconds(links.len()),
         "causes": causes,

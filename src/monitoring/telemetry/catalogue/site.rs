@@ -17,6 +17,18 @@ pub(super) const SITE: Section = Section {
             &["state"],
             "Rules that have links (`accepted`), and resources that failed validation (`rejected`)",
         ),
+        gauge(
+            &["unprotected_buckets", "unprotected_bytes"],
+            &[],
+            "Number and size of the [buckets that no rule replicates](operations/all-sites.md#data-that-is-not-replicated). \
+             Absent at a site without peers",
+        ),
+        gauge(&["unbounded_history_buckets"], &[], "Replicated buckets in which noncurrent versions never expire"),
+        gauge(
+            &["peer_unrelayed_versions"],
+            &["peer"],
+            "Versions of third sites that this site has, the peer lacks, and no site sends there. Absent if none is known",
+        ),
         counter(
             &["conflicts"],
             &["bucket", "kind"],

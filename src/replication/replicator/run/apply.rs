@@ -40,9 +40,9 @@ impl RunningLink<'_> {
             LinkInput::Read(read) => self.feed_read(read),
             LinkInput::Surveyed(surveyed) => self.surveyed(surveyed),
             LinkInput::Counted(size) => {
-self.link.objects_counted(size.objects);
-Event::Counted { versions: size.versions }
-}
+                self.link.objects_counted(size.objects);
+                Event::Counted { versions: size.versions }
+            }
             LinkInput::FarEnd { is_up } => {
                 // Pushes over the old connection will never be answered.
                 self.under_way.flights = FuturesUnordered::new();

@@ -46,6 +46,7 @@ use storage_engine::object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
 use storage_engine::object::site_roles;
+use storage_engine::s3::provision::endpoint::{self, EndpointSettings};
 use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::shared_buckets;
@@ -274,6 +275,10 @@ fn lacks(operation: &str, error: &Error) -> bool {
 #[async_trait]
 #[isthmus_macros::outline]
 impl Provisioning for NetworkStore {
+    async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
+        self.ask_json(endpoint::OPERATION, (), CONNECT_TIMEOUT).await
+    }
+
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         self.ask_json(shared_buckets::OPERATION, request, CONNECT_TIMEOUT).await
     }

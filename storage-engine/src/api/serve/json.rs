@@ -8,6 +8,7 @@ use crate::feed::activity;
 use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
+use crate::s3::provision::endpoint;
 use crate::s3::remote_upload;
 use crate::s3::serving;
 use crate::shared_buckets;
@@ -18,6 +19,7 @@ pub(super) const OPERATIONS: &[&str] = &[
     sharing::OPERATION,
     activity::OPERATION,
     shared_buckets::OPERATION,
+    endpoint::OPERATION,
     journal::OPERATION,
     site_roles::OPERATION,
     serving::OPERATION,
@@ -50,6 +52,10 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         (shared_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
             serde_json::to_vec(&provisioner.share_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
+        (endpoint::OPERATION, _) => match &server.provisioner {
+            Some(provisioner) => serde_json::to_vec(&provisioner.endpoint().await?),
+            None => return Err(Error::Invalid(format!("{operation} {UNKNOWN_OPERATION}"))),
+        },
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }

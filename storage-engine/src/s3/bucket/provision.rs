@@ -4,6 +4,8 @@
 //! It is part of the `s3` module because it validates settings as the S3 API does, and because a policy change must go
 //! through the cache that authorizes requests.
 pub(super) mod digest;
+#[doc(hidden)]
+pub mod endpoint;
 mod mirror;
 pub mod settings;
 
@@ -36,6 +38,9 @@ pub struct Provisioner {
     pub(in crate::s3) handler: S3Handler,
     /// The configured bucket of the audit log.
     pub(in crate::s3) audit_bucket: Option<String>,
+    pub(in crate::s3) domains: Vec<String>,
+    /// The directory of the S3 listener's certificate.
+    pub(in crate::s3) tls_directory: Option<std::path::PathBuf>,
     pub(in crate::s3) sharing: BucketSharing,
 }
 

@@ -1,0 +1,113 @@
+//! What `isthmus failover plan` finds besides the backlog: data that no rule sends, settings that the peer lacks, and
+//! whether the peer's writes would come back. Pure.
+use crate::cli::output::{self, Format};
+use crate::cli::{gaps, long_list};
+use crate::joining::readiness::Readiness;
+use crate::report::protection::{ProtectionReport, Unchecked, Unsent};
+use crate::report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
+use crate::words::some_of;
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Findings {
+    /// What the peer lacks besides versions.
+    readiness: Readiness,
+    /// What no rule sends to the peer.
+    protection: ProtectionReport,
+    /// What the peer says about itself.
+    peer_site: Option<SiteView>,
+    /// What the peer sends to this site.
+    reverse: Option<Flow>,
+    /// The buckets that the peer receives and does not send back.
+    one_way_buckets: Vec<String>,
+}
+
+impl Findings {
+    /// `sent` names the buckets that this site sends to the peer.
+    pub fn new(peer: &str, mut sent: BTreeSet<String>, readiness: Readiness, view: SitesReport) -> Findings {
+        let (peer_site, reverse) = (view.peer(peer).cloned(), view.incoming(peer).cloned());
+        for bucket in reverse.iter().flat_map(|flow| &flow.buckets) {
+            sent.remove(bucket);
+        }
+        if peer_site.as_ref().is_none_or(|site| matches!(site.health, Health::Unknown | Health::External)) {
+            sent.clear();
+        }
+        Findings { readiness, protection: view.protection, peer_site, reverse, one_way_buckets: Vec::from_iter(sent) }
+    }
+
+    /// Returns the number and size of the versions that are known not to be sent.
+    pub fn unsent(&self) -> (u64, u64) {
+        let buckets = self.protection.unprotected.iter().filter_map(|it| it.versions.zip(it.bytes));
+        let all = buckets.chain(self.protection.unsent.iter().map(|it| (it.versions, it.bytes)));
+        all.fold((0, 0), |sum, (versions, bytes)| (sum.0 + versions, sum.1 + bytes))
+    }
+
+    /// Whether there may be more such versions.
+    pub fn is_incomplete(&self) -> bool {
+        let ProtectionReport { unprotected, unchecked, unknown, .. } = &self.protection;
+        unknown.is_some()
+            || unprotected.iter().any(|it| it.versions.is_none())
+            || unchecked.iter().any(|it| it.has_failed || it.is_likely && it.checked_at.is_none())
+    }
+
+    /// Formats the findings. The text is empty if there are none.
+    pub fn text(&self, peer: &str, format: Format) -> String {
+        let (readiness, protection) = (&self.readiness, &self.protection);
+        let no_rule = |bucket: &str, label: &str| {
+            format!("no rule replicates bucket {label} to {peer}; run isthmus replicate {bucket} --with {peer}")
+        };
+        let buckets = match protection.unknown {
+            None => protection.unprotected.iter().map(|it| no_rule(&it.bucket, &it.label())).collect(),
+            Some(_) => readiness.unreplicated_buckets.iter().map(|bucket| no_rule(bucket, bucket)).collect(),
+        };
+        let limits =
+            readiness.partial_rules.iter().map(|limit| format!("{limit}; change that if {peer} needs an exact copy"));
+        let settings =
+            readiness.unknown.iter().map(|why| format!("cannot compare settings, users or keys with {peer}: {why}"));
+        let data = protection.unknown.iter().map(|why| format!("cannot count the versions that no rule sends: {why}"));
+        let kinds: [(&str, Vec<String>); 6] = [
+            ("GAP", buckets),
+            ("GAP", protection.unsent.iter().map(Unsent::message).collect()),
+            ("GAP", limits.collect()),
+            ("GAP", readiness.gaps.iter().map(|gap| gaps::describe(gap, peer)).collect()),
+            ("GAP", self.gaps_at_peer(peer)),
+            ("UNCHECKED", settings.chain(data).chain(self.unchecked(peer)).collect()),
+        ];
+        kinds.into_iter().map(|(heading, lines)| long_list::headed(format, heading, lines)).collect()
+    }
+
+    /// Says why the clients' data would not be safe once they use the peer.
+    fn gaps_at_peer(&self, peer: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let [first, ..] = &self.one_way_buckets[..] {
+            lines.push(format!(
+                "{peer} does not replicate {} back, so writes there would not be protected; run isthmus replicate {first} \
+                 --with {peer}",
+                some_of(&self.one_way_buckets, ", ")
+            ));
+        }
+        if let Some(flow) =
+            self.reverse.as_ref().filter(|it| matches!(it.state, FlowState::Behind | FlowState::Stalled))
+        {
+            let lag = flow.lag_seconds.map_or("unknown".into(), output::seconds);
+            lines.push(format!(
+                "replication from {peer} to this site is {} (lag {lag}), so writes there are not protected yet; run \
+                 isthmus status at {peer}",
+                flow.state.name()
+            ));
+        }
+        if let Some(site) = self.peer_site.as_ref().filter(|site| site.health == Health::Degraded) {
+            lines.push(format!("{peer} is degraded ({}); run isthmus status there", site.reasons.join(", ")));
+        }
+        lines
+    }
+
+    fn unchecked(&self, peer: &str) -> Vec<String> {
+        let silent = self.peer_site.as_ref().filter(|site| site.health == Health::Unknown);
+        let unmeasured = self.reverse.as_ref().filter(|flow| flow.state == FlowState::Unknown);
+        let why = silent.map(|site| site.reasons.join(", ")).or(unmeasured.map(|_| "its lag is unknown".into()));
+        let reverse = why.map(|why| format!("whether writes at {peer} reach this site: {why}"));
+        reverse.into_iter().chain(self.protection.unchecked.iter().map(Unchecked::message)).collect()
+    }
+}

@@ -1,0 +1,124 @@
+//! `isthmus status --all`, and the lines of every status about roles, received data and the data that no link sends.
+use crate::cli::client::{api, call};
+use crate::cli::output::{self, Format};
+use crate::cli::{gaps, long_list};
+use crate::exit;
+use crate::report::failover::GroupReport;
+use crate::report::protection::{ProtectionReport, Unchecked, Unsent};
+use crate::report::sites::{Flow, Health, SiteView, SitesReport};
+use crate::words::{printable, some_of};
+use std::path::Path;
+use std::time::Duration;
+use storage_engine::clock::{Clock, SystemClock};
+
+/// The site waits for its store, its links and its peers.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Asks for a fresh view. Without an answer, the view has no sites, and its protection says why it is unknown.
+pub(in crate::cli) async fn ask(site: &Path, query: &[(&str, &str)]) -> SitesReport {
+    let query = [query, &[("fresh", "true")]].concat();
+    call(site, api::GET_SITES).query(&query).within(TIMEOUT).send().await.unwrap_or_else(|error| {
+        let protection = ProtectionReport { unknown: Some(gaps::why_unanswered(error)), ..ProtectionReport::default() };
+        SitesReport { protection, ..SitesReport::default() }
+    })
+}
+
+/// Prints all sites. Exit code: 0 if all are healthy, 1 if one is degraded, and otherwise 2.
+pub(super) async fn run(site: &Path, format: Format) -> u8 {
+    let view = ask(site, &[]).await;
+    if view.sites.is_empty() {
+        eprintln!("UNKNOWN  {}", view.protection.unknown.unwrap_or_default());
+        return exit::UNKNOWN;
+    }
+    let has = |health: Health| view.sites.iter().any(|site| site.health == health);
+    let (word, code) = match (has(Health::Degraded), has(Health::Unknown)) {
+        (true, _) => ("DEGRADED", exit::DEGRADED),
+        (false, true) => ("UNKNOWN", exit::UNKNOWN),
+        (false, false) => ("HEALTHY", exit::OK),
+    };
+    if format.is_data() {
+        output::data(format, &view);
+        return code;
+    }
+    let mut summary = vec![output::count(view.sites.len(), "site")];
+    let troubled = view.sites.iter().filter(|site| matches!(site.health, Health::Degraded | Health::Unknown));
+    summary.extend(troubled.map(|site| format!("{} is {}", site.site, site.health.name())));
+    summary.extend(view.protection.remarks());
+    let sites = output::table(&["SITE", "HEALTH", "ROLE", "WHY"], view.sites.iter().map(site_row).collect());
+    let mut text = format!("{word}  {}\n\n{sites}\n", printable(&summary.join("; ")));
+    if !view.flows.is_empty() {
+        let head = ["FROM", "TO", "BUCKETS", "STATE", "LAG", "BACKLOG", "SETTINGS", "ACCOUNTS"];
+        text += &format!("\n{}\n", output::table(&head, view.flows.iter().map(flow_row).collect()));
+    }
+    say_all!(text + &details(&view, format));
+    code
+}
+
+fn site_row(site: &SiteView) -> Vec<String> {
+    let name = if site.peer.is_none() { format!("{} (this site)", site.site) } else { site.site.clone() };
+    let why = if site.reasons.is_empty() { "-".into() } else { site.reasons.join(", ") };
+    vec![name, site.health.name().into(), site.role(), why]
+}
+
+fn flow_row(flow: &Flow) -> Vec<String> {
+    let lag = |applies: bool, lag: Option<f64>| {
+        if applies { lag.map_or("unknown".into(), output::seconds) } else { "-".into() }
+    };
+    let backlog = match flow.backlog_versions.zip(flow.backlog_bytes) {
+        None => "unknown".into(),
+        Some((0, _)) => "0".into(),
+        Some((versions, bytes)) => format!("{versions} / {}", output::bytes(bytes)),
+    };
+    vec![
+        flow.from.clone(),
+        flow.to.clone(),
+        flow.buckets.len().to_string(),
+        flow.state.name().into(),
+        lag(true, flow.lag_seconds),
+        backlog,
+        lag(flow.has_settings, flow.settings_lag_seconds),
+        lag(flow.has_accounts, flow.accounts_lag_seconds),
+    ]
+}
+
+/// Formats what the view says about this site.
+pub(super) fn details(view: &SitesReport, format: Format) -> String {
+    let received = view.received.iter().flat_map(|received| received.lines(SystemClock.now_millis()));
+    let blocks = [
+        long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
+        received.map(|line| printable(&line) + "\n").collect(),
+        protection(&view.protection, format),
+    ];
+    blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
+}
+
+fn role_lines(group: &GroupReport) -> Vec<String> {
+    [group.summary()].into_iter().chain(group.notes.clone()).collect()
+}
+
+fn protection(report: &ProtectionReport, format: Format) -> String {
+    let list = |names: &[String]| if format == Format::Wide { names.join(", ") } else { some_of(names, ", ") };
+    let unprotected = Vec::from_iter(report.unprotected.iter().map(|bucket| bucket.label()));
+    let unprotected = (!unprotected.is_empty()).then(|| {
+        format!(
+            "no rule replicates {}: isthmus replicate BUCKET --with PEER, or --all for every bucket",
+            list(&unprotected)
+        )
+    });
+    let history = report.unbounded_history.as_deref().filter(|names| !names.is_empty()).map(|names| {
+        format!(
+            "deletes and overwrites free no space in {}, because old versions never expire: repeat isthmus replicate with \
+             --history-window 30d",
+            list(names)
+        )
+    });
+    let unknown = report.unknown.iter().map(|why| format!("whether every bucket is replicated: {why}"));
+    let unchecked = report.unchecked.iter().filter(|it| it.is_likely).map(Unchecked::message);
+    let kinds: [(&str, Vec<String>); 4] = [
+        ("UNPROTECTED", Vec::from_iter(unprotected)),
+        ("NOT SENT", report.lasting().map(Unsent::message).collect()),
+        ("UNCHECKED", unknown.chain(unchecked).collect()),
+        ("HISTORY", Vec::from_iter(history)),
+    ];
+    kinds.into_iter().map(|(heading, lines)| long_list::headed(format, heading, lines)).collect()
+}

@@ -1,0 +1,56 @@
+//! The settings of the S3 endpoint that clients depend on, so that two sites can compare them before a failover.
+use super::{Provisioner, digest};
+use crate::config::WebIdentity;
+use crate::identity::{ServerCertificate, dns_names};
+use crate::object::Error;
+use crate::s3::minio::compatibility;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The name of the private API operation that returns the [`EndpointSettings`].
+pub const OPERATION: &str = "EndpointSettings";
+
+/// What a client's configuration must match. It travels as JSON, so no name may change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EndpointSettings {
+    pub region: String,
+    pub accepts_any_region: bool,
+    /// The domains of virtual-hosted-style requests, in lower case.
+    pub domains: Vec<String>,
+    /// The DNS names in the listener's certificate, in lower case, or `None` if it speaks plain HTTP.
+    pub certificate_names: Option<Vec<String>>,
+    /// For each web identity issuer, a digest of its name, audiences and policies.
+    pub issuers: BTreeMap<String, String>,
+}
+
+impl Provisioner {
+    /// Describes the S3 endpoint.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the drives or the certificate cannot be read.
+    #[doc(hidden)]
+    pub async fn endpoint(&self) -> Result<EndpointSettings, Error> {
+        let mut certificate_names = None;
+        if let Some(directory) = &self.tls_directory {
+            let [file, _] = ServerCertificate::files_in(directory);
+            certificate_names = Some(dns_names(&file).await.map_err(|error| Error::Unavailable(error.to_string()))?);
+        }
+        let is_like_minio = compatibility::is_on(&self.handler.objects).await;
+        Ok(EndpointSettings {
+            region: self.handler.region.to_string(),
+            accepts_any_region: is_like_minio.map_err(|error| Error::Unavailable(error.to_string()))?,
+            domains: self.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect(),
+            certificate_names,
+            issuers: self.handler.accounts.now().web_identities.iter().map(issuer).collect(),
+        })
+    }
+}
+
+fn issuer(identity: &WebIdentity) -> (String, String) {
+    let grants = identity.subjects.iter().flat_map(|it| it.policies.iter().map(move |policy| (&it.subject, policy)));
+    let (audiences, grants) = (BTreeSet::from_iter(&identity.audiences), BTreeSet::from_iter(grants));
+    (identity.issuer.clone(), digest::of(&json!([identity.name, audiences, identity.policies_claim, grants])))
+}
