@@ -206,12 +206,15 @@ impl OneVersion {
     async fn remove(self) -> Result<u8, Error> {
         let s3 = connect(&self.request).await?;
         // S3 also confirms the deletion of a mistyped key.
-        if let Err(error) = about!(self, s3.head_object()).send().await
-            && status_of(&error) == Some(404)
-        {
-            return Err(failed(error));
-        }
+        let has_existed = match about!(self, s3.head_object()).send().await {
+            Ok(_) => true,
+            Err(error) if status_of(&error) == Some(404) => return Err(failed(error)),
+            Err(error) => status_of(&error) == Some(405),
+        };
         let deleted = about!(self, s3.delete_object()).send().await.map_err(failed)?;
+        if !has_existed {
+            eprintln!("WARNING  the object could not be read, so it may never have existed");
+        }
         Ok(match (&self.version_id, deleted.delete_marker) {
             (Some(id), _) => self.done(&format!("no longer has version {id}")),
             (None, Some(true)) => self.done("has a delete marker now"),
