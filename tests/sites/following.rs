@@ -138,7 +138,7 @@ async fn an_archive_gets_the_objects_of_a_site_that_is_not_its_peer_and_sends_no
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: several sites"]
-async fn a_member_that_cannot_connect_back_is_not_ready() {
+async fn a_member_that_cannot_connect_back_or_accepts_less_is_not_ready() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
     sites.set_line(ams, fra, LineState::Reset);
@@ -147,6 +147,9 @@ async fn a_member_that_cannot_connect_back_is_not_ready() {
     fra.until_prints("status", &["DEGRADED", "ams cannot connect to this site"]).await;
     sites.heal();
     fra.until_succeeds("status").await;
+    fra.share(&["ams"], json!({"template": {"replicate": {"versionDeletes": "Enabled"}}}));
+    ams.share(&["fra"], json!({"settings": "Disabled"}));
+    fra.until_prints("status", &["DEGRADED", "does not allow settings or versionDeletes"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -203,7 +206,7 @@ async fn drills_run_beside_and_on_derived_rules() {
     fra.create_bucket("media").await;
     fra.put("media", "one").await;
     ams.until_has("media", "one").await;
-    for scope in ["", " --scope live --rule site:media:ams --confirm media"] {
+    for scope in ["", " --scope live --rule site:media:ams --confirm site:media:ams"] {
         tokio::join!(fra.until_succeeds("status"), ams.until_succeeds("status"));
         fra.run(&format!("failover drill run ams --type partition --duration 2s{scope}"), 0).await;
     }

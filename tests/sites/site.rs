@@ -173,7 +173,7 @@ impl Site {
         self.start().await;
     }
 
-    /// Kills the site, and erases its drives and its journal.
+    /// Kills the site, and erases its drives, its journal and its record of an earlier start.
     pub async fn wipe(&self) {
         self.kill().await;
         let entries = |dir: &Path| Vec::from_iter(fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()));
@@ -181,7 +181,10 @@ impl Site {
             for drive in entries(&process.dir.join("drives")) {
                 fs::remove_dir_all(&drive).and_then(|()| fs::create_dir(&drive)).expect("erase a drive");
             }
-            for file in entries(&process.dir).iter().filter(|it| it.to_string_lossy().contains("journal.sqlite")) {
+            for file in entries(&process.dir)
+                .iter()
+                .filter(|it| ["journal.sqlite", ".started"].iter().any(|part| it.to_string_lossy().contains(part)))
+            {
                 fs::remove_file(file).expect("erase the journal");
             }
         }

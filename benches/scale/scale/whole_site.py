@@ -69,8 +69,8 @@ def wipe(site: Isthmus) -> None:
         for drive in map(Path, site.drives(node)):
             shutil.rmtree(drive)
             drive.mkdir()
-        for journal in node.data.glob("journal.sqlite*"):
-            journal.unlink()
+        for record in [*node.data.glob("journal.sqlite*"), *node.data.glob("*.started")]:
+            record.unlink()
 
 
 def measure_isthmus(options: Namespace, binary: Path, lab: Lab, column: Column) -> None:

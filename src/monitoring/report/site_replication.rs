@@ -76,7 +76,7 @@ pub enum MemberState {
     Failing,
 }
 
-/// What a site's resources allow with one peer, for at least some buckets.
+/// What a site's resources allow with one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -85,6 +85,8 @@ pub struct Allowed {
     pub receives: bool,
     pub settings: bool,
     pub accounts: bool,
+    /// Whether permanent deletes are sent and accepted.
+    pub version_deletes: bool,
 }
 
 /// A bucket, and the reason why it is listed.
@@ -117,6 +119,7 @@ impl MemberReport {
             receives: here.receives && there.sends,
             settings: here.settings && there.settings,
             accounts: here.accounts && there.accounts,
+            version_deletes: here.version_deletes && there.version_deletes,
         }
     }
 
@@ -165,14 +168,15 @@ impl MemberReport {
     /// Names what this site wants to send and the peer does not accept.
     fn unanswered(&self) -> Option<String> {
         let agreed = self.agreed();
-        let all = [
-            (!agreed.sends, "receiving"),
-            (self.here.settings && !agreed.settings, "settings"),
-            (self.here.accounts && !agreed.accounts, "accounts"),
-        ];
-        let names = Vec::from_iter(all.into_iter().filter_map(|(is_missing, name)| is_missing.then_some(name)));
         // An archive may decline settings and accounts, which is what protects it.
         let is_archive = agreed.sends && !agreed.receives;
-        (self.here.sends && !is_archive && !names.is_empty()).then(|| names.join(" or "))
+        let all = [
+            (!agreed.sends, "receiving"),
+            (self.here.settings && !agreed.settings && !is_archive, "settings"),
+            (self.here.accounts && !agreed.accounts && !is_archive, "accounts"),
+            (self.here.version_deletes && !agreed.version_deletes, "versionDeletes"),
+        ];
+        let names = Vec::from_iter(all.into_iter().filter_map(|(is_missing, name)| is_missing.then_some(name)));
+        (self.here.sends && !names.is_empty()).then(|| names.join(" or "))
     }
 }

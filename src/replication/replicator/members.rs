@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::clock::Clock;
 use storage_engine::shared_buckets::{Binding, BucketState, PeerStatus, Request, Response, Scope};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// Lets callers wait for a pass of a loop that begins after their call.
 #[derive(Default)]
@@ -105,13 +105,16 @@ pub(crate) struct Members {
     pub(super) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `joining/group/introductions.rs` publishes it.
     pub group_conditions: watch::Sender<Vec<ProblemReport>>,
+    /// Limits the requests of waiting links that stay open at the store.
+    open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
     configured: tokio::sync::Mutex<Option<BTreeMap<String, Vec<Scope>>>>,
 }
 
 /// Returns what this site allows with a member.
 pub(super) fn allowed(member: &Member) -> Allowed {
-    Allowed { sends: member.sends, receives: member.receives, settings: member.settings, accounts: member.accounts }
+    let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
+    Allowed { sends, receives, settings, accounts, version_deletes }
 }
 
 impl Members {
@@ -121,6 +124,7 @@ impl Members {
             store,
             clock,
             group_conditions: Default::default(),
+            open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,
             all,
             has_any,

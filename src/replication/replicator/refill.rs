@@ -59,6 +59,8 @@ struct Memory {
     own: Option<OwnStore>,
     /// When the own store was judged last.
     judged_at: Option<Instant>,
+    /// Whether a bucket check has asked for the mark. An earlier mark may be that of an empty store, which can lose nothing.
+    has_told: bool,
     /// When this process first saw the own store, Unix milliseconds, and where it ended then.
     first_end: Option<(u64, Cursor)>,
     /// The marks of the peers' stores, by siteID.
@@ -200,6 +202,12 @@ impl Refill {
     /// Returns the change feed positions to send to the peer `site` with a bucket check. The two sites use them to detect
     /// that a store has lost data.
     pub(super) async fn updates_for(&self, site: &str, bucket: &str) -> StoreNews {
+        {
+            let mut memory = self.memory.lock();
+            if !std::mem::replace(&mut memory.has_told, true) {
+                memory.judged_at = None;
+            }
+        }
         self.evaluate_store(bucket, None).await;
         let memory = self.memory.lock();
         StoreNews {

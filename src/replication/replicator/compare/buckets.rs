@@ -96,7 +96,7 @@ impl BucketWatcher {
             let follows_updates = schedule.follows_updates();
             tokio::select! {
                 () = schedule.wait(checked.settled.take()), if is_up && is_owned || !follows_updates => {}
-                Ok(()) = route.changed(), if follows_updates => {}
+                Some(()) = route_changed(&mut route, follows_updates) => {}
                 Ok(()) = connection.changed() => {}
                 changed = links.changed() => if changed.is_err() { return },
             }
@@ -228,6 +228,12 @@ impl BucketWatcher {
             condition(PEER_LOST_DATA, message, false)
         })
     }
+}
+
+/// Waits until the link starts or stops. Of the links that poll, only a derived one is then checked at once.
+async fn route_changed(route: &mut watch::Receiver<Option<Arc<Route>>>, follows_updates: bool) -> Option<()> {
+    route.changed().await.ok()?;
+    (follows_updates || route.borrow().as_ref().is_some_and(|route| is_derived(&route.id.rule))).then_some(())
 }
 
 /// The documents this link sends: those written at its own site or, if it relays, all but the peer's own.

@@ -14,6 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a version waits for its bucket before it goes back to the link's queue.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most links that wait within the store, where later changes of a setting cannot keep them waiting.
+pub(super) const OPEN_WAITS_MAX: usize = 32;
 
 /// Makes the versions of one link wait for the settings of their bucket. Concurrent versions share one request to the store.
 pub struct Clearance {
@@ -64,12 +66,13 @@ impl Clearance {
 }
 
 impl Members {
-    /// Waits for the store to let a bucket's objects travel. Thousands of links may wait, so none keeps a request open.
+    /// Waits for the store to let a bucket's objects travel. Thousands of links may wait, so only a few keep a request open.
     async fn cleared(&self, peer: &str, bucket: &str, is_sending: bool) -> Option<Binding> {
         let (mut progress, deadline) = (self.progress.subscribe(), Instant::now() + WAIT_MAX);
+        let turn = self.open_waits.try_acquire();
+        let wait_millis = if turn.is_ok() { WAIT_MAX.as_millis() as u64 } else { 0 };
         loop {
-            let request =
-                Request::Clear { peer: peer.into(), buckets: vec![bucket.into()], is_sending, wait_millis: 0 };
+            let request = Request::Clear { peer: peer.into(), buckets: vec![bucket.into()], is_sending, wait_millis };
             if let Ok(Response::Cleared(mut cleared)) = self.send(request).await
                 && let Some(binding) = cleared.remove(bucket)
             {
