@@ -346,6 +346,7 @@ impl Bound {
             migration::Services { refs: refs.clone(), accounts: accounts.clone(), provisioning: provisioning.clone() };
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(replicator.migrations.clone().run(services))));
         let uploads = RemoteUploads {
+            members: replicator.members.clone(),
             site: site.name.clone(),
             rules: rules.clone(),
             channel: replicator.channel.clone(),

@@ -99,10 +99,12 @@ def options_take_effect() -> None:
     put("photos", {**ON, "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::photos"}})
 
     # A change by other means shows as drift.
-    isthmus(FRA_SOCKET, "rule set photos-to-ams-s3 --prefix other/")
+    isthmus(FRA_SOCKET, "rule set photos-to-ams-s3 --prefix other/ --bandwidth-limit 10Mi")
     deadline = time.monotonic() + 60
     while read("photos")["Rules"][0].get("Filter") != {"Prefix": "other/"}:
         assert time.monotonic() < deadline, read("photos")
+    put("photos", rule("photos"))
+    assert "10Mi" in next(Path("rules").glob("*photos-to-ams-s3.yaml")).read_text()
 
     aws("delete")
     refused("ReplicationConfigurationNotFoundError", read, "photos")

@@ -227,6 +227,7 @@ async fn reads_are_proxied_one_hop_only_for_unknown_objects_and_never_for_verifi
         assert_eq!(status(get(key).range("bytes=50-60").send().await), 416, "{key}");
     }
     assert_eq!(fra.keys(BUCKET).await, ["both"]);
-    let (code, verdict) = ams.try_run("rule verify to-fra --existing").await;
-    assert!(verdict.contains("near") && !verdict.starts_with("EQUAL"), "exit code {code}: {verdict}");
+    // A repair would send nothing if the comparison counted what fra can fetch.
+    let (_, verdict) = ams.try_run("rule verify to-fra --existing --repair").await;
+    wait::until(&verdict, async || fra.keys(BUCKET).await == ["both", "near"]).await;
 }

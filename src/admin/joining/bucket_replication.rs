@@ -8,7 +8,7 @@ use super::error::Error;
 use super::half::Half;
 use super::message::{Answer, Proposal, Question};
 use super::rules::manager_at_peer;
-use super::stored::{RULE, StoredResource};
+use super::stored::{RULE, StoredResource, merge};
 use super::terms::Terms;
 use crate::admin_error::RouteGroup;
 use crate::rule::{Filter, RULES_MAX, Rule, site_replication};
@@ -95,13 +95,10 @@ async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, 
     let (old, taken) = own_rules(joining, &bucket).await?;
     let names = names(&bucket, &planned, &old, taken);
     for (name, new) in names.iter().zip(&planned) {
-        let mut spec = new.spec(&joining.site, &bucket);
         // What the S3 API cannot express, such as a bandwidth limit, stays as an operator has set it.
-        for field in ["mode", "bandwidthLimit", "brakeRelease"] {
-            if let Some(value) = old.iter().find(|old| old.name == *name).and_then(|old| old.spec.get(field)) {
-                spec[field] = value.clone();
-            }
-        }
+        let mut spec = old.iter().find(|old| old.name == *name).map(|old| old.spec.clone()).unwrap_or_default();
+        merge(&mut spec, &json!({"filter": null, "recoveryPointObjective": null}));
+        merge(&mut spec, &new.spec(&joining.site, &bucket));
         joining.documents.put_resource(RULE, name, &spec).await.map_err(|e| Error::Resources(format!("{e:#}")))?;
     }
     for rule in &old {

@@ -2,6 +2,7 @@
 //! (`storage_engine::s3::remote_upload`).
 //!
 //! The calling site authorizes its client, so both sites must share their accounts, and replicate the key in both directions.
+use super::members::Members;
 use crate::admin_error::{AdminError, RouteGroup};
 use crate::peer::channel::{BODY_BYTES_MAX, CallError, Caller, SiteChannel};
 use crate::rule::site_replication::{self, Member};
@@ -29,6 +30,7 @@ pub(crate) struct RemoteUploads {
     /// The name of the Site resource.
     pub site: String,
     pub rules: watch::Receiver<Snapshot>,
+    pub members: Arc<Members>,
     pub channel: Arc<SiteChannel>,
     pub store: Option<Arc<dyn Provisioning>>,
 }
@@ -43,7 +45,11 @@ impl RemoteUploads {
     }
 
     /// Returns the members with which this site shares the uploads of a request's key.
-    fn members(&self, request: &Request) -> Vec<Member> {
+    fn members(&self, request: &Request) -> Result<Vec<Member>, CallError> {
+        // An empty list would make the client give up its upload.
+        if self.members.is_loading() {
+            return Err(CallError::Unavailable("the replicator is starting".into()));
+        }
         let Request { bucket, key, .. } = request;
         let snapshot = self.rules.borrow();
         let mut members = site_replication::members(&snapshot, &self.site);
@@ -56,12 +62,12 @@ impl RemoteUploads {
                         && key.starts_with(&rule.filter.prefix)
                 })
         });
-        members
+        Ok(members)
     }
 
     /// Answers another site. One that does not share the key's uploads learns nothing.
     async fn serve(self: Arc<Self>, caller: Caller, request: Request) -> Result<Option<Reply>, CallError> {
-        let member = self.members(&request).into_iter().find(|member| member.peer == caller.peer);
+        let member = self.members(&request)?.into_iter().find(|member| member.peer == caller.peer);
         let (Some(member), Some(store)) = (member, &self.store) else { return Ok(None) };
         if member.is_suspended {
             return Err(CallError::Unavailable("site replication is suspended".into()));
@@ -72,7 +78,7 @@ impl RemoteUploads {
     /// Sends a request to its site, or to all members at once if it is a search.
     async fn forward(&self, request: &Request) -> Result<Option<(String, Reply)>, AdminError> {
         let mut calls = FuturesUnordered::new();
-        for member in self.members(request) {
+        for member in self.members(request).map_err(|error| AdminError::Unavailable(error.to_string()))? {
             if request.site.as_ref().is_none_or(|site| *site == member.site_id) {
                 calls.push(self.call(member, request));
             }
@@ -100,7 +106,7 @@ impl RemoteUploads {
         match reply {
             Ok(reply) => Ok(reply.map(|reply| (site, reply))),
             // An older release shares no uploads.
-            Err(CallError::TooOld) => Ok(None),
+            Err(CallError::TooOld) if request.site.is_none() => Ok(None),
             Err(error) => Err(AdminError::Unavailable(format!("site {site} does not answer: {error}"))),
         }
     }
