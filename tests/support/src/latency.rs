@@ -77,7 +77,7 @@ async fn carry(near: TcpStream, to: SocketAddr, mut state: watch::Receiver<LineS
 async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: watch::Receiver<LineState>) {
     let room = Arc::new(Semaphore::new(UNDER_WAY_BYTES));
     let (put, mut take) = mpsc::unbounded_channel::<(Instant, Vec<u8>, OwnedSemaphorePermit)>();
-    let reading = async {
+    let reading = async move {
         // Lost bytes leave a gap in the stream, so nothing after them may get through on this connection.
         let mut is_broken = false;
         loop {
@@ -105,8 +105,10 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: watch::Rec
             }
         }
     };
+    let mut writing = std::pin::pin!(writing);
     tokio::select! {
-        () = reading => {}
-        () = writing => {}
+        // What was sent before the connection closed still arrives.
+        () = reading => writing.await,
+        () = &mut writing => {}
     }
 }
