@@ -139,7 +139,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
         output::data(args.request.output, &joined);
     } else {
         let Joined { peer, files, there, reached_at } = joined;
-        let next = format!("isthmus replicate BUCKET --to {peer}, or --with {peer} for both ways");
+        let next = format!("isthmus replicate --all --with {peer}, or a BUCKET instead of --all");
         let state = if is_up && consent.is_some() {
             format!("JOINED  {peer}.")
         } else if is_up {

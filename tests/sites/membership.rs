@@ -193,9 +193,11 @@ async fn an_archive_gets_only_what_both_sites_enable() {
 
     let wider = "replicate --all --to ams --settings --accounts --version-deletes --history-window 7d --no-wait";
     let started = fra.run(wider, 0).await;
-    fra.until_prints("status", &["ams refuses permanent deletes"]).await;
+    fra.until_prints("status", &["does not allow versionDeletes"]).await;
     ams.run(&command_in(&started), 0).await;
     assert_eq!(shared().await, [true, true]);
+    let access: Json = isthmus::cli::socket::get(&fra.socket(), "/peer-access").await.unwrap();
+    assert!(access[0]["reads_users"] == true && access[0]["provides_users"] == false, "{access}");
     wait::until("the history is bounded", async || !is_unbounded().await).await;
     fra.purge("media").await;
     wait::until("the permanent delete arrives", async || !ams.has("media", "kept").await).await;

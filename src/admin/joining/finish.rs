@@ -71,6 +71,7 @@ impl Joining {
         }
         let relays = self.complete_relays(bucket).await;
         files.extend(relays.files);
+        files.dedup();
         for why in relays.problems {
             tracing::warn!(bucket, why, "Cannot relay a bucket between two peers.");
         }

@@ -264,13 +264,19 @@ impl Half<'_> {
         }
     }
 
-    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
-        if change.existing.is_some_and(is_generated) {
-            let (bucket, peer) = (self.bucket, &self.peer.name);
-            return Err(Error::Conflict(format!(
-                "a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand"
-            )));
+    /// Checks that a change is not to a rule that a SiteReplication generates.
+    pub fn check_written(&self, change: &RuleChange<'_>) -> Result<(), Error> {
+        if !change.existing.is_some_and(is_generated) {
+            return Ok(());
         }
+        let (bucket, peer) = (self.bucket, &self.peer.name);
+        Err(Error::Conflict(format!(
+            "a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand"
+        )))
+    }
+
+    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
+        self.check_written(change)?;
         let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);

@@ -68,6 +68,7 @@ impl Joining {
         if state.limits(terms).is_empty() {
             command.run().await?;
             command.done.files.extend(self.complete_relays(bucket).await.files);
+            command.done.files.dedup();
         }
         if let Some(days) = history_days {
             command.done.files.push(self.set_history(bucket, days).await?);

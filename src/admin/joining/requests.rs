@@ -201,7 +201,7 @@ async fn read_back(State(joining): State<Arc<Joining>>, Query(query): Query<Join
 
 async fn peer_access(State(joining): State<Arc<Joining>>) -> Response {
     let consents = joining.consents().pending(joining.clock.now_millis());
-    answer(consents.map(|consents| access::of_peers(&joining.rules.borrow().rules, &joining.site, &consents)))
+    answer(consents.map(|consents| access::with_members(&joining.rules.borrow(), &joining.site, &consents)))
 }
 
 async fn readiness(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {

@@ -175,6 +175,7 @@ async fn plan(half: &Half<'_>, here: &Side, terms: &Terms) -> Result<RuleOutcome
     }
     for state in &here.rules {
         let change = extended(state, wanted);
+        half.check_written(&change)?;
         let mut rule = find(RULE, &state.name)?;
         if change.active_active != state.active_active {
             rule.spec["mode"] = "ActiveActive".into();

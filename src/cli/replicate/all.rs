@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 /// How long to wait for a consent that the peer may have given just now.
 const CONSENT_MAX: Duration = Duration::from_secs(1);
 
+/// The longest time between two read-backs, each of which makes both sites report on every bucket.
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+
 /// How far the replication with one peer has come.
 #[derive(Serialize)]
 struct PeerVerdict {
@@ -125,7 +128,7 @@ async fn follow(
         if verdicts.iter().all(is_final) {
             return Ok(verdicts);
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep((waited / 10).clamp(INTERVAL, INTERVAL_MAX)).await;
     }
 }
 

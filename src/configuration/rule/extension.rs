@@ -12,7 +12,6 @@ use super::validate::check_namespace;
 use super::watch_directory::{AcceptedSpec, Snapshot};
 use crate::document::Node;
 use crate::report::Kind;
-use kube::CustomResourceExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
@@ -27,7 +26,7 @@ pub(crate) trait Extension: Sized + 'static {
     /// The names of the resource and of its status in RBAC rules.
     const RESOURCES: [&'static str; 2];
     /// The custom resource. Its spec must have a `siteRef`.
-    type Resource: CustomResourceExt + Serialize + DeserializeOwned;
+    type Resource: crd::CustomResourceExt + Serialize + DeserializeOwned;
 
     /// Converts a resource that satisfies its schema and its CEL rules.
     fn accept(resource: Self::Resource, metadata: Metadata) -> Result<Self, UnusableField>;

@@ -212,6 +212,12 @@ impl Contents {
         let key = (collection, name);
         let object = self.objects.get(&key).cloned();
         match (method.as_str(), object) {
+            ("POST", None) if path.contains("isthmus.dev") => {
+                let mut object = body;
+                object["metadata"]["uid"] = json!(format!("uid-{}", self.version));
+                object["metadata"]["generation"] = json!(1);
+                self.write(key.clone(), object);
+            }
             ("PUT" | "POST", None) => self.write(key.clone(), body),
             ("POST", Some(_)) => return status(409, "it exists"),
             ("PATCH", None) if body["kind"].is_string() && body["metadata"]["uid"].is_string() => {

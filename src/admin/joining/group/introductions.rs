@@ -39,8 +39,6 @@ const CA_BYTES_MAX: usize = 16 << 10;
 #[serde(default)]
 struct Roster {
     introductions: bool,
-    /// Whether the site takes the member's objects, but not its permanent deletes.
-    refuses_version_deletes: bool,
     removed_sites: Vec<String>,
     /// The other members that this one should connect to.
     others: Vec<Introduction>,
@@ -81,7 +79,7 @@ impl Introductions {
     pub async fn run(self: Arc<Self>, conditions: watch::Sender<Vec<ProblemReport>>) {
         let mut worker = None;
         loop {
-            let members = self.joining.group_members();
+            let members = self.members();
             self.heard.lock().retain(|peer, _| members.iter().any(|member| member.peer == *peer));
             if members.is_empty() {
                 conditions.send_replace(Vec::new());
@@ -100,9 +98,14 @@ impl Introductions {
         }
     }
 
+    /// Returns the members that take part in introductions.
+    fn members(&self) -> Vec<Member> {
+        self.joining.group_members().into_iter().filter(|member| member.introductions && !member.is_suspended).collect()
+    }
+
     async fn members_differ(&self, known: &[Member]) {
         let mut rules = self.joining.rules.clone();
-        while self.joining.group_members() == known {
+        while self.members() == known {
             if rules.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -120,13 +123,6 @@ impl Introductions {
         for member in members {
             let Some(roster) = heard.get(&member.peer) else { continue };
             let resource = format!("{KIND}/{}", member.resource);
-            if member.sends && member.version_deletes && roster.refuses_version_deletes {
-                let message = format!(
-                    "{} refuses permanent deletes; use --version-deletes at both sites or at neither",
-                    member.peer
-                );
-                conditions.push(ProblemReport::condition(&resource, "MemberNotReady", message));
-            }
             for other in &roster.others {
                 let Err(error) = self.adopt(&member.peer, other).await else { continue };
                 let message = format!("site {} is in the group, but cannot be added here: {error}", other.site);
@@ -149,7 +145,7 @@ impl Introductions {
     }
 
     async fn answer(self: Arc<Self>, caller: Caller, roster: Roster) -> Result<Roster, CallError> {
-        let members = self.joining.group_members();
+        let members = self.members();
         let Some(member) = members.iter().find(|member| member.peer == caller.peer) else {
             return Ok(Roster::default());
         };
@@ -167,13 +163,8 @@ impl Introductions {
     }
 
     async fn roster_for(&self, member: &Member, members: &[Member]) -> Roster {
-        let mut roster =
-            Roster { refuses_version_deletes: member.receives && !member.version_deletes, ..Roster::default() };
-        if !member.introductions || member.is_suspended {
-            return roster;
-        }
-        roster.introductions = true;
-        roster.removed_sites.clone_from(&member.group.spec.removed_sites);
+        let removed_sites = member.group.spec.removed_sites.clone();
+        let mut roster = Roster { introductions: true, removed_sites, others: Vec::new() };
         for other in members {
             if member.is_introduced_to(other)
                 && self.would_connect(member, other)
@@ -188,7 +179,7 @@ impl Introductions {
 
     fn would_connect(&self, member: &Member, other: &Member) -> bool {
         let agrees = self.heard.lock().get(&member.peer).is_some_and(|roster| roster.welcomes(&other.site_id));
-        agrees && !member.is_suspended && self.channel.is_connected(&member.peer)
+        agrees && self.channel.is_connected(&member.peer)
     }
 
     /// Returns how this site reaches and recognizes a peer.

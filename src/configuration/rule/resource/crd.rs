@@ -2,7 +2,7 @@
 //! those files are out of date.
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
 use crate::rule::extension;
-use kube::CustomResourceExt;
+pub(crate) use kube::CustomResourceExt;
 use serde_json::Value as Json;
 
 /// Returns every CRD with its file name.
