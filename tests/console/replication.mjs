@@ -67,6 +67,22 @@ await run({
     await fra.inspect("drills");
   },
 
+  async "the active site is switched once both sites allow it"() {
+    for (const visitor of [ams, fra]) {
+      await visitor.follow("Failover");
+      await visitor.confirm("Allow failovers");
+    }
+    await fra.confirm("Switch to ams");
+    await fra.sees(/^Standby$/);
+    await fra.inspect("failover");
+    await fra.confirm("Make all sites active");
+    await fra.sees("term 2");
+    await fra.click("Force a failover");
+    await fra.fill({ "Lost sites": "ams" });
+    await fra.click("Make this site active");
+    await fra.sees("still answers");
+  },
+
   async "a conflict is resolved by restoring the older version"() {
     for (const visitor of [fra, ams]) {
       await visitor.go("/");

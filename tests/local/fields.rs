@@ -1,6 +1,7 @@
 //! Shows the effect of resource fields and configuration keys that no other test sets. `tests/released/fields.txt` says
 //! which test covers which field.
 mod brokers;
+mod failover_group;
 pub mod kubernetes;
 mod many_rules;
 mod peers;

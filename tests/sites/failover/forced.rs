@@ -85,8 +85,7 @@ async fn until_write_probe(site: &Site, status: u16) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: waits for several timeouts"]
 async fn one_command_restores_the_writes_of_a_synchronous_pair_and_failback_its_guarantee() {
-    let options =
-        json!({"conditionalWrites": {"decidingSite": "fra"}, "synchronous": {"timeout": "3s", "onTimeout": "Fail"}});
+    let options = json!({"conditionalWrites": {"decidingSite": "fra"}, "synchronous": {"peers": "One", "timeout": "3s", "onTimeout": "Fail"}});
     let sites = pair([Layout::OneProcess; 2], options).await;
     let [fra, ams] = sites.first();
     ams.run("failover allow", 0).await;

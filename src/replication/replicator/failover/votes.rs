@@ -52,7 +52,7 @@ impl Votes {
 
     /// Whether the first rule set has been applied.
     pub(super) fn has_rules(&self) -> bool {
-        !self.status.links.applied().sites.is_empty()
+        !self.members.is_loading() && !self.status.links.applied().sites.is_empty()
     }
 
     /// Returns why this site is not ready for the next step of the group's switch.
@@ -66,9 +66,11 @@ impl Votes {
     /// Returns why `site` may lack writes of this site.
     pub(super) async fn undelivered(&self, name: &str, own: &Group, site: &str) -> Option<String> {
         let check = async {
-            let peer = self.groups.peer_name(site).context("the site is not a peer")?;
+            let peers = [self.groups.peer_name(site).context("the site is not a peer")?];
             self.groups.ask(Request::Drain { group: name.into() }).await?;
-            self.check_links(own.buckets(), &[peer], own.role(0) != Role::Active).await
+            // A bucket that was created just before the outage has no link yet.
+            self.check_settings(own.buckets(), &peers).await?;
+            self.check_links(own.buckets(), &peers, own.role(0) != Role::Active).await
         };
         check.await.err().map(|why| why.to_string())
     }
@@ -136,6 +138,7 @@ impl Votes {
     }
 
     async fn check_links(&self, buckets: &Patterns, peers: &[String], must_be_empty: bool) -> anyhow::Result<()> {
+        ensure!(self.has_rules(), "it is still loading its rules");
         let began = Instant::now();
         loop {
             let links = self.measure().await;

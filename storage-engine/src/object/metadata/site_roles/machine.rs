@@ -115,7 +115,8 @@ impl Group {
             self.end_switch(Some("the site has lost data".into()), now);
         }
         self.unheard.retain(|site| consent.peers.contains(site));
-        self.outages.retain(|site, _| consent.peers.contains(site));
+        // A resource that is deleted and applied again must not erase what may be missing.
+        self.outages.retain(|site, _| consent.peers.is_empty() || consent.peers.contains(site));
         self.consent = consent;
     }
 
