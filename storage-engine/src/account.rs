@@ -19,6 +19,7 @@ mod added_keys;
 mod as_sent;
 mod assume;
 mod bearer;
+mod blocking;
 mod commands;
 mod commit;
 mod describe;

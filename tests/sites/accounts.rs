@@ -247,7 +247,7 @@ async fn a_group_stays_disabled_when_another_site_changes_it() {
     add_data(&both).await;
     share(fra, &["ams"]);
     share(ams, &["fra"]);
-    fra.run("group add team", 0).await;
+    fra.run("group add team --policy writeonly", 0).await;
     add_writer(fra, "ann").await;
     until_reads(&both, &["ann"], true).await;
     sites.partition(fra, ams);
@@ -313,7 +313,8 @@ async fn ten_thousand_keys_are_shared_and_stored() {
     sites.heal();
     until_reads(&both, &["key-7-7", "key-0-0"], false).await;
     for site in both {
-        let list: storage_engine::account::AccountList = socket::get(&site.socket(), "/accounts").await.unwrap();
+        let answer: AccountAnswer = socket::send(&site.socket(), "/accounts", &"list").await.unwrap();
+        let list = answer.accounts.unwrap();
         assert_eq!(list.users.iter().map(|user| user.keys.len()).sum::<usize>(), 1 + 10_000 - 5);
     }
     sites.until_in_sync().await;

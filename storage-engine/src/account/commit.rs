@@ -3,7 +3,7 @@ use super::entry::{Id, Kind};
 use super::recreated::Moment;
 use super::stored::Stored;
 use super::table::{Draft, Table};
-use super::{Accounts, Declaration, Parts, Roster, Transaction, describe};
+use super::{Accounts, Declaration, Parts, Roster, Transaction, blocking, describe};
 use crate::object::Error;
 use crate::object::system::document::RACES_MAX;
 use crate::{entropy, worker};
@@ -85,7 +85,7 @@ impl Accounts {
 
     /// Validates, writes and activates a transaction. Returns false if a concurrent change came first.
     async fn store(&self, source: &str, mut transaction: Transaction<'_>) -> Result<bool, Error> {
-        let roster = transaction.finish().map_err(Error::Invalid)?;
+        let roster = blocking::run(transaction.shared_changes(), || transaction.finish()).map_err(Error::Invalid)?;
         let Transaction { mut draft, declared, is_bulk, .. } = transaction;
         let before = self.parts.lock().made.clone().unwrap_or_default();
         draft.changed.retain(|id| before.table.get(id) != draft.table.get(id));

@@ -62,6 +62,10 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
+    pub fn len(&self) -> usize {
+        self.slots.size()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

@@ -4,6 +4,7 @@
 //! latest changes and lists immutable pages with the earlier ones. Either way, one compare-and-set commits a change.
 //!
 //! The head is encrypted if the store has master keys. It holds the key of each page, so no page depends on a master key.
+use super::blocking;
 use super::entry::{Entry, Id, to_json};
 use super::ledger::Slot;
 use super::managed::{ACCOUNTS_BYTES_MAX, ManagedAccounts};
@@ -178,12 +179,14 @@ impl Head {
         self.generation += 1;
         self.recent.extend(draft.changed.iter().map(|id| to_json(&(id, draft.table.get(id)))));
         let ledger = &draft.table.ledger;
-        self.recent.extend(draft.changed_slots.iter().filter_map(|id| Some(log_slot(id, ledger.get(id)?))));
+        blocking::run(draft.changed_slots.len(), || {
+            self.recent.extend(draft.changed_slots.iter().filter_map(|id| Some(log_slot(id, ledger.get(id)?))));
+        });
         let new_pages =
             if self.recent.len() > RECENT_BYTES_MAX { self.recent.len().div_ceil(PAGE_BYTES_MAX) } else { 0 };
         if self.pages.is_empty() || self.pages.len() + new_pages > self.snapshot_pages + APPENDED_PAGES_MAX {
             self.recent = draft.table.iter().map(|entry| to_json(&entry)).collect();
-            self.recent.extend(ledger.iter().map(|(id, slot)| log_slot(id, slot)));
+            blocking::run(ledger.len(), || self.recent.extend(ledger.iter().map(|(id, slot)| log_slot(id, slot))));
             self.pages.clear();
             self.snapshot_pages = self.recent.len().div_ceil(PAGE_BYTES_MAX);
         } else if new_pages == 0 {

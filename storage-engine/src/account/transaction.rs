@@ -238,6 +238,16 @@ impl Transaction<'_> {
         Ok(name)
     }
 
+    /// Returns about how many accounts must be reconciled with the ledger.
+    pub(super) fn shared_changes(&self) -> usize {
+        let Draft { table, changed, .. } = &self.draft;
+        match Membership::of(table) {
+            None => 0,
+            Some(_) if table.ledger.is_empty() => table.iter().count(),
+            Some(_) => changed.len() + self.shared.records.len() + table.ledger.problems.size(),
+        }
+    }
+
     /// Completes and validates the changes, and returns the roster that has them.
     pub(super) fn finish(&mut self) -> Result<Roster, String> {
         self.drop_unused_generated_policies();

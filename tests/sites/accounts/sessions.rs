@@ -121,7 +121,7 @@ async fn sessions_are_valid_at_each_site_until_they_are_revoked_or_their_site_le
     add_data(&[fra]).await;
     pod.until_valid("a session from before the wipe", &[fra], true).await;
 
-    ams.until_succeeds("peer remove fra").await;
+    ams.run("peer remove fra", 0).await;
     ann.until_valid("a session of a former member", &[ams, waw], false).await;
     pod.until_valid("a web session of a former member", &[ams], false).await;
     own.until_valid("a session of a remaining member", &[fra], false).await;
