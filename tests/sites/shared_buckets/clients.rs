@@ -3,6 +3,7 @@ use super::stores::{BUCKET, policy};
 use crate::process::files;
 use crate::sites::{Layout, Site, Sites};
 use crate::wait;
+use aws_sdk_s3::types as s3;
 use serde_json::json;
 use std::time::Duration;
 
@@ -114,4 +115,45 @@ async fn conflicts_keep_all_objects_and_the_printed_commands_resolve_them() {
     ams.run("bucket resolve forced --keep", 0).await;
     fra.until_has("forced", "old").await;
     sites.until_in_sync().await;
+}
+
+async fn send_inventory(site: &Site, destination: &str) -> anyhow::Result<()> {
+    let bucket = s3::InventoryS3BucketDestination::builder().bucket(format!("arn:aws:s3:::{destination}"));
+    let bucket = bucket.format(s3::InventoryFormat::Csv).build()?;
+    let inventory = s3::InventoryConfiguration::builder()
+        .id(destination)
+        .is_enabled(true)
+        .included_object_versions(s3::InventoryIncludedObjectVersions::Current)
+        .schedule(s3::InventorySchedule::builder().frequency(s3::InventoryFrequency::Daily).build()?)
+        .destination(s3::InventoryDestination::builder().s3_bucket_destination(bucket).build())
+        .build()?;
+    let request = site.s3.put_bucket_inventory_configuration().bucket(BUCKET).id(destination);
+    request.inventory_configuration(inventory).send().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn neither_quick_recreation_nor_an_inventory_ends_the_replication_of_a_bucket() {
+    let sites = Sites::start(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    fra.create_bucket("reports").await;
+    send_inventory(fra, "reports").await.unwrap();
+    sites.replicate_all().await;
+    for round in 0..20 {
+        fra.create_bucket("scratch").await;
+        if round == 10 {
+            ams.restart().await;
+        }
+        fra.s3.delete_bucket().bucket("scratch").send().await.unwrap();
+    }
+    fra.create_bucket("scratch").await;
+    fra.put("scratch", "first").await;
+    ams.until_has("scratch", "first").await;
+    send_inventory(fra, "scratch").await.unwrap();
+    fra.put("scratch", "second").await;
+    ams.until_has("scratch", "second").await;
+    fra.until_member("ams", |member| member.skipped.iter().map(|it| it.bucket.as_str()).eq(["reports"])).await;
+    assert!(!ams.has_bucket("reports").await);
 }

@@ -103,6 +103,28 @@ async fn a_configured_bucket_on_new_drives_gets_its_settings_back_and_bindings_o
 }
 
 #[tokio::test]
+async fn a_restored_store_brings_nothing_back_and_catches_up() {
+    let (fra, ams) = pair().await;
+    fra.create().await;
+    fra.set(Policy, Some(policy("Allow", "*"))).await;
+    fra.objects.create_bucket("old", Versioning::Enabled).await.unwrap();
+    exchange(&fra, &ams).await;
+    let fra = fra.restart_after("cp -a drive backup").await;
+    fra.set(Policy, None).await;
+    fra.objects.delete_bucket("old").await.unwrap();
+    fra.objects.create_bucket("new", Versioning::Enabled).await.unwrap();
+    exchange(&fra, &ams).await;
+    let fra = fra.restart_after("rm -r drive && mv backup drive").await;
+    assert_eq!((fra.get(Policy).await, fra.cleared(&ams).await), (policy("Allow", "*"), None));
+    exchange(&ams, &fra).await;
+    for store in [&fra, &ams] {
+        let names = Vec::from_iter(store.objects.buckets().await.unwrap().into_iter().map(|bucket| bucket.name));
+        assert_eq!(names, [BUCKET, "new"]);
+        assert_eq!(store.get(Policy).await, "");
+    }
+}
+
+#[tokio::test]
 async fn internal_and_unselected_buckets_stay_at_their_site() {
     let with_audit = |settings: &mut Settings| {
         settings.audit_dir = settings.encryption_keys_file.as_ref().map(|keys| keys.with_file_name("audit"));
@@ -121,6 +143,10 @@ async fn internal_and_unselected_buckets_stay_at_their_site() {
     assert_eq!(states, [("audit", Skipped), ("isthmus-drill-1", Skipped), (BUCKET, Declined)]);
     assert!(ams.objects.buckets().await.unwrap().is_empty());
     assert_eq!(fra.objects.bucket("scratch-1").await.unwrap().versioning, Versioning::Unversioned);
+
+    assert!(fra.objects.set_versioning(BUCKET, Versioning::Suspended).await.is_err());
+    fra.share(Scope::default()).await;
+    fra.objects.set_versioning(BUCKET, Versioning::Suspended).await.unwrap();
 }
 
 #[tokio::test]
@@ -151,11 +177,15 @@ async fn share_many(count: usize) {
     let log_ends = || [&fra, &ams].map(|store| *store.objects.drives()[0].head().borrow());
     let began = Instant::now();
     exchange(&fra, &ams).await;
-    let ends = log_ends();
-    eprintln!("{count} buckets were shared in {:?}; the logs end at {ends:?}", began.elapsed());
+    eprintln!("{count} buckets were shared in {:?}", began.elapsed());
     assert_eq!(fra.status(&ams).await.buckets.values().filter(|it| it.state == InSync).count(), count);
-    exchange(&ams, &fra).await;
-    assert_eq!(log_ends(), ends, "idle stores write nothing");
+    // A drive logs that a write was committed some time after the write has returned.
+    crate::wait::until("an exchange of idle stores writes nothing", async || {
+        let ends = log_ends();
+        exchange(&ams, &fra).await;
+        log_ends() == ends
+    })
+    .await;
     assert!(serde_json::to_vec(&fra.message_for(&ams).await).unwrap().len() < 300);
 }
 

@@ -75,10 +75,17 @@ impl Store {
     }
 
     pub async fn restart(self) -> Store {
+        self.restart_after("true").await
+    }
+
+    /// Runs a shell command in the store's directory while it is stopped.
+    pub async fn restart_after(self, command: &str) -> Store {
         let stop = tokio_util::sync::CancellationToken::new();
         stop.cancel();
         drop(self.objects);
         self.node.run(stop).await.unwrap();
+        let status = std::process::Command::new("sh").args(["-c", command]).current_dir(self.dir.path()).status();
+        assert!(status.unwrap().success(), "{command}");
         Store::start(self.name, self.clock, self.settings, self.dir).await
     }
 

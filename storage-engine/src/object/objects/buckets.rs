@@ -78,7 +78,7 @@ impl Objects {
         pub(crate) async fn make_bucket(name: &str, versioning: Versioning, lock: Option<BucketLock>,
             owner: Option<String>, encryption: Option<DefaultEncryption>) -> Result<Bucket, Error>;
         pub(crate) fn new_bucket(name: &str, versioning: Versioning) -> Bucket;
-        pub(crate) async fn names_to_share(only_windows: bool) -> Result<BTreeSet<String>, Error>;
+        pub(crate) async fn names_to_share(only_selected: bool) -> Result<BTreeSet<String>, Error>;
         pub(crate) async fn stored_name(name: &str) -> Result<StoredName, Error>;
         pub(crate) async fn set_tombstones(name: &str, tombstones: &Generations) -> Result<(), Error>;
         pub(crate) async fn swap_shared_bucket(bucket: &Bucket, sharing: &Sharing, seen: Option<&Order>)

@@ -109,6 +109,11 @@ impl BucketAdmin {
     /// Enables or suspends versioning.
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<(), Error> {
         let bucket = self.buckets.bucket_by_name(name).await?;
+        if versioning != Versioning::Enabled && self.buckets.is_selected(name).await? {
+            return Err(Error::Conflict(format!(
+                "versioning of bucket {name} must stay enabled while a SiteReplication selects it"
+            )));
+        }
         if versioning != Versioning::Enabled && self.feed.needs_versioning(bucket.id).await? {
             return Err(Error::Conflict(format!(
                 "versioning of bucket {name} must stay enabled while the bucket is replicated"

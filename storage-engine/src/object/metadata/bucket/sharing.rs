@@ -43,15 +43,15 @@ pub(crate) struct StoredName {
 }
 
 impl Buckets {
-    /// Lists the names that have a bucket or a tombstone. With `only_windows`, lists the buckets with a history window.
-    pub(crate) async fn names_to_share(&self, only_windows: bool) -> Result<BTreeSet<String>, Error> {
+    /// Lists the names that have a bucket or a tombstone. With `only_selected`, lists the buckets that were selected last.
+    pub(crate) async fn names_to_share(&self, only_selected: bool) -> Result<BTreeSet<String>, Error> {
         let mut names = BTreeSet::new();
         for bucket in self.list().await? {
-            if !only_windows || self.history_window(&bucket).await?.is_some() {
+            if !only_selected || self.is_selected(&bucket.name).await? {
                 names.insert(bucket.name);
             }
         }
-        if !only_windows {
+        if !only_selected {
             names.extend(self.system.documents(PREFIX).await?.iter().map(|it| it.key[PREFIX.len()..].to_owned()));
         }
         Ok(names)
@@ -82,6 +82,14 @@ impl Buckets {
         let swapped = self.swap_bucket(&bucket.name, seen, Some(&to_content(bucket, Some(sharing), false))).await;
         self.lifecycles.forget(bucket.id);
         swapped.map(drop)
+    }
+
+    /// Whether site replication selects the bucket.
+    pub(crate) async fn is_selected(&self, name: &str) -> Result<bool, Error> {
+        match self.stored_bucket(name).await {
+            Err(Error::NoSuchBucket(_)) => Ok(false),
+            held => Ok(held?.sharing.is_some_and(|sharing| sharing.is_selected)),
+        }
     }
 
     /// Returns the history window of a bucket.

@@ -76,6 +76,8 @@ pub(crate) struct Sharing {
     pub(crate) stamps: BTreeMap<Setting, (u64, String)>,
     /// The owner as a peer sent it.
     pub(crate) owner: Option<Register>,
+    /// Whether site replication selects the bucket now, and so needs its versioning.
+    pub(crate) is_selected: bool,
     pub(crate) window: Option<HistoryWindow>,
 }
 

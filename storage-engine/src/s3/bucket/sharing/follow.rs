@@ -126,7 +126,7 @@ impl Case {
         self.apply_scopes(handler).await
     }
 
-    /// Gives a selected bucket its identity, versioning and history window, and takes the window from any other.
+    /// Gives a selected bucket its identity, versioning and history window, and releases any other.
     async fn apply_scopes(&self, handler: &S3Handler) -> Result<bool, Error> {
         let local = &self.local;
         let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
@@ -135,8 +135,8 @@ impl Case {
             let change = self.change(handler, own);
             return change.commit(handler, local).await.map(|()| !change.is_empty(local));
         }
-        let Some(sharing) = local.sharing().filter(|sharing| sharing.window.is_some()) else { return Ok(false) };
-        let sharing = Sharing { window: None, ..sharing.clone() };
+        let Some(sharing) = local.sharing().filter(|sharing| sharing.is_selected) else { return Ok(false) };
+        let sharing = Sharing { window: None, is_selected: false, ..sharing.clone() };
         handler.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.map(|()| true)
     }
 

@@ -32,7 +32,8 @@ impl Change {
         let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
         let bucket = held.unwrap_or_else(|| objects.new_bucket(&local.name, Versioning::Enabled));
         let bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
-        let mut sharing = Sharing { ids: wanted.ids.clone(), ..local.sharing().cloned().unwrap_or_default() };
+        let mut sharing =
+            Sharing { ids: wanted.ids.clone(), is_selected: true, ..local.sharing().cloned().unwrap_or_default() };
         if sharing.window.map(|window| window.days) != history_days {
             sharing.window = history_days.map(|days| HistoryWindow { days, hlc: objects.clock_reading().bits() });
         }
