@@ -36,6 +36,7 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
         is(site, "heal", WorkerState::Idle).await
             && is(site, "bucket-check/orders/ams", WorkerState::Idle).await
             && is(site, "consumer-cleanup", WorkerState::Done).await
+            && is(site, "received/ams", WorkerState::Idle).await
     })
     .await;
     let (code, report) = workers(site).await.expect("the site answers");
@@ -48,9 +49,10 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     );
     assert_eq!(
         names(&report.replicator),
-        "bucket-check/orders/ams certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
+        "bucket-check/orders/ams catch-up-check \
+         certificate/peer-listener certificate/peer/ams changed-buckets consumer-cleanup destinations \
          drill-cleanup drill-deadlines health/consumers health/journal health/store jobs journal-reload lag-history \
-         link-leases link-planner lost-versions migrations peer-users resources resync stale-chunks store-users \
+         link-leases link-planner lost-versions migrations peer-users received/ams resources resync stale-chunks store-users \
          unsent-versions verify/orders/ams"
     );
 

@@ -40,7 +40,9 @@ def haproxy(first: Site, second: Site) -> Iterator[str]:
     authorities.write_text("".join(site.kube.secret("isthmus-s3-tls")["ca.crt"] for site in (first, second)))
     tls = f"default-server ssl verify required ca-file {authorities} verifyhost isthmus-s3.isthmus.svc"
     file = first.directory / "haproxy.cfg"
-    file.write_text((REPOSITORY / "manifests/haproxy/haproxy.cfg").read_text().replace("default-server", tls))
+    shipped = (REPOSITORY / "manifests/haproxy/haproxy.cfg").read_text()
+    # A connection through the proxy pod can be slow.
+    file.write_text(shipped.replace("default-server", tls).replace("inter 300ms", "inter 600ms"))
     with socket.create_server(("127.0.0.1", 0)) as reserved:
         listen = f"127.0.0.1:{reserved.getsockname()[1]}"
     with tunnel(first) as one, tunnel(second) as two:

@@ -39,6 +39,7 @@ pub(super) struct Heard {
     pub note: Option<String>,
 }
 
+/// One peer, by its name and site ID, with its last answer.
 pub(super) struct Contact {
     pub peer: String,
     pub site: String,
