@@ -180,6 +180,9 @@ async fn a_mesh_sends_data_once_and_brakes_deletes_only_where_they_were_made() {
     let relayed = metric(ams, "peer_sent_bytes_total", "waw").await.unwrap();
     assert!(relayed < SIZE as f64 / 2.0, "ams sent {relayed} bytes to waw");
 
+    let drill = "failover drill run ams --type site-loss --scope live --rule site:media:ams --confirm site:media:ams";
+    fra.until_prints(drill, &["waw may relay"]).await;
+
     sites.partition(fra, waw);
     let objects = keys.iter().map(|key| ObjectIdentifier::builder().key(key).build().unwrap());
     let delete = Delete::builder().set_objects(Some(objects.collect())).build().unwrap();

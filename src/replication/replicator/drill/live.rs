@@ -1,7 +1,7 @@
 //! Selects and checks the links of a live drill, which is a drill on real buckets. At the initiating site these are the links
 //! of the named rules. At the peer they are the reverse links between the same buckets. A rule is rejected if the drill would
 //! harm its clients or give meaningless results.
-use crate::drill::{LIVE_DELETES_MAX, Plan, place};
+use crate::drill::{LIVE_DELETES_MAX, Plan, Type, place};
 use crate::peer::frame::drill::LiveLink;
 use crate::replicator::drill_registry::DrilledLink;
 use crate::replicator::link_status::LinkStatus;
@@ -44,6 +44,21 @@ impl LiveLinks {
                 false => format!("rule {rule} is not active at this site"),
             })?;
             self.check_drillable(view).map_err(|why| anyhow!("rule {rule} {why}"))?;
+            let is_detour = |other: &&LinkView| {
+                other.rule.is_derived()
+                    && other.rule.bucket == view.rule.bucket
+                    && other.rule.active_active
+                    && other.peer.name() != plan.peer
+                    && !other.settings().suspend
+            };
+            if let Some(other) = views.values().find(is_detour).filter(|_| plan.kind != Type::Switchover) {
+                bail!(
+                    "{} may relay the bucket of rule {rule} past the drill's fault; run a canary drill, or first suspend \
+                     the bucket's rules to other members at both sites, such as {}",
+                    other.peer.name(),
+                    other.rule.name
+                );
+            }
             all.push(self.own_link(view)?);
         }
         Ok(all)
