@@ -88,6 +88,7 @@ impl Objects {
         pub(crate) async fn has_bucket(name: &str) -> bool;
         pub(crate) async fn listed_buckets() -> Result<Vec<Bucket>, Error>;
         pub(crate) async fn buckets_that_may_have(kind: DocumentKind) -> Result<Vec<Bucket>, Error>;
+        pub(crate) async fn stored_kinds(bucket: &Bucket) -> Result<Vec<DocumentKind>, Error>;
         pub(crate) async fn stamped_document(bucket: &str, kind: DocumentKind) -> Result<Option<BucketDocument>, Error>;
         pub(crate) async fn edit_bucket_document(bucket: &str, kind: DocumentKind, edit: EditText<'_>)
             -> Result<(), Error>;

@@ -113,7 +113,7 @@ impl Provisioner {
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
         let recreated = self.handler.accounts.now().recreated.clone();
-        for kind in DocumentKind::ALL {
+        for kind in objects.stored_kinds(&bucket).await? {
             let Some(text) = recreated.read(objects, name, kind).await? else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
             if kind == DocumentKind::Lifecycle {

@@ -228,6 +228,11 @@ impl Buckets {
         Ok(self.stored_document(bucket, kind).await?.map(|(document, _)| document))
     }
 
+    /// Returns the kinds of configuration that were ever set for a bucket.
+    pub(crate) async fn stored_kinds(&self, bucket: &Bucket) -> Result<Vec<DocumentKind>, Error> {
+        Ok(self.stored_documents(bucket.id).await?.into_keys().collect())
+    }
+
     /// Reads all configurations of a bucket in one scan.
     pub(super) async fn stored_documents(
         &self,
