@@ -183,12 +183,9 @@ async fn an_archive_gets_only_what_both_sites_enable() {
             ams.run("user list", 0).await.contains("someone"),
         ]
     };
-    let is_unbounded = async || {
-        let report: Json = isthmus::cli::socket::get(&fra.socket(), "/sites?local=true").await.unwrap();
-        report["protection"]["unbounded_history"] == json!(["media"])
-    };
+    let has_window = async || fra.run("bucket lifecycle media", 0).await.contains("isthmus-history-window");
     assert_eq!(shared().await, [false, false]);
-    wait::until("the history is unbounded", async || is_unbounded().await).await;
+    assert!(!has_window().await);
     assert_says(&fra.run("replicate --all --with ams", 64).await, &["another direction"]);
 
     let wider = "replicate --all --to ams --settings --accounts --version-deletes --history-window 7d --no-wait";
@@ -198,7 +195,7 @@ async fn an_archive_gets_only_what_both_sites_enable() {
     assert_eq!(shared().await, [true, true]);
     let access: Json = isthmus::cli::socket::get(&fra.socket(), "/peer-access").await.unwrap();
     assert!(access[0]["reads_users"] == true && access[0]["provides_users"] == false, "{access}");
-    wait::until("the history is bounded", async || !is_unbounded().await).await;
+    wait::until("the history is bounded", async || has_window().await).await;
     fra.purge("media").await;
     wait::until("the permanent delete arrives", async || !ams.has("media", "kept").await).await;
 

@@ -89,6 +89,9 @@ class Mesh:
             if host is not first:
                 guest.isthmus("join", invite(host, guest))
             self._replicate(host, guest)
+        # The first site relayed until the others were connected. The scenarios expect each site to send its own writes.
+        for site in others:
+            first.kube.patch(rule_to(site), {"forward": "Own"})
         self.settle()
         if is_standard:
             REUSABLE.write_text(self._description)

@@ -170,12 +170,15 @@ impl Joining {
             stored.push(resource);
         }
         let mut stopped = SiteStopped { site: self.own()?.site_id, ..SiteStopped::default() };
-        for (group, resource) in groups.iter().zip(stored) {
+        // A peer that is listed twice must not become a member of the later resource in between.
+        for (group, resource) in groups.iter().zip(stored).rev() {
             let mut leaving = Vec::from_iter(group.spec.peers.iter().map(|peer| peer.name.clone()));
             leaving.retain(|peer| peers.is_empty() || peers.contains(peer));
             stopped.files.push(self.remove_members(resource, &leaving, peers.is_empty()).await?);
             stopped.peers.extend(leaving);
         }
+        stopped.peers.sort();
+        stopped.peers.dedup();
         Ok(stopped)
     }
 
@@ -194,36 +197,26 @@ impl Joining {
         Ok(files)
     }
 
-    /// Removes peers from a resource, and waits until their generated rules are gone.
+    /// Removes peers from a resource, and waits until that is active, which also removes their generated rules.
     async fn remove_members(
         &self,
         mut resource: StoredResource,
         peers: &[String],
         is_dissolved: bool,
     ) -> Result<String, Error> {
-        let mut leaving = self.group_members();
-        leaving.retain(|member| member.resource == resource.name && peers.contains(&member.peer));
         for peer in peers {
             edit::remove_peer(&mut resource.spec, peer, self.peer(peer).ok().map(|doc| doc.site_id));
         }
         let spec = validate(&resource)?.spec;
         // A group outlives its last peer, so that a replacement joins with the same options.
-        let file = if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
+        if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
             let file = self.documents.remove_resource(KIND, &resource.name).await.map_err(writer_error)?;
             self.in_force(|now| {
                 extension::accepted::<SiteGroup>(now, &self.site).iter().all(|it| it.name != resource.name)
             })
             .await?;
-            file
-        } else {
-            self.write_group(&resource).await?
-        };
-        self.in_force(|now| {
-            let mut generated =
-                now.rules.links_of(&self.site).filter(|(rule, _)| site_replication::is_generated(&rule.name));
-            generated.all(|(_, to)| leaving.iter().all(|member| member.peer != to.peer))
-        })
-        .await?;
-        Ok(file)
+            return Ok(file);
+        }
+        self.write_group(&resource).await
     }
 }
