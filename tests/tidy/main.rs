@@ -54,7 +54,11 @@ fn sql_lives_in_the_journal() {
 
 #[test]
 fn the_aws_sdk_is_used_only_by_s3_clients() {
-    assert_only_in(&["src"], "aws_sdk_s3", &["src/cli/demo", "src/cli/object", "src/stores/store/s3"]);
+    assert_only_in(
+        &["src"],
+        "aws_sdk_s3",
+        &["src/cli/demo", "src/cli/drill/endpoint", "src/cli/object", "src/stores/store/s3"],
+    );
 }
 
 #[test]
