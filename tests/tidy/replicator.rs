@@ -32,8 +32,16 @@ fn files_form_no_cycle_except_a_parent_with_its_descendants() {
 
 #[test]
 fn only_the_admin_handlers_know_the_replicator() {
-    let handlers =
-        ["admin/drills", "admin/history", "admin/locks", "admin/page", "admin/pools", "admin/requests", "admin/sites"];
+    let handlers = [
+        "admin/drills",
+        "admin/failover",
+        "admin/history",
+        "admin/locks",
+        "admin/page",
+        "admin/pools",
+        "admin/requests",
+        "admin/sites",
+    ];
     let is_handler = |file: &String| file == "admin" || handlers.iter().any(|handler| file.starts_with(handler));
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const LOG_TARGET: &str = "storage_engine::object::site_roles";
 
 /// The name of the operation in the private API.
-pub const OPERATION: &str = "SiteRoles";
+pub const OPERATION: &str = "FailoverRoles";
 const PREFIX: &str = "site-roles/";
 /// The field of the system object that holds the state, as JSON.
 const FIELD: &str = "group";
@@ -79,7 +79,7 @@ impl Saved {
 }
 
 /// The roles of a store.
-pub(crate) struct SiteRoles {
+pub(crate) struct FailoverRoles {
     sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     feed: Arc<Feed>,
@@ -95,10 +95,10 @@ pub(crate) struct SiteRoles {
     unchecked: Arc<()>,
 }
 
-impl SiteRoles {
+impl FailoverRoles {
     pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, feed: Arc<Feed>) -> Self {
         let (is_unused, saved, unsaved, admitted, unchecked) = Default::default();
-        SiteRoles { sets, system, feed, is_unused, saved, unsaved, admitted, unchecked }
+        FailoverRoles { sets, system, feed, is_unused, saved, unsaved, admitted, unchecked }
     }
 
     /// Executes a replicator's request.

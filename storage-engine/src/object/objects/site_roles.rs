@@ -1,10 +1,10 @@
 //! The methods of [`Objects`] for the site's roles in failover groups.
-use crate::object::metadata::site_roles::{Groups, Request, Role, SiteRoles};
+use crate::object::metadata::site_roles::{FailoverRoles, Groups, Request, Role};
 use crate::object::{Error, Objects};
 use futures::future::BoxFuture;
 
 impl Objects {
-    pub(crate) fn site_roles(&self) -> &SiteRoles {
+    pub(crate) fn site_roles(&self) -> &FailoverRoles {
         &self.0.coordinator.site_roles
     }
 
@@ -30,6 +30,6 @@ impl Objects {
 
     /// Says that the current request commits no version, so that a switch does not wait for it.
     pub(crate) fn begin_transfer(&self) {
-        SiteRoles::begin_transfer();
+        FailoverRoles::begin_transfer();
     }
 }

@@ -35,7 +35,7 @@ use crate::object::metadata::bucket::Buckets;
 use crate::object::metadata::encryption::Encryptor;
 use crate::object::metadata::feed::Feed;
 use crate::object::metadata::packed::Packs;
-use crate::object::metadata::site_roles::SiteRoles;
+use crate::object::metadata::site_roles::FailoverRoles;
 use crate::object::metadata::system::SystemObjects;
 use crate::object::pool::Sets;
 use crate::object::{Body, Error};
@@ -69,7 +69,7 @@ pub(crate) struct Coordinator {
     waiters: synchronous::Waiters,
     roles: roles::Roles,
     queue: queue::Queue,
-    pub(crate) site_roles: SiteRoles,
+    pub(crate) site_roles: FailoverRoles,
 }
 
 impl Coordinator {
@@ -84,7 +84,7 @@ impl Coordinator {
         replicas: Arc<Replicas>,
     ) -> Self {
         let (links, waiters, roles, queue) = Default::default();
-        let site_roles = SiteRoles::new(sets.clone(), system.clone(), feed.clone());
+        let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone());
         Coordinator {
             site_roles,
             sets,

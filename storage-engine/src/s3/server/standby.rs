@@ -1,6 +1,6 @@
 //! Runs a client's write under the site's roles, and builds the refusal of a standby.
 use crate::object::Objects;
-use crate::object::site_roles::SiteRoles;
+use crate::object::site_roles::FailoverRoles;
 use crate::s3::error;
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderValue, RETRY_AFTER};
@@ -17,7 +17,7 @@ pub(super) async fn guarded(
         return request.await;
     }
     let roles = objects.site_roles();
-    let admitted = SiteRoles::guard(async {
+    let admitted = FailoverRoles::guard(async {
         match roles.admit(bucket).await {
             Ok(()) => request.await,
             Err(refusal) => {

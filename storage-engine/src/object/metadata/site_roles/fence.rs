@@ -2,8 +2,8 @@
 //!
 //! A request has a ticket from its admission until its response. It gives the ticket back while object data arrives, and is
 //! admitted again before it commits, so a slow upload neither delays a switch nor slips past it. Replicas and the store's own
-//! writes run outside [`SiteRoles::guard`], and are not affected.
-use super::{Role, SiteRoles};
+//! writes run outside [`FailoverRoles::guard`], and are not affected.
+use super::{FailoverRoles, Role};
 use crate::object::Error;
 use crate::object::metadata::bucket::fence::WriteInProgress;
 use std::cell::Cell;
@@ -27,7 +27,7 @@ tokio::task_local! {
     static TICKET: Cell<Option<WriteInProgress>>;
 }
 
-impl SiteRoles {
+impl FailoverRoles {
     /// Returns a reference to hold during a write if no group is in use. Otherwise the write needs [`Self::guard`].
     pub(crate) fn unchecked_write(&self) -> Option<Arc<()>> {
         let counted = self.unchecked.clone();

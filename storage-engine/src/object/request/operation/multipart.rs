@@ -24,7 +24,7 @@ use crate::object::metadata::condition::conditions_hold;
 use crate::object::metadata::encryption::{Owner, Sealing};
 use crate::object::metadata::leftovers::Leftover;
 use crate::object::metadata::quotas::QuotaWrite;
-use crate::object::metadata::site_roles::SiteRoles;
+use crate::object::metadata::site_roles::FailoverRoles;
 use crate::object::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::object::metadata::upload::assemble::{self, AssembledObject};
 use crate::object::metadata::upload::state::{UploadDocument, UploadState};
@@ -158,7 +158,7 @@ impl Operations {
         };
         let set = self.sets.place(bucket.id, key, expect.size_bytes).await?;
         // A part is invisible until its upload is completed, so a switch of roles need not wait for it.
-        SiteRoles::begin_transfer();
+        FailoverRoles::begin_transfer();
         let (stored, seal) = self.encryptor.store_sealed(&set, body, expect, sealing).await?;
         let sealed = seal.map(|seal| Part {
             number,

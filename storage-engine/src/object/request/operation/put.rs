@@ -7,7 +7,7 @@ use crate::entropy;
 use crate::object::metadata::condition::conditions_hold;
 use crate::object::metadata::encryption::{Owner, Sealing};
 use crate::object::metadata::quotas::QuotaWrite;
-use crate::object::metadata::site_roles::SiteRoles;
+use crate::object::metadata::site_roles::FailoverRoles;
 use crate::object::request::coordination::{Admitted, Change, Expected};
 use crate::object::set::ballot::{Make, NewId, RecordDraft, Test};
 use crate::object::set::blob::{BlobSet, StoredBody};
@@ -96,7 +96,7 @@ impl Operations {
             }
         };
         let set = self.sets.place(bucket.id, key, expect.size_bytes).await?;
-        let is_guarded = SiteRoles::begin_transfer();
+        let is_guarded = FailoverRoles::begin_transfer();
         let (StoredBody { data, size_bytes, etag, crc64nvme, checksums, .. }, seal) =
             self.encryptor.store_sealed(&set, body, expect, sealing).await?;
         if is_guarded {
