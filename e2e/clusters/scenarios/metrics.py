@@ -25,7 +25,9 @@ VARIABLES = {"$bucket": ".*", "$peer": ".*", "$__rate_interval": "1m"}
 REBUILD_PROGRESS = "isthmus_store_drive_healed_ratio"
 PARTITION = {"duration": "20s", "direction": "Both"}
 # The panels that show this text instead of data need a store on several nodes.
-NO_NODES = "no multi-node store is scraped"
+NO_NODES = "No data: no store has several nodes, or nothing is scraped"
+# The queries and legends that need a SiteReplication, a FailoverGroup or a failed drill, which these scenarios lack.
+NOT_CAUSED = re.compile("isthmus_member_|isthmus_failover_|⚠")
 
 
 def dashboard_queries(of_nodes: bool) -> Iterator[str]:
@@ -36,6 +38,8 @@ def dashboard_queries(of_nodes: bool) -> Iterator[str]:
                 if (panel.get("fieldConfig", {}).get("defaults", {}).get("noValue") == NO_NODES) != of_nodes:
                     continue
                 for target in panel.get("targets", []):
+                    if NOT_CAUSED.search(target["expr"] + target["legendFormat"]):
+                        continue
                     yield re.sub(r"\$[a-z_]+", lambda variable: VARIABLES[variable[0]], target["expr"])
 
 
