@@ -2,19 +2,24 @@
 use super::call::RemoteUpload;
 use super::message::{Outcome, PATH, Reply, Request, Step, unavailable};
 use crate::object::{Error, Objects};
-use crate::s3::admin::relay::Relay;
+use crate::s3::admin::relay::{Relay, RelayError};
 use crate::s3::error;
 use crate::sync::Mutex;
 use hyper::StatusCode;
 use s3s::S3Result;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
 /// The most requests that are on their way. It bounds their memory, and leaves most of the queue to admin commands.
 const REQUESTS_MAX: usize = 32;
 /// The number of uploads whose site is remembered. Any other costs one more round trip.
 const KNOWN_MAX: usize = 1024;
+/// How long a chunk waits for a replicator that is too busy to poll. Giving up would waste the rest of its part.
+const CHUNK_PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// An upload and its site. Neither that nor its options ever change.
 pub(super) struct Location {
@@ -77,8 +82,17 @@ impl RemoteUploads {
     pub(super) async fn send(&self, request: Request) -> S3Result<Option<(String, Reply)>> {
         let _permit = self.requests.acquire().await;
         let body = serde_json::to_string(&request).map_err(unavailable)?;
+        let is_chunk = matches!(request.step, Step::Chunk { .. });
         drop(request);
-        let reply = self.relay.send("POST".into(), PATH.into(), body).await.map_err(unavailable)?;
+        let began = Instant::now();
+        let reply = loop {
+            match self.relay.send("POST".into(), PATH.into(), body.clone()).await {
+                Err(RelayError::NoReplicator | RelayError::Busy) if is_chunk && began.elapsed() < CHUNK_PATIENCE => {
+                    sleep(RETRY_PAUSE).await
+                }
+                reply => break reply.map_err(unavailable)?,
+            }
+        };
         match StatusCode::from_u16(reply.status) {
             Ok(StatusCode::OK) => serde_json::from_slice(&reply.body).map_err(unavailable),
             // The replicator runs an older release.
