@@ -132,10 +132,10 @@ impl Watching {
                         Some(store) => external_site::settings(refs, store)
                             .await
                             .map(drop)
-                            .map_err(|why| format!("check the Secret and the CA that spec.store.s3 names: {why}")),
+                            .map_err(|why| anyhow::anyhow!("check the Secret and the CA that spec.store.s3 names: {why}")),
                         None => Ok(()),
                     };
-                    store.map_err(anyhow::Error::msg).and(own).map(|identity| (site, identity))
+                    store.and(own).map(|identity| (site, identity))
                 }
                 Err(e) => Err(e),
             };

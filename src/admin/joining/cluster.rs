@@ -84,7 +84,7 @@ impl Documents for Objects {
                 Some(name) => name.to_owned(),
                 None => rule.free_name(|name| taken.iter().any(|other| other == name)),
             };
-            match self.cluster.spec(KIND, &name).await? {
+            match self.cluster.spec(KIND, &name).await.map_err(|error| error.to_string())? {
                 Some(_) if rule.existing.is_none() => taken.push(name),
                 spec => break (name, spec),
             }
@@ -133,7 +133,7 @@ impl Documents for Objects {
 
     async fn put_resource(&self, kind: &'static str, name: &str, spec: &Json) -> anyhow::Result<String> {
         self.check_watched(kind)?;
-        let written = match self.cluster.spec(kind, name).await.map_err(anyhow::Error::msg)? {
+        let written = match self.cluster.spec(kind, name).await? {
             Some(old) => self.cluster.merge(kind, name, &json!({"spec": replacing(&old, spec)})).await,
             None => self.cluster.create(kind, &manifest(kind, name, spec)).await,
         };

@@ -108,11 +108,12 @@ impl Documents for Folder {
     }
     async fn inventory(&self) -> Result<Inventory, String> {
         let folder = self.clone();
-        tokio::task::spawn_blocking(move || inventory::read(&folder, None)).await.map_err(|e| e.to_string())?
+        let read = tokio::task::spawn_blocking(move || inventory::read(&folder, None)).await;
+        read.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
     }
     async fn resources_of(&self, kind: &'static str) -> anyhow::Result<Inventory> {
         let folder = self.clone();
-        tokio::task::spawn_blocking(move || inventory::read(&folder, Some(kind))).await?.map_err(anyhow::Error::msg)
+        tokio::task::spawn_blocking(move || inventory::read(&folder, Some(kind))).await?
     }
     async fn put_resource(&self, kind: &'static str, name: &str, spec: &Json) -> anyhow::Result<String> {
         resource::put(self, kind, name, spec).inspect(|_| self.written.notify_one())

@@ -1,5 +1,6 @@
 //! Keeps one connection task per active Peer resource: starts it, replaces it when the resource changes, and stops it
 //! when the resource is removed. `send/line.rs` runs a single connection.
+use anyhow::Context as _;
 use super::send::any_node::AnyNode;
 use super::send::far_end::{Far, FarEnd};
 use super::send::line::{self, ConnectionState, Line};
@@ -207,9 +208,9 @@ impl Connections {
     }
 
     /// The certificate this site shows to one peer, and the CA that the peer's certificate must chain to.
-    fn files_towards(&self, set: &RuleSet, peer: &PeerDoc) -> Result<IdentityFiles, String> {
-        let site = set.sites.get(&self.site).ok_or("the Site resource no longer exists")?;
-        self.refs.towards(site, peer).map_err(|e| e.to_string())
+    fn files_towards(&self, set: &RuleSet, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
+        let site = set.sites.get(&self.site).context("the Site resource no longer exists")?;
+        Ok(self.refs.towards(site, peer)?)
     }
 }
 

@@ -28,8 +28,8 @@ const CATALOG_GRACE: Duration = Duration::from_secs(3600);
 ///
 /// # Errors
 /// Returns a message that names the file or setting that cannot be used.
-pub(crate) async fn settings(refs: &Refs, doc: &ForeignDoc) -> Result<Settings, String> {
-    import::settings(&import::endpoint(refs, doc).await?, doc, refs).await
+pub(crate) async fn settings(refs: &Refs, doc: &ForeignDoc) -> anyhow::Result<Settings> {
+    import::settings(&import::endpoint(refs, doc).await.map_err(anyhow::Error::msg)?, doc, refs).await
 }
 
 /// The background work of a site on an external store.
@@ -100,8 +100,8 @@ impl ExternalSite {
         }
     }
 
-    async fn reload(&mut self, store: &ExternalStore, doc: ForeignDoc) -> Result<(), String> {
-        let endpoint = import::endpoint(&self.refs, &doc).await?;
+    async fn reload(&mut self, store: &ExternalStore, doc: ForeignDoc) -> anyhow::Result<()> {
+        let endpoint = import::endpoint(&self.refs, &doc).await.map_err(anyhow::Error::msg)?;
         if doc != self.applied || endpoint != *store.rest().endpoint() {
             store.configure(import::settings(&endpoint, &doc, &self.refs).await?);
             tracing::info!(store = doc.endpoint, "Applied new settings or credentials of the external store.");

@@ -216,7 +216,8 @@ impl SiteReceiver {
             }
             return ack;
         }
-        if let Err(reason) = well_formed(&version) {
+        if let Err(malformed) = well_formed(&version) {
+            let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
         }
@@ -436,21 +437,29 @@ fn too_early_ms(version: &Version, now: u64) -> Option<u64> {
     version.purges.iter().filter_map(retained).chain(no_date).max()
 }
 
+/// What is wrong with the record of an incoming version.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Malformed {
+    #[error("invalid key length of {0} bytes")]
+    KeyLength(usize),
+    #[error("version {id} has a different version ID, {in_sort_key}, in its sort key")]
+    SortKey { id: VersionId, in_sort_key: VersionId },
+    #[error("the part sizes do not add up to the object size of {0} bytes")]
+    PartSizes(u64),
+}
+
 /// Checks that an incoming version's record is consistent and valid under S3's rules. No later step validates it.
-pub(super) fn well_formed(version: &Version) -> Result<(), String> {
+pub(super) fn well_formed(version: &Version) -> Result<(), Malformed> {
     if !(1..=KEY_BYTES_MAX).contains(&version.key.len()) {
-        return Err(format!("invalid key length of {} bytes", version.key.len()));
+        return Err(Malformed::KeyLength(version.key.len()));
     }
     let Some(birth) = &version.birth else { return Ok(()) };
     if !version.id.is_null() && birth.order.version_id != version.id {
-        return Err(format!(
-            "version {} has a different version ID, {}, in its sort key",
-            version.id, birth.order.version_id
-        ));
+        return Err(Malformed::SortKey { id: version.id, in_sort_key: birth.order.version_id });
     }
     let parts = birth.parts.iter().try_fold(0u64, |sum, part| sum.checked_add(part.size_bytes));
     if !birth.parts.is_empty() && parts != Some(birth.size_bytes) {
-        return Err(format!("the part sizes do not add up to the object size of {} bytes", birth.size_bytes));
+        return Err(Malformed::PartSizes(birth.size_bytes));
     }
     Ok(())
 }

@@ -85,7 +85,7 @@ impl Accounts {
 
     /// Validates, writes and activates a transaction. Returns false if a concurrent change came first.
     async fn store(&self, source: &str, mut transaction: Transaction<'_>) -> Result<bool, Error> {
-        let roster = blocking::run(transaction.shared_changes(), || transaction.finish()).map_err(Error::Invalid)?;
+        let roster = blocking::run(transaction.shared_changes(), || transaction.finish())?;
         let Transaction { mut draft, declared, is_bulk, .. } = transaction;
         let before = self.parts.lock().made.clone().unwrap_or_default();
         draft.changed.retain(|id| before.table.get(id) != draft.table.get(id));

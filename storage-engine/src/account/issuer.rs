@@ -5,6 +5,7 @@
 //! because anonymous clients can send any key ID.
 //!
 //! Source: RFC 7519; OpenID Connect Core 1.0, section 3.1.3.7.
+use anyhow::anyhow;
 use super::jwt::{KeySet, PublicKey, Token};
 use crate::config::{KeyPlace, WebIdentity, redact_url};
 use futures::future::BoxFuture;
@@ -126,7 +127,8 @@ impl IssuerKeys {
             known.next_millis = now_millis.saturating_add(PAUSE_MILLIS);
             match read_keys(&issuer.keys, read_url).await {
                 Ok(keys) => (known.keys, known.read_millis, known.error) = (keys, now_millis, None),
-                Err(why) => {
+                Err(error) => {
+                    let why = error.to_string();
                     tracing::warn!(
                         issuer = issuer.name,
                         error = why,
@@ -156,17 +158,17 @@ impl KnownKeys {
     }
 }
 
-async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> Result<Vec<PublicKey>, String> {
+async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> anyhow::Result<Vec<PublicKey>> {
     let bytes = match (place, read_url) {
         (KeyPlace::File(file), _) => {
-            tokio::fs::read(file).await.map_err(|error| format!("{}: {error}", file.display()))?
+            tokio::fs::read(file).await.map_err(|error| anyhow!("{}: {error}", file.display()))?
         }
-        (KeyPlace::Url { .. }, Some(read)) => read(place.clone()).await?,
+        (KeyPlace::Url { .. }, Some(read)) => read(place.clone()).await.map_err(anyhow::Error::msg)?,
         (KeyPlace::Url { url, .. }, None) => {
-            return Err(format!("{}: this process has no HTTP client; put the keys in a file", redact_url(url)));
+            return Err(anyhow!("{}: this process has no HTTP client; put the keys in a file", redact_url(url)));
         }
     };
-    let set: KeySet = serde_json::from_slice(&bytes).map_err(|error| format!("invalid key set (JWKS): {error}"))?;
+    let set: KeySet = serde_json::from_slice(&bytes).map_err(|error| anyhow!("invalid key set (JWKS): {error}"))?;
     Ok(set.keys)
 }
 

@@ -249,7 +249,7 @@ impl Transaction<'_> {
     }
 
     /// Completes and validates the changes, and returns the roster that has them.
-    pub(super) fn finish(&mut self) -> Result<Roster, String> {
+    pub(super) fn finish(&mut self) -> Result<Roster, Error> {
         self.drop_unused_generated_policies();
         self.record_configuration();
         let roster = self.validate()?;
@@ -270,7 +270,7 @@ impl Transaction<'_> {
         }
     }
 
-    fn validate(&self) -> Result<Roster, String> {
+    fn validate(&self) -> Result<Roster, Error> {
         let (table, before) = &self.before;
         let Draft { table: after, changed, .. } = &self.draft;
         let disables_group = !self.is_bulk
@@ -280,20 +280,18 @@ impl Transaction<'_> {
         let is_full = after.size_bytes > table.size_bytes.max(ACCOUNTS_CAPACITY_BYTES);
         if is_full && self.checks != Checks::None && !disables_group {
             let most = ACCOUNTS_CAPACITY_BYTES >> 20;
-            return Err(format!("users, keys, groups and policies exceed the limit of {most} MiB; remove unused ones"));
+            return Err(Error::Invalid(format!("users, keys, groups and policies exceed the limit of {most} MiB; remove unused ones")));
         }
         let roster = before.updated(after, changed.clone());
         if self.checks == Checks::All {
             if let Some((_, problem)) = roster.problems.iter().find(|(id, it)| before.problems.get(*id) != Some(*it)) {
-                return Err(problem.clone());
+                return Err(Error::Invalid(problem.clone()));
             }
             // An import passes on the revocations of its source, which nothing may hold back.
             if !self.is_bulk && before.has_administrator(self.now.millis) && !roster.has_administrator(self.now.millis)
             {
-                return Err(
-                    "this would lock out the last administrator; give another user the policy consoleAdmin first"
-                        .into(),
-                );
+                let why = "this would lock out the last administrator; give another user the policy consoleAdmin first";
+                return Err(Error::Invalid(why.into()));
             }
         }
         Ok(roster)

@@ -8,10 +8,10 @@ use crate::rule::extension::is_declared;
 use crate::rule::watch_directory::{read_text, shown};
 
 /// Reads all resources, or `only` those of one kind.
-pub(super) fn read(folder: &Folder, only: Option<&str>) -> Result<Inventory, String> {
+pub(super) fn read(folder: &Folder, only: Option<&str>) -> anyhow::Result<Inventory> {
     let (mut managers, on_nodes) = (Managers::default(), managers::on_nodes(&folder.rules));
     let mut resources = Vec::new();
-    for place in only.map_or_else(|| folder.places(), |kind| folder.places_with(&[kind]))? {
+    for place in only.map_or_else(|| folder.places(), |kind| folder.places_with(&[kind])).map_err(anyhow::Error::msg)? {
         let kind = place.node.text("kind").filter(|kind| is_declared(kind) && only.is_none_or(|only| only == *kind));
         let (Some(kind), Some(name)) = (kind, name_of(&place.node)) else { continue };
         // The file may have been removed since it was read.
@@ -30,7 +30,7 @@ pub(super) fn read(folder: &Folder, only: Option<&str>) -> Result<Inventory, Str
             spec,
         });
     }
-    let directory = folder.rules.canonicalize().map_err(|e| format!("cannot read {}: {e}", folder.rules.display()))?;
+    let directory = folder.rules.canonicalize().map_err(|e| anyhow::anyhow!("cannot read {}: {e}", folder.rules.display()))?;
     Ok(Inventory {
         resources,
         managed_by: managers::volume_manager(&directory).map(String::from).or_else(|| on_nodes.get("").cloned()),

@@ -49,11 +49,11 @@ impl Cluster {
     }
 
     /// Returns the spec of one resource, or `None` if it does not exist.
-    pub(crate) async fn spec(&self, kind: &str, name: &str) -> Result<Option<Json>, String> {
+    pub(crate) async fn spec(&self, kind: &str, name: &str) -> anyhow::Result<Option<Json>> {
         match self.api(kind).get(name).await {
             Ok(mut object) => Ok(Some(object.data["spec"].take())),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            Err(error) => Err(said(error)),
+            Err(error) => Err(anyhow::Error::msg(said(error))),
         }
     }
 

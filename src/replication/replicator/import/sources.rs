@@ -1,5 +1,6 @@
 //! Keeps one external store open for each Peer that rules import from, and reloads its credentials. The imports share it
 //! because a Peer has one event queue or webhook for all of its buckets.
+use anyhow::anyhow;
 use crate::journal::Journal;
 use crate::replicator::event_settings;
 use crate::replicator::resources::SiteResources;
@@ -137,15 +138,15 @@ impl Loader {
             }
             let was_open = std::mem::replace(&mut is_open, loaded.is_ok());
             if !was_open || !matches!(loaded, Ok((_, false))) {
-                remote.store.send_replace(Some(loaded.map(|(store, _)| store)));
+                remote.store.send_replace(Some(loaded.map(|(store, _)| store).map_err(|error| error.to_string())));
             }
             let _ = tokio::time::timeout(RELOAD_INTERVAL, readers.changed()).await;
         }
     }
 
     /// Returns the store, and whether its settings have changed.
-    async fn load(&mut self, doc: ForeignDoc) -> Result<(Arc<ExternalStore>, bool), String> {
-        let endpoint = endpoint(&self.refs, &doc).await.map_err(|why| format!("CredentialsMissing: {why}"))?;
+    async fn load(&mut self, doc: ForeignDoc) -> anyhow::Result<(Arc<ExternalStore>, bool)> {
+        let endpoint = endpoint(&self.refs, &doc).await.map_err(|why| anyhow!("CredentialsMissing: {why}"))?;
         if let Some((store, last)) = &self.loaded
             && *last == doc
             && *store.rest().endpoint() == endpoint
@@ -170,9 +171,9 @@ impl Loader {
 }
 
 /// Builds the settings of an external store, without connecting to it.
-pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs) -> Result<Settings, String> {
+pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs) -> anyhow::Result<Settings> {
     Ok(Settings {
-        rest: Rest::new(endpoint).await.map_err(|why| format!("EndpointInvalid: {why}"))?,
+        rest: Rest::new(endpoint).await.map_err(|why| anyhow!("EndpointInvalid: {why}"))?,
         dialect: match doc.dialect {
             DialectSetting::Auto => None,
             DialectSetting::Aws => Some(Dialect::Aws),

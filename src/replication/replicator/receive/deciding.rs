@@ -51,7 +51,8 @@ impl SiteReceiver {
             }
             return ack;
         }
-        if let Err(reason) = well_formed(&version) {
+        if let Err(malformed) = well_formed(&version) {
+            let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
         }

@@ -176,7 +176,7 @@ fn admit_header(value: &str, headers: &HeaderMap, region: &str, service: &str) -
     let field = |wanted: &str| fields.split(',').find_map(|f| f.trim().strip_prefix(wanted)?.strip_prefix('='));
     let scope =
         field("Credential").ok_or_else(|| malformed("The Authorization header has no Credential field.".into()))?;
-    scope_matches(scope, region, service).map_err(malformed)?;
+    scope_matches(scope, region, service).map_err(|why| malformed(why.to_string()))?;
     let signed = field("SignedHeaders")
         .ok_or_else(|| malformed("The Authorization header has no SignedHeaders field.".into()))?;
     headers_signed(signed, headers)
@@ -189,7 +189,7 @@ fn admit_query(query: &BTreeMap<String, String>, headers: &HeaderMap, region: &s
         return Err(old_signature());
     }
     field("X-Amz-Signature")?;
-    scope_matches(field("X-Amz-Credential")?, region, "s3").map_err(|why| query_error(&why))?;
+    scope_matches(field("X-Amz-Credential")?, region, "s3").map_err(|why| query_error(&why.to_string()))?;
     match field("X-Amz-Expires")?.parse::<u64>() {
         Ok(1..=PRESIGNED_SECONDS_MAX) => {}
         _ => return Err(query_error("X-Amz-Expires must be between 1 and 604800 seconds.")),
@@ -219,8 +219,19 @@ fn old_signature() -> S3Error {
     )
 }
 
+/// Why a credential scope does not fit this endpoint.
+#[derive(Debug, thiserror::Error)]
+enum ScopeError<'a> {
+    #[error("The region '{theirs}' is wrong; expecting '{region}'.")]
+    Region { theirs: &'a str, region: &'a str },
+    #[error("The service in the credential scope must be {0}.")]
+    Service(&'a str),
+    #[error("The credential scope is malformed.")]
+    Malformed,
+}
+
 /// `<access key>/<date>/<region>/<service>/aws4_request`; s3s compares the date with x-amz-date.
-fn scope_matches(scope: &str, region: &str, service: &str) -> Result<(), String> {
+fn scope_matches<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Result<(), ScopeError<'a>> {
     let mut from_end = scope.rsplit('/');
     match (from_end.next(), from_end.next(), from_end.next()) {
         (Some("aws4_request"), Some(named), Some(theirs))
@@ -230,12 +241,12 @@ fn scope_matches(scope: &str, region: &str, service: &str) -> Result<(), String>
             Ok(())
         }
         (Some("aws4_request"), Some(named), Some(theirs)) if named == service => {
-            Err(format!("The region '{theirs}' is wrong; expecting '{region}'."))
+            Err(ScopeError::Region { theirs, region })
         }
         (Some("aws4_request"), Some(_), Some(_)) => {
-            Err(format!("The service in the credential scope must be {service}."))
+            Err(ScopeError::Service(service))
         }
-        _ => Err("The credential scope is malformed.".into()),
+        _ => Err(ScopeError::Malformed),
     }
 }
 

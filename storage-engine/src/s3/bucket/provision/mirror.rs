@@ -2,6 +2,7 @@
 //!
 //! A setting that protects data is applied or fails the request. Lifecycle and notification rules that need a tier or a
 //! target that this store lacks are left out and reported.
+use anyhow::anyhow;
 use super::settings::{BucketMirror, Copyable};
 use super::{Provisioner, kind_of, lock_of};
 use crate::event::{Notifications, RuleError, SendRule};
@@ -19,7 +20,7 @@ pub(super) async fn apply(provisioner: &Provisioner, wanted: &BucketMirror) -> R
     let handler = &provisioner.handler;
     let objects = &handler.objects;
     let name = wanted.bucket.as_str();
-    let invalid = |why: String| Error::Invalid(format!("cannot copy the settings of bucket {name}: {why}"));
+    let invalid = |why: anyhow::Error| Error::Invalid(format!("cannot copy the settings of bucket {name}: {why}"));
     let mut skipped = Vec::new();
     let lock = lock_of(&wanted.source)?;
     let encryption = provisioner.encryption_of(name, &wanted.source)?;
@@ -76,7 +77,7 @@ impl BucketMirror {
 }
 
 /// Refuses a bucket that has a setting which the source lacks and which cannot be turned off.
-fn check_existing(bucket: &Bucket, wanted: &BucketMirror) -> Result<(), String> {
+fn check_existing(bucket: &Bucket, wanted: &BucketMirror) -> anyhow::Result<()> {
     let setting = if bucket.lock.is_some() && !wanted.source.object_lock {
         "Object Lock"
     } else if bucket.versioning != Versioning::Unversioned && wanted.versioning() == Versioning::Unversioned {
@@ -84,11 +85,11 @@ fn check_existing(bucket: &Bucket, wanted: &BucketMirror) -> Result<(), String> 
     } else {
         return Ok(());
     };
-    Err(format!("it has {setting} here but not at the old store; enable {setting} there"))
+    Err(anyhow!("it has {setting} here but not at the old store; enable {setting} there"))
 }
 
-fn message(error: S3Error) -> String {
-    error.message().unwrap_or("the XML does not match its schema").to_owned()
+fn message(error: S3Error) -> anyhow::Error {
+    anyhow!("{}", error.message().unwrap_or("the XML does not match its schema"))
 }
 
 /// Returns the validated bucket configurations in the order in which they must be written.
@@ -96,7 +97,7 @@ fn documents(
     handler: &S3Handler,
     wanted: &BucketMirror,
     skipped: &mut Vec<String>,
-) -> Result<Vec<(DocumentKind, Option<String>)>, String> {
+) -> anyhow::Result<Vec<(DocumentKind, Option<String>)>> {
     let mut all = Vec::new();
     for kind in Copyable::ALL {
         let checked = match (kind, wanted.source.texts.get(&kind)) {
@@ -108,13 +109,13 @@ fn documents(
                 .map(|_| Some(text.clone()))
                 .map_err(message),
             (Copyable::Cors | Copyable::Tags, Some(text)) => {
-                check_document(kind_of(kind), text).map(|()| Some(text.clone()))
+                check_document(kind_of(kind), text).map(|()| Some(text.clone())).map_err(anyhow::Error::msg)
             }
         };
-        all.push((kind_of(kind), checked.map_err(|why| format!("{}: {why}", kind.name()))?));
+        all.push((kind_of(kind), checked.map_err(|why| anyhow!("{}: {why}", kind.name()))?));
     }
     let block = wanted.public_access_block.as_deref().map(from_xml::<PublicAccessBlockConfiguration>).transpose();
-    let block = block.map_err(|error| format!("public access block: {}", message(error)))?;
+    let block = block.map_err(|error| anyhow!("public access block: {}", message(error)))?;
     // A public policy must never be active without the block that restricts it.
     let restricts = block.is_some_and(|block| block.restrict_public_buckets == Some(true));
     let position = if restricts { 0 } else { all.len() };
@@ -128,7 +129,7 @@ fn usable_lifecycle(
     text: &str,
     minimum: Option<&str>,
     skipped: &mut Vec<String>,
-) -> Result<Option<String>, String> {
+) -> anyhow::Result<Option<String>> {
     let mut usable: BucketLifecycleConfiguration = from_xml(text).map_err(message)?;
     let rules = std::mem::take(&mut usable.rules);
     let mut single = usable.clone();
@@ -155,7 +156,7 @@ fn usable_lifecycle(
     lifecycle::check_new(handler, &usable).map_err(message)?;
     let xml = to_xml(&usable).map_err(message)?;
     Ok(Some(match minimum {
-        Some(name) => TransitionMinimum::parse(name)?.add_to(&xml),
+        Some(name) => TransitionMinimum::parse(name).map_err(anyhow::Error::msg)?.add_to(&xml),
         None => xml,
     }))
 }
@@ -165,11 +166,11 @@ fn notifications(
     handler: &S3Handler,
     wanted: &BucketMirror,
     skipped: &mut Vec<String>,
-) -> Result<Notifications, String> {
+) -> anyhow::Result<Notifications> {
     let mut usable = Notifications::default();
     let Some(text) = &wanted.notifications else { return Ok(usable) };
     let all =
-        from_xml(text).and_then(notification::rules).map_err(|error| format!("notifications: {}", message(error)))?;
+        from_xml(text).and_then(notification::rules).map_err(|error| anyhow!("notifications: {}", message(error)))?;
     let targets = handler.events.targets_of(&wanted.bucket);
     for (index, mut rule) in all.rules.into_iter().enumerate() {
         let subject = format!("the notification rule for {:?}", rule.arn);
