@@ -22,6 +22,20 @@ impl Element {
         root.ok_or_else(|| Error::Unreadable(format!("expected a complete XML document of the type {}", roots[0])))
     }
 
+    /// Parses a complete document with any root element. An empty body gives an empty element.
+    pub fn parse_any(bytes: &[u8]) -> Result<Element, Error> {
+        let root = if bytes.trim_ascii().is_empty() { Some(Element::default()) } else { read(bytes) };
+        root.ok_or_else(|| Error::Unreadable("expected a complete XML document".into()))
+    }
+
+    /// Returns the trimmed text of the elements with this name, at any depth.
+    pub fn texts(&self, name: &str) -> Vec<String> {
+        if self.name == name {
+            return vec![self.text.trim().into()];
+        }
+        self.children.iter().flat_map(|child| child.texts(name)).collect()
+    }
+
     /// Returns the first child with this name.
     pub fn child(&self, name: &str) -> Option<&Element> {
         self.children.iter().find(|child| child.name == name)

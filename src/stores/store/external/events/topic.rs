@@ -2,6 +2,7 @@
 //!
 //! Ceph adds a notification to those that a bucket already has, so the others are not touched. The topic is not persistent,
 //! because Ceph refuses writes once the queue of a persistent topic is full.
+use crate::store::external::xml::Element;
 use super::followers::Follower;
 use super::{RETRY_AFTER, record_pass};
 use crate::store::s3::rest::Rest;
@@ -85,7 +86,6 @@ async fn create_topic(rest: &Rest, name: &str, url: &str, token: &str) -> Result
     let request =
         rest.path(Method::POST, "/").service("sns").header("content-type", "application/x-www-form-urlencoded");
     let response = request.bytes(form.into()).send().await?.bytes(RESPONSE_BYTES_MAX).await?;
-    let response = String::from_utf8_lossy(&response);
-    let arn = response.split_once("<TopicArn>").and_then(|(_, rest)| rest.split_once('<'));
-    Ok(arn.context("the response to CreateTopic has no TopicArn")?.0.into())
+    let arn = Element::parse_any(&response).ok().and_then(|root| root.texts("TopicArn").pop());
+    arn.context("the response to CreateTopic has no TopicArn")
 }

@@ -1,4 +1,5 @@
 //! Describes and creates the buckets of an external store, for `isthmus replicate` and drills.
+use crate::store::external::xml::Element;
 use super::failed;
 use crate::store::external::ExternalStore;
 use crate::store::s3::rest::Request;
@@ -21,7 +22,7 @@ impl Provisioning for ExternalStore {
             ProvisionRequest::Describe { bucket } => answer.settings = describe(self, &bucket).await?,
             ProvisionRequest::List => {
                 let list = read(self.rest().path(Method::GET, "/")).await.map_err(|error| failed("", error))?;
-                answer.buckets = elements(&list, "Name");
+                answer.buckets = list.texts("Name");
             }
             ProvisionRequest::Change(wanted) => {
                 change(self, &wanted).await?;
@@ -47,10 +48,10 @@ async fn describe(store: &ExternalStore, bucket: &str) -> Result<Option<BucketSe
     };
     let lock = setting(store, bucket, "object-lock").await?;
     let number =
-        |name| elements(&lock, name).pop().and_then(|text| text.parse::<u32>().ok()).filter(|count| *count > 0);
-    let retention = elements(&lock, "Mode").pop().zip(number("Years").or(number("Days")));
+        |name| lock.texts(name).pop().and_then(|text| text.parse::<u32>().ok()).filter(|count| *count > 0);
+    let retention = lock.texts("Mode").pop().zip(number("Years").or(number("Days")));
     let is_in_years = number("Years").is_some();
-    let methods = elements(&setting(store, bucket, "encryption").await?, "SSEAlgorithm");
+    let methods = setting(store, bucket, "encryption").await?.texts("SSEAlgorithm");
     let is_chosen =
         methods.iter().any(|method| method != s3::encryption::SSE_S3 || store.rest().is_encryption_optional());
     Ok(Some(BucketSettings {
@@ -139,7 +140,7 @@ pub(super) async fn create(store: &ExternalStore, bucket: &str, object_lock: boo
 
 pub(super) async fn enable_versioning(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
     // Setting it again would remove the prefixes that MinIO excludes from versioning.
-    if elements(&setting(store, bucket, "versioning").await?, "Status") != ["Enabled"] {
+    if setting(store, bucket, "versioning").await?.texts("Status") != ["Enabled"] {
         set(store, bucket, "versioning", "VersioningConfiguration", "<Status>Enabled</Status>").await?;
     }
     store.writer.targets.forget(bucket);
@@ -147,11 +148,11 @@ pub(super) async fn enable_versioning(store: &ExternalStore, bucket: &str) -> Re
     Ok(())
 }
 
-/// Reads a bucket configuration. The text is empty if the bucket has none, or the store lacks the feature.
-async fn setting(store: &ExternalStore, bucket: &str, name: &str) -> Result<String, Error> {
+/// Reads a bucket configuration. The element is empty if the bucket has none, or the store lacks the feature.
+async fn setting(store: &ExternalStore, bucket: &str, name: &str) -> Result<Element, Error> {
     match read(store.rest().object(Method::GET, bucket, "").query(name, "")).await {
-        Err(error) if error == s3::Error::NotFound || error.is_refused_with(501) => Ok(String::new()),
-        text => text.map_err(|error| failed(bucket, error)),
+        Err(error) if error == s3::Error::NotFound || error.is_refused_with(501) => Ok(Element::default()),
+        document => document.map_err(|error| failed(bucket, error)),
     }
 }
 
@@ -160,17 +161,12 @@ async fn set(store: &ExternalStore, bucket: &str, name: &str, root: &str, conten
     request.send().await.map(drop).map_err(|error| failed(bucket, error))
 }
 
-async fn read(request: Request) -> Result<String, s3::Error> {
+async fn read(request: Request) -> Result<Element, s3::Error> {
     let response = request.send().await?;
     if response.header("content-type").is_some_and(|kind| kind.starts_with("text/html")) {
         return Err(s3::Error::Unreadable("it is HTML; check that the URL is that of the S3 API".into()));
     }
-    Ok(String::from_utf8_lossy(&response.bytes(DOCUMENT_BYTES_MAX).await?).into_owned())
-}
-
-/// Returns the text of the elements with this name. It suits names and numbers, which need no escapes.
-fn elements(xml: &str, name: &str) -> Vec<String> {
-    xml.split(&format!("<{name}>")).skip(1).filter_map(|rest| Some(rest.split_once('<')?.0.trim().to_owned())).collect()
+    Element::parse_any(&response.bytes(DOCUMENT_BYTES_MAX).await?)
 }
 
 /// Sets an XML body.
