@@ -7,6 +7,7 @@
 //! - Everything acknowledged stays readable and listable, also after a restart.
 //! - A refused write that no reader saw has no effect, neither during the outage nor after it, and is not in the feed.
 
+use storage_test_support::Dice;
 use crate::unreachable::{Location, Network, Remote};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -32,15 +33,6 @@ const LAYOUTS: [(usize, usize); 5] = [(4, 2), (8, 4), (6, 3), (3, 1), (6, 2)];
 const OUTAGES: usize = 5;
 /// Longest time to wait for something that must happen.
 const DEADLINE: Duration = Duration::from_secs(60);
-
-/// Repeatable random numbers.
-struct Random(u64);
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % limit
-    }
-}
 
 /// How the drives fail.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -80,7 +72,7 @@ struct Store {
 }
 
 struct World {
-    random: Random,
+    dice: Dice,
     store: Store,
     keys: BTreeMap<(&'static str, &'static str), Key>,
     /// The sizes of the objects that were refused and that no reader saw.
@@ -183,14 +175,14 @@ impl World {
         store.objects.create_bucket(VERSIONED, Versioning::Enabled).await.expect("a write quorum");
         store.objects.create_bucket(FLAT, Versioning::Unversioned).await.expect("a write quorum");
         let keys = [VERSIONED, FLAT].into_iter().flat_map(|bucket| KEYS.map(|key| ((bucket, key), Key::default())));
-        World { random: Random(seed), store, keys: keys.collect(), refused: BTreeSet::new(), last_size: 0 }
+        World { dice: Dice(seed), store, keys: keys.collect(), refused: BTreeSet::new(), last_size: 0 }
     }
 
     fn choose_write(&mut self, name: (&'static str, &'static str)) -> Write {
         let key = &self.keys[&name];
         let old = key.versions.iter().find(|(_, size)| Some(**size) != key.latest).map(|(id, _)| *id);
         self.last_size += 1;
-        match (self.random.below(8), old) {
+        match (self.dice.roll(8), old) {
             (0, Some(id)) => Write::Purge(id),
             (1, Some(_)) => Write::Tag(*key.versions.keys().next_back().expect("it has a version")),
             (2, _) => Write::Delete,
@@ -204,7 +196,7 @@ impl World {
     async fn write_all(&mut self, lost: &[usize], fault: Fault) {
         let names: Vec<_> = self.keys.keys().copied().collect();
         let writes: Vec<_> = names.iter().map(|name| self.choose_write(*name)).collect();
-        let (turns, has_reader) = ((1 << self.random.below(8)) - 1, self.random.below(3) == 0);
+        let (turns, has_reader) = ((1 << self.dice.roll(8)) - 1, self.dice.roll(3) == 0);
         let (store, is_over) = (&self.store, Cell::new(false));
         let failing = async {
             for _ in 0..turns {
@@ -316,13 +308,13 @@ impl World {
 
     async fn outage(&mut self) {
         let drives = self.store.remotes.len();
-        let first = self.random.below(drives);
+        let first = self.dice.roll(drives);
         let lost: Vec<usize> = (first..first + self.store.parity).map(|slot| slot % drives).collect();
-        let fault = [Fault::LostRequests, Fault::LostReplies, Fault::Unnoticed, Fault::Full][self.random.below(4)];
+        let fault = [Fault::LostRequests, Fault::LostReplies, Fault::Unnoticed, Fault::Full][self.dice.roll(4)];
         println!("drives {lost:?} of {drives}: {fault:?}");
         self.write_all(&lost, fault).await;
         self.check_read_only(fault).await;
-        if self.random.below(2) == 0 {
+        if self.dice.roll(2) == 0 {
             self.store = Store::start(self.store.remotes.clone(), self.store.parity);
             self.check_reads("after a restart").await;
         }

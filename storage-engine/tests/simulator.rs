@@ -13,6 +13,7 @@
 mod redundancy;
 mod repair;
 
+use storage_test_support::Dice;
 use crate::tier::{Later, MOVE_ALL, MemoryTier};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
@@ -36,15 +37,6 @@ const BUCKET: &str = "box";
 const KEYS: [&str; 5] = ["a", "b", "c", "d/e", "d/f"];
 /// Longest time to wait for something that must happen.
 const DEADLINE: Duration = Duration::from_secs(60);
-
-/// Repeatable random numbers.
-pub struct Dice(pub u64);
-impl Dice {
-    pub fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % sides
-    }
-}
 
 /// What a key may hold, as far as its clients know. A value is the number of its PUT; `None`: the key is deleted.
 type Possible = BTreeSet<Option<u64>>;

@@ -3,6 +3,7 @@
 //!
 //! `just fuzz 600` runs each parser for that many seconds, and `FUZZ_SEED` sets the seed. A failing input is
 //! written to `storage-engine/tests/fuzz/<reader>/`, where it remains as a regression test.
+use crate::random::SplitMix;
 use std::collections::HashSet;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -53,15 +54,15 @@ pub fn fuzz<A: Hash>(reader: &str, good: &[impl AsRef<[u8]>], read: impl Fn(&[u8
     let mut kept: Vec<Vec<u8>> = good.iter().map(|input| input.as_ref().to_vec()).chain(files(&folder)).collect();
     assert!(!kept.is_empty(), "{reader}: nothing to begin with");
     let mut answers: HashSet<u64> = kept.iter().map(|input| answer(&folder, input, &read)).collect();
-    let (began, mut dice) = (Instant::now(), Dice(seed));
+    let (began, mut dice) = (Instant::now(), SplitMix(seed));
     for run in 0.. {
         match seconds {
             Some(seconds) if began.elapsed().as_secs() >= seconds => break,
             None if run == RUNS => break,
             _ => {}
         }
-        let mut input = kept[dice.below(kept.len())].clone();
-        for _ in 0..=dice.below(4) {
+        let mut input = kept[dice.roll(kept.len())].clone();
+        for _ in 0..=dice.roll(4) {
             change(&mut input, &kept, &mut dice);
         }
         input.truncate(INPUT_BYTES_MAX);
@@ -98,40 +99,25 @@ fn answer<A: Hash>(folder: &Path, input: &[u8], read: &impl Fn(&[u8]) -> A) -> u
     resume_unwind(broken)
 }
 
-fn change(input: &mut Vec<u8>, kept: &[Vec<u8>], dice: &mut Dice) {
-    let at = dice.below(input.len() + 1);
-    let end = at + dice.below(input.len() - at + 1).min(1 << dice.below(12));
-    match dice.below(8) {
-        0 if at < input.len() => input[at] ^= 1 << dice.below(8),
-        1 if at < input.len() => input[at] = dice.next() as u8,
+fn change(input: &mut Vec<u8>, kept: &[Vec<u8>], dice: &mut SplitMix) {
+    let at = dice.roll(input.len() + 1);
+    let end = at + dice.roll(input.len() - at + 1).min(1 << dice.roll(12));
+    match dice.roll(8) {
+        0 if at < input.len() => input[at] ^= 1 << dice.roll(8),
+        1 if at < input.len() => input[at] = dice.roll(256) as u8,
         2 => drop(input.drain(at..end)),
         3 => {
             let twice = input[at..end].to_vec();
             input.splice(at..at, twice);
         }
         4 | 5 => drop(
-            input.splice(at..if dice.below(2) == 0 { at } else { end }, WORDS[dice.below(WORDS.len())].iter().copied()),
+            input.splice(at..if dice.roll(2) == 0 { at } else { end }, WORDS[dice.roll(WORDS.len())].iter().copied()),
         ),
         6 => {
-            let other = &kept[dice.below(kept.len())];
-            let from = dice.below(other.len() + 1);
+            let other = &kept[dice.roll(kept.len())];
+            let from = dice.roll(other.len() + 1);
             input.splice(at.., other[from..].iter().copied());
         }
         _ => input.truncate(end),
-    }
-}
-
-/// splitmix64: the same inputs for the same seed.
-struct Dice(u64);
-
-impl Dice {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! This crate depends only on the data model, so the drive's tests run without building the engine.
 mod fuzz;
+mod random;
 pub mod s3;
 
 pub use fuzz::fuzz;
+pub use random::{Dice, SplitMix};
 use storage_model::record::Blob;
 use storage_model::wire::Fields;
 use uuid::Uuid;

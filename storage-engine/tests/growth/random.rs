@@ -6,7 +6,7 @@
 //! - The change feed delivers every change, each key's in order, and nothing for a move.
 //! - A deleted version stays deleted, even if another site sends it again.
 use super::rig::{PLAIN, Rig, VERSIONED, block_on, body, bytes_of, format, value_of};
-use crate::simulator::Dice;
+use storage_test_support::Dice;
 use futures::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,6 +4,7 @@
 //! Seeds 2 and 3 of every four have the lowest parity.
 mod pools;
 
+use storage_test_support::Dice;
 use crate::client::{Key, LARGE, SMALL, UNVERSIONED, VERSIONED};
 use crate::cluster::{Cluster, Server};
 use crate::network::{NODES, Path, Step};
@@ -27,21 +28,8 @@ const REQUESTS_PER_FAULT: usize = 6;
 /// A node without a primary replaces its object layer after this time. Changes to the pool map rely on that.
 const READER_AGE_MAX: Duration = Duration::from_secs(1);
 
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % bound
-    }
-
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())]
-    }
-}
-
 struct Simulation {
-    rng: Rng,
+    rng: Dice,
     cluster: Cluster,
     /// The primaries and read-only nodes of this round, oldest first.
     servers: Arc<Mutex<Vec<Arc<Server>>>>,
@@ -54,8 +42,8 @@ struct Simulation {
 impl Simulation {
     /// Starts a request, usually on the latest primary.
     fn request(&mut self, keys: &[Key]) {
-        let (kind, key, choice) = (self.rng.below(12), self.rng.pick(keys), self.rng.below(300));
-        let size = if self.rng.below(60) == 0 { LARGE } else { SMALL };
+        let (kind, key, choice) = (self.rng.roll(12), self.rng.pick(keys), self.rng.roll(300));
+        let size = if self.rng.roll(60) == 0 { LARGE } else { SMALL };
         let limit = Duration::from_millis(self.rng.pick(&[3, 50, 2_000, 2_000, 2_000]));
         let mut servers = self.servers.lock().unwrap();
         let has_pools = self.cluster.bays.len() > self.cluster.layout.drives();
@@ -109,17 +97,17 @@ impl Simulation {
     }
 
     fn power_cut(&mut self, node: usize) {
-        let torn = Loss::Torn { sector_bytes: 512, seed: self.rng.below(1 << 20) as u64 };
+        let torn = Loss::Torn { sector_bytes: 512, seed: self.rng.roll(1 << 20) as u64 };
         self.cluster.power_cut(node, self.rng.pick(&[Loss::All, Loss::None, torn]));
     }
 
     async fn inject_fault(&mut self) {
         let (network, leader) = (self.cluster.network.clone(), self.leader);
-        let (node, other) = (self.rng.below(NODES), self.rng.below(NODES));
+        let (node, other) = (self.rng.roll(NODES), self.rng.roll(NODES));
         let (from, to) = self.rng.pick(&[(leader, node), (node, leader), (node, other)]);
-        let delay = Duration::from_millis(1 << self.rng.below(7));
+        let delay = Duration::from_millis(1 << self.rng.roll(7));
         let step = self.rng.pick(&[Step::Accept, Step::Accept, Step::Ack, Step::Mark, Step::Abort, Step::Insert]);
-        match self.rng.below(20) {
+        match self.rng.roll(20) {
             0..=1 => network.set(from, &[to], Path { delay, ..Path::default() }),
             2..=3 => network.set(from, &[to], Path { is_cut: true, ..Path::default() }),
             4..=6 => network.stall(leader, &[node, other], step),
@@ -198,26 +186,26 @@ impl Simulation {
                     sleep(Duration::from_millis(self.rng.pick(&[0, 2, 10, 40]))).await;
                 }
             }
-            let any = self.rng.below(NODES);
+            let any = self.rng.roll(NODES);
             let down = emptied.unwrap_or(self.rng.pick(&[self.leader, any]));
             self.power_cut(down);
             self.tasks.drain(..).for_each(|task| task.cancel());
             self.repair(Some(down)).await;
-            primary = self.cluster.take_over((down + 1 + self.rng.below(NODES - 1)) % NODES).await;
+            primary = self.cluster.take_over((down + 1 + self.rng.roll(NODES - 1)) % NODES).await;
             println!(
                 "round {round}: node {down} is down, {} requests have succeeded",
                 self.cluster.clients.successes()
             );
             self.check(&primary, true).await?;
             self.servers.lock().unwrap().drain(..).for_each(|server| server.stop.cancel());
-            let fate = self.rng.below(4);
+            let fate = self.rng.roll(4);
             for slot in self.cluster.layout.slots_of(down).filter(|_| fate < 2) {
                 let disk = if fate == 0 { MemoryDisk::default() } else { copies[slot].power_cut(Loss::None) };
                 self.cluster.bays[slot].replace(disk);
                 emptied = Some(down);
             }
             self.cluster.start(down).await;
-            if round + 1 == ROUNDS || self.rng.below(2) == 0 {
+            if round + 1 == ROUNDS || self.rng.roll(2) == 0 {
                 heal(&primary).await;
                 self.check(&primary, false).await?;
                 emptied = None;
@@ -233,8 +221,8 @@ impl Simulation {
         let steps =
             [Step::Accept, Step::Accept, Step::Accept, Step::Ack, Step::Ack, Step::Mark, Step::Abort, Step::Insert];
         for _ in 0..SHORT_TERMS {
-            let node = self.rng.below(NODES);
-            let down = Some(self.rng.below(NODES)).filter(|down| *down != node);
+            let node = self.rng.roll(NODES);
+            let down = Some(self.rng.roll(NODES)).filter(|down| *down != node);
             down.into_iter().for_each(|down| self.power_cut(down));
             self.repair(down).await;
             self.cluster.clocks[node].ahead_millis.store(self.rng.pick(&[0, 0, 30_000]), Relaxed);
@@ -242,7 +230,7 @@ impl Simulation {
             *self.servers.lock().unwrap() = vec![primary];
             for to in 0..NODES {
                 let delay = Duration::from_millis(self.rng.pick(&[0, 0, 4]));
-                let stalls_at = steps.get(self.rng.below(12)).copied();
+                let stalls_at = steps.get(self.rng.roll(12)).copied();
                 self.cluster.network.set(node, &[to], Path { delay, stalls_at, ..Path::default() });
             }
             for _ in 0..3 {
@@ -264,11 +252,11 @@ impl Simulation {
     async fn lasting_term(&mut self, primary: Arc<Server>) -> Verdict {
         self.servers.lock().unwrap().push(primary.clone());
         self.cluster.spawn(0, &primary.stop, primary.clone().workers());
-        let emptied = 1 + self.rng.below(NODES - 1);
+        let emptied = 1 + self.rng.roll(NODES - 1);
         for _ in 0..FAULTS_PER_ROUND {
-            let node = 1 + self.rng.below(NODES - 1);
+            let node = 1 + self.rng.roll(NODES - 1);
             let (from, to) = self.rng.pick(&[(0, node), (node, 0)]);
-            match self.rng.below(8) {
+            match self.rng.roll(8) {
                 0 => self.cluster.network.set(from, &[to], Path { is_cut: true, ..Path::default() }),
                 1 => self.power_cut(node),
                 2 => self.cluster.restart(node).await,
@@ -343,7 +331,7 @@ fn for_each_seed_with(pools: u8, schedule: impl AsyncFn(&mut Simulation, Arc<Ser
             let layout = Layout::new(NODES, each.into(), (seed % 4 >= 2).then_some(each)).unwrap();
             let (cluster, primary) = Cluster::with_layout(layout, pools).await;
             let mut simulation =
-                Simulation { rng: Rng(seed), cluster, servers: Arc::default(), tasks: Vec::new(), leader: 0 };
+                Simulation { rng: Dice(seed), cluster, servers: Arc::default(), tasks: Vec::new(), leader: 0 };
             let verdict = schedule(&mut simulation, primary).await;
             if verdict.is_err() {
                 simulation.print_drives().await;

@@ -3,6 +3,7 @@
 //! The real coordinators of the object layer run against drives that consist only of the protocol logic
 //! (`quorum/participant.rs`). The network drops, delays, duplicates and reorders messages, clients crash, and drives
 //! restart. A seed reproduces each run.
+use storage_test_support::SplitMix;
 use crate::clock::{Clock, HlcClock};
 use crate::drive::{self, Drive, Logged, Lsn, ShardSink};
 use crate::object::metadata::condition::conditions_hold;
@@ -52,17 +53,6 @@ enum Bug {
     MarksLost,
     /// Rule 32: a writer withdraws an attempt without knowing what readers have seen.
     OutcomesUnshared,
-}
-
-struct Dice(u64);
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) % sides as u64) as usize
-    }
 }
 
 /// A clock that moves on only when somebody waits for it.
@@ -332,7 +322,7 @@ fn walk(seed: u64, setup: Setup, bug: Bug) -> Result<(), String> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
     runtime.block_on(async move {
-        let mut dice = Dice(seed);
+        let mut dice = SplitMix(seed);
         let clock: Arc<dyn Clock> = Arc::new(WorldClock(AtomicU64::new(1_000_000)));
         let hlc = HlcClock::new(clock.clone(), Hlc::ZERO);
         let nonvoter = has_nonvoter.then(|| dice.roll(n));
@@ -411,7 +401,7 @@ fn walk(seed: u64, setup: Setup, bug: Bug) -> Result<(), String> {
 type Task = tokio::task::JoinHandle<Result<(), Error>>;
 
 /// Delivers messages until all clients are done. If `rough`, messages are lost, repeated and reordered.
-async fn run(world: &World, dice: &mut Dice, tasks: &mut [Task], rough: bool) {
+async fn run(world: &World, dice: &mut SplitMix, tasks: &mut [Task], rough: bool) {
     let (mut idle, mut lingering) = (0, 0);
     while idle < 40 {
         for _ in 0..4 {

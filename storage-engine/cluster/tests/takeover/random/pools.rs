@@ -24,7 +24,7 @@ impl Simulation {
             primaries.retain(|server| server.drives.term.epoch.is_some());
             if let Some(server) = primaries.iter().nth_back(self.rng.pick(&[0, 0, 0, 1])) {
                 let (objects, clients, choice) =
-                    (server.objects.clone(), self.cluster.clients.clone(), self.rng.below(5));
+                    (server.objects.clone(), self.cluster.clients.clone(), self.rng.roll(5));
                 let request = async move {
                     match (pool, choice) {
                         (Some(pool), 0) => drop(objects.cancel_drain(pool).await),
@@ -48,7 +48,7 @@ impl Simulation {
     async fn calm_down(&mut self) -> Result<Arc<Server>, Violation> {
         self.tasks.drain(..).for_each(|task| task.cancel());
         self.repair(None).await;
-        self.leader = self.rng.below(NODES);
+        self.leader = self.rng.roll(NODES);
         let primary = self.cluster.take_over(self.leader).await;
         self.servers.lock().unwrap().drain(..).for_each(|server| server.stop.cancel());
         heal(&primary).await;
@@ -77,7 +77,7 @@ impl Simulation {
     async fn begin_drain(&mut self, primary: &Server, pool: PoolId) {
         primary.objects.drain_pool(pool).await.unwrap();
         let is_moving = async || {
-            if self.rng.below(4) == 0 {
+            if self.rng.roll(4) == 0 {
                 self.request(&KEYS);
             }
             let drain = primary.objects.pools().swap_remove(usize::from(pool) - 1).drain;
@@ -107,7 +107,7 @@ impl Simulation {
             if round > 0 && primary.objects.cancel_drain(leaving).await.is_ok() {
                 leaving = self.rng.pick(&[1, 2]);
             }
-            if round > 0 && self.rng.below(2) == 0 {
+            if round > 0 && self.rng.roll(2) == 0 {
                 self.empty_follower();
             }
             self.begin_drain(&primary, leaving).await;
