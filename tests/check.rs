@@ -104,6 +104,16 @@ impl Site {
 }
 
 #[test]
+fn a_kms_key_is_refused_for_an_isthmus_peer() {
+    let site = Site::new();
+    site.replace("rules/orders.yaml", "  bucket: orders\n", "  bucket: orders\n  kmsKey: one\n");
+    let (code, report) = json(site.dir(), &["rules"]);
+    assert_ne!(code, 0, "{report}");
+    assert!(matches!(&said(&report)[..], [only] if only.ends_with("spec.kmsKey InvalidSpec")), "{report}");
+    assert!(report.to_string().contains("Peer ams is an isthmus site"), "{report}");
+}
+
+#[test]
 fn a_site_that_is_right_is_right_in_every_form() {
     let site = Site::new();
     let before = site.files();

@@ -7,6 +7,7 @@ use super::remote::Remote;
 use super::resource::Switch;
 use super::socket::{Error, Method};
 use super::{RequestArgs, consumers, diff, explain, heal, lifecycle, locks, plan, target, usage};
+use crate::admin_routes::BucketQuota;
 use crate::exit;
 use anyhow::{Context, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -31,7 +32,7 @@ pub(super) enum BucketCommand {
         #[arg(long, conflicts_with = "object_lock")]
         no_versioning: bool,
     },
-    /// Show a bucket's versioning, policy, encryption, retention, tags and lifecycle rules.
+    /// Show a bucket's versioning, policy, encryption, retention, tags, lifecycle rules and quota.
     Show(OneBucket),
     /// Change a bucket's versioning, policy, encryption, retention or tags.
     Set {
@@ -121,6 +122,19 @@ fn size_limit(text: &str) -> anyhow::Result<Limit> {
 
 fn count_limit(text: &str) -> anyhow::Result<Limit> {
     (text != NONE).then(|| text.parse().context("expected a whole number, or none")).transpose()
+}
+
+fn limits(quota: &BucketQuota) -> String {
+    let size = quota.bytes.map_or("unlimited".into(), output::bytes);
+    let objects = quota.objects.map_or("unlimited".into(), |count| count.to_string());
+    let place = quota.declared_in.as_ref().map(|place| format!("; declared in {place}")).unwrap_or_default();
+    format!("size {size}, objects {objects}{place}")
+}
+
+/// Parses the value of `--tags` into keys and values.
+pub(super) fn tag_pairs(text: &str) -> anyhow::Result<Vec<(&str, &str)>> {
+    let pairs: Option<Vec<_>> = text.split(',').filter(|_| text != NONE).map(|pair| pair.split_once('=')).collect();
+    pairs.context("expected a form such as team=web,tier=gold, or none")
 }
 
 impl BucketCommand {
@@ -244,10 +258,7 @@ impl Bucket {
         if self.request.output.is_data() {
             output::data(self.request.output, &quota);
         } else {
-            let size = quota.bytes.map_or("unlimited".into(), output::bytes);
-            let objects = quota.objects.map_or("unlimited".into(), |count| count.to_string());
-            let place = quota.declared_in.map(|place| format!("; declared in {place}")).unwrap_or_default();
-            say!("QUOTA  bucket {}: size {size}, objects {objects}{place}", self.name);
+            say!("QUOTA  bucket {}: {}", self.name, limits(&quota));
         }
         Ok(exit::OK)
     }

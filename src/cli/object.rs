@@ -2,6 +2,7 @@
 mod inspect;
 mod transfer;
 
+use super::bucket::tag_pairs;
 use super::remote::Remote;
 use super::resource::Switch;
 use super::socket::Error;
@@ -97,10 +98,8 @@ fn lifetime(text: &str) -> anyhow::Result<Duration> {
 }
 
 fn tags(text: &str) -> anyhow::Result<Tagging> {
-    let tag =
-        |pair: &str| pair.split_once('=').and_then(|(key, value)| Tag::builder().key(key).value(value).build().ok());
-    let set = text.split(',').filter(|_| text != "none").map(tag).collect();
-    Tagging::builder().set_tag_set(set).build().ok().context("expected a form such as team=web,tier=gold, or none")
+    let set = tag_pairs(text)?.into_iter().map(|(key, value)| Tag::builder().key(key).value(value).build());
+    Ok(Tagging::builder().set_tag_set(Some(set.collect::<Result<_, _>>()?)).build()?)
 }
 
 fn retention(text: &str) -> anyhow::Result<ObjectLockRetention> {

@@ -23,6 +23,15 @@ pub(super) enum PeerCommand {
     Allow(Permissions),
     /// Take permissions away from a peer.
     Deny(Permissions),
+    /// Remove a peer's grant to write to a bucket; objects and rules are kept.
+    Revoke {
+        /// Name of the peer.
+        peer: String,
+        /// Bucket or pattern that the grant names.
+        bucket: String,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
     /// Change the address at which this site reaches a peer.
     Set {
         #[command(flatten)]
@@ -96,6 +105,7 @@ impl PeerCommand {
             Self::Remove(args) => Ok(invite::leave(&args).await),
             Self::Allow(permissions) => permissions.set(true).await,
             Self::Deny(permissions) => permissions.set(false).await,
+            Self::Revoke { peer, bucket, request } => change(&request, &peer, vec![("revoke", &bucket)]).await,
             Self::Set { peer, address } => change(&peer.request, peer.name(), vec![("address", &address)]).await,
             Self::Suspend(peer) => Ok(suspend::suspend(&links(peer)).await),
             Self::Resume(peer) => Ok(suspend::resume(&links(peer)).await),

@@ -129,10 +129,9 @@ impl Watching {
                 Ok(site) => {
                     let own = identity(&site, refs).await.context("cannot read the site's certificate");
                     let store = match &site.external {
-                        Some(store) => external_site::settings(refs, store)
-                            .await
-                            .map(drop)
-                            .map_err(|why| anyhow::anyhow!("check the Secret and the CA that spec.store.s3 names: {why}")),
+                        Some(store) => external_site::settings(refs, store).await.map(drop).map_err(|why| {
+                            anyhow::anyhow!("check the Secret and the CA that spec.store.s3 names: {why}")
+                        }),
                         None => Ok(()),
                     };
                     store.and(own).map(|identity| (site, identity))

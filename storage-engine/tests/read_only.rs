@@ -7,7 +7,6 @@
 //! - Everything acknowledged stays readable and listable, also after a restart.
 //! - A refused write that no reader saw has no effect, neither during the outage nor after it, and is not in the feed.
 
-use storage_test_support::Dice;
 use crate::unreachable::{Location, Network, Remote};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -22,6 +21,7 @@ use storage_engine::drive::{DriveSlot, to_drive};
 use storage_engine::object::{Body, Conditions, Error, Healer, ListQuery, NewObject, Objects, Quota, Versioning};
 use storage_engine::quorum::Quorum;
 use storage_engine::version::{Origin, Version, VersionId};
+use storage_test_support::Dice;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 

@@ -13,7 +13,6 @@
 mod redundancy;
 mod repair;
 
-use storage_test_support::Dice;
 use crate::tier::{Later, MOVE_ALL, MemoryTier};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
@@ -21,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use storage_test_support::Dice;
 
 use storage_engine::drive::disk::Disk;
 use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};

@@ -102,6 +102,8 @@ async fn a_bucket_is_created_configured_and_removed() {
 
     run(&site, "bucket quota logs --size 1KiB --objects 5", 0);
     assert_eq!(json("bucket quota logs --objects none"), json!({"bytes": 1024, "objects": null, "declared_in": null}));
+    assert_eq!(json("bucket show logs")["quota"]["bytes"], 1024);
+    assert_contains(&run(&site, "bucket show logs", 0), &["quota            size 1", "objects unlimited"]);
     run(&site, "bucket remove logs", 0);
     run(&site, "bucket show logs", 64);
 
@@ -141,9 +143,41 @@ async fn peers_and_rules_are_changed_without_editing_files() {
     until_has(&pair.ams.client(), "photos", "cat.jpg", true).await;
     until("the rule is verified", async || pair.output("fra", "rule verify photos").starts_with("EQUAL")).await;
     assert_contains(&fra("rule list", 0), &["photos-to-ams", "to ams"]);
+    assert_contains(&pair.output("fra", "replicate photos --with ams --version-deletes"), &["--with fra"]);
+    assert_contains(&fra("peer list", 0), &["CONSENT"]);
     fra("rule remove photos", 0);
+    assert!(!fra("peer list", 0).contains("CONSENT"));
+    pair.run("ams", "replicate photos --with fra --version-deletes", 64);
     assert!(!pair.path("fra", "rules/photos-to-ams.yaml").exists());
 
     process::rewrite(&pair.path("fra", "rules/peer-ams.yaml"), "# what ams may write here", "");
     assert_contains(&fra("peer deny ams drills", 64), &["managed by hand"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grant_is_revoked_and_the_others_stay() {
+    let pair = Pair::start().await;
+    let ams = |line: &str, code| pair.run("ams", line, code);
+    let replicate = |bucket: &str| {
+        pair.run("fra", &format!("bucket add {bucket}"), 0);
+        pair.run("fra", &format!("replicate {bucket} --to ams"), 0);
+    };
+    let file = pair.path("ams", "rules/peer-fra.yaml");
+    let original = fs::read_to_string(&file).unwrap();
+    replicate("logs");
+    let with_logs = fs::read_to_string(&file).unwrap();
+    replicate("photos");
+
+    ams("peer revoke fra photos", 0);
+    assert_eq!(fs::read_to_string(&file).unwrap(), with_logs);
+    assert_contains(&ams("peer list", 0), &["may write logs (deletes);"]);
+    assert_contains(&ams("peer revoke fra photos", 64), &["has no grant"]);
+    pair.run("fra", "replicate photos --to ams", 64);
+
+    process::rewrite(&file, "- {bucket: logs}", "- {bucket: logs}\n      - bucket: lo*\n        prefix: eu/");
+    until("the pattern is active", async || ams("peer list", 0).contains("lo*")).await;
+    assert_contains(&ams("peer revoke fra logs", 64), &["the grant for lo*"]);
+    ams("peer revoke fra lo*", 0);
+    ams("peer revoke fra logs", 0);
+    assert_eq!(fs::read_to_string(&file).unwrap(), original);
 }

@@ -263,6 +263,7 @@ fn setup() -> Vec<Route> {
             .optional::<bool>("offers", "Let the peer create buckets here.")
             .optional::<bool>("give_users", "Let the peer fetch this site's users. Enabling it needs admin:ExportIAM.")
             .optional::<bool>("take_users", "Accept the peer's users. Enabling it needs admin:ImportIAM.")
+            .optional::<String>("revoke", "Remove the peer's grant for this bucket or pattern.")
             .handler(Handler::ChangePeer),
         Route::new(api::CHANGE_MIGRATION, "ChangeMigration", &["admin:Migrate"])
             .about("Start a migration or change its phase. Importing accounts also needs admin:ImportIAM.")

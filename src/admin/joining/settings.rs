@@ -6,6 +6,7 @@ use crate::report::Kind;
 use crate::rule::RuleSet;
 use crate::rule::check::{Checked, Source, Text, check};
 use crate::rule::resource::API_VERSION;
+use crate::rule::site_replication::members;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -18,6 +19,8 @@ pub(super) struct PeerSettings {
     offers: Option<bool>,
     give_users: Option<bool>,
     take_users: Option<bool>,
+    /// The bucket or pattern whose grant is removed.
+    revoke: Option<String>,
 }
 
 /// The changes to a rule. An empty text removes a setting.
@@ -37,15 +40,22 @@ impl PeerSettings {
         if self.address.as_deref().is_some_and(|address| !is_endpoint(address)) {
             return Err(Error::Invalid("invalid address: expected HOST:PORT, such as ams.example.org:8443".into()));
         }
-        let replicator = given([
+        let mut replicator = given([
             ("endpoint", self.address.map(|address| format!("https://{address}").into())),
             ("drills", self.drills.map(switch)),
             ("offers", self.offers.map(switch)),
             ("giveUsers", self.give_users.map(switch)),
             ("takeUsers", self.take_users.map(switch)),
         ]);
-        let patch = json!({ "replicator": replicator });
-        apply(joining, Kind::Peer, &self.name, &patch, |set| set.peers.get(&self.name).cloned()).await
+        let patch = |spec: &Json| {
+            if let Some(bucket) = &self.revoke {
+                replicator["inbound"] = grants_without(joining, &self.name, bucket, spec)?;
+                // A pending consent would let the peer bring the grant back.
+                joining.consents().remove(&self.name, Some(bucket), joining.clock.now_millis())?;
+            }
+            Ok(json!({ "replicator": replicator }))
+        };
+        apply(joining, Kind::Peer, &self.name, patch, |set| set.peers.get(&self.name).cloned()).await
     }
 }
 
@@ -60,8 +70,29 @@ impl RuleSettings {
             ("filter", self.prefix.map(|prefix| json!({ "prefix": text(prefix) }))),
             ("replicate", self.delete_markers.map(|is_on| json!({ "deleteMarkers": switch(is_on) }))),
         ]);
-        apply(joining, Kind::Rule, &self.name, &patch, |set| set.rules.get(&self.name).cloned()).await
+        apply(joining, Kind::Rule, &self.name, |_| Ok(patch), |set| set.rules.get(&self.name).cloned()).await
     }
+}
+
+/// Returns the `inbound` list of a Peer's spec without a bucket. Fails if the peer could still write to the bucket.
+fn grants_without(joining: &Joining, name: &str, bucket: &str, spec: &Json) -> Result<Json, Error> {
+    let members = members(&joining.rules.borrow(), &joining.site);
+    if members.iter().any(|member| member.peer == name && member.grant(bucket).is_some()) {
+        return Err(Error::Conflict(format!(
+            "a SiteReplication lets {name} write to bucket {bucket}; add the bucket to its spec.buckets.exclude"
+        )));
+    }
+    let mut peer = joining.peer(name)?;
+    peer.inbound.retain(|grant| grant.bucket != bucket);
+    if let Some(wider) = peer.grant(bucket) {
+        let pattern = &wider.bucket;
+        return Err(Error::Conflict(format!("the grant for {pattern} lets {name} write to {bucket}; revoke it first")));
+    }
+    let mut inbound = spec["replicator"]["inbound"].as_array().cloned().unwrap_or_default();
+    if inbound.extract_if(.., |entry| entry["bucket"] == bucket).count() == 0 {
+        return Err(Error::NotFound(format!("{name} has no grant for {bucket}; `isthmus peer list` shows its grants")));
+    }
+    Ok(inbound.into())
 }
 
 fn switch(is_on: bool) -> Json {
@@ -72,12 +103,12 @@ fn given<const N: usize>(fields: [(&str, Option<Json>); N]) -> Json {
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
-/// Applies a merge patch to a resource's spec. `find` returns the resource's accepted form.
+/// Applies the merge patch that `patch` makes for a resource's spec. `find` returns the resource's accepted form.
 async fn apply<T: PartialEq>(
     joining: &Joining,
     kind: Kind,
     name: &str,
-    patch: &Json,
+    patch: impl FnOnce(&Json) -> Result<Json, Error>,
     find: impl Fn(&RuleSet) -> Option<T>,
 ) -> Result<String, Error> {
     let _turn = joining.turn.lock().await;
@@ -91,14 +122,15 @@ async fn apply<T: PartialEq>(
     // Only rules of the same bucket can overlap.
     others.retain(|other| other.kind != RULE || other.spec["bucket"] == resource.spec["bucket"]);
     let before = validate(&others, &resource);
-    merge(&mut resource.spec, patch);
+    let patch = patch(&resource.spec)?;
+    merge(&mut resource.spec, &patch);
     let after = validate(&others, &resource);
     if let Some(problem) = after.problems.iter().find(|problem| !before.problems.contains(problem)) {
         return Err(Error::Invalid(format!("{} {}: {}", problem.object, problem.field, problem.message)));
     }
     let active = find(&joining.rules.borrow().rules);
     let place =
-        joining.documents.patch_spec(kind, name, patch).await.map_err(|e| Error::Resources(format!("{e:#}")))?;
+        joining.documents.patch_spec(kind, name, &patch).await.map_err(|e| Error::Resources(format!("{e:#}")))?;
     if find(&before.rules) != find(&after.rules) {
         joining.in_force(|now| find(&now.rules) != active).await?;
     }

@@ -1,5 +1,6 @@
 //! `isthmus bucket show` and `set`: read and write a bucket's S3 configuration.
-use super::{Bucket, NONE};
+use super::{Bucket, NONE, limits, tag_pairs};
+use crate::cli::client::{api, call};
 use crate::cli::resource::Switch;
 use crate::cli::socket::{Error, Method};
 use crate::cli::{accounts, output};
@@ -72,9 +73,8 @@ fn retention(text: &str) -> anyhow::Result<Document> {
 
 fn tags(text: &str) -> anyhow::Result<Document> {
     let tag = |(key, value): (&str, &str)| wrap("Tag", &(wrap("Key", &escape(key)) + &wrap("Value", &escape(value))));
-    let set: Option<String> = text.split(',').map(|pair| pair.split_once('=').map(tag)).collect();
-    let document = set.map(|set| wrap("Tagging/TagSet", &set));
-    (text != NONE).then(|| document.context("expected a form such as team=web,tier=gold, or none")).transpose()
+    let set: String = tag_pairs(text)?.into_iter().map(tag).collect();
+    Ok((!set.is_empty()).then(|| wrap("Tagging/TagSet", &set)))
 }
 
 impl Settings {
@@ -150,6 +150,14 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
     let tags = parsed("?tagging").await?.tag_set.tag;
     let tags = tags.iter().filter_map(|tag| Some((text(tag, "Key")?, text(tag, "Value").unwrap_or_default())));
     let policy = read(bucket, "?policy").await?.map(|text| serde_json::from_str(&text).unwrap_or(Json::String(text)));
+    let request = call(&bucket.request.socket, api::GET_QUOTA).through(&bucket.remote);
+    // Reading the quota needs an admin permission, which the bucket's owner may lack.
+    let quota = match request.query(&[("bucket", bucket.name.as_str())]).read().await {
+        Ok(quota) if bucket.request.output.is_data() => json!(quota),
+        Ok(quota) => json!(limits(&quota)),
+        Err(error) if bucket.request.output.is_data() => json!({ "error": format!("{error:#}") }),
+        Err(error) => json!(format!("unknown: {error:#}")),
+    };
     let settings = [
         ("versioning", json!(parsed("?versioning").await?.status)),
         ("object_lock", json!(lock.object_lock_enabled)),
@@ -157,6 +165,7 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
         ("encryption", json!(encryption)),
         ("tags", tags.collect()),
         ("lifecycle_rules", json!(parsed("?lifecycle").await?.rule.len())),
+        ("quota", quota),
         ("policy", json!(policy)),
     ];
     if bucket.request.output.is_data() {

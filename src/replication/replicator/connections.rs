@@ -1,6 +1,5 @@
 //! Keeps one connection task per active Peer resource: starts it, replaces it when the resource changes, and stops it
 //! when the resource is removed. `send/line.rs` runs a single connection.
-use anyhow::Context as _;
 use super::send::any_node::AnyNode;
 use super::send::far_end::{Far, FarEnd};
 use super::send::line::{self, ConnectionState, Line};
@@ -11,6 +10,7 @@ use crate::report::PeerReport;
 use crate::report::cause::{Failure, PeerCause};
 use crate::rule::refs::Refs;
 use crate::rule::{PeerDoc, RuleSet, SiteDoc};
+use anyhow::Context as _;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -301,7 +301,9 @@ impl Fetcher<'_> {
         {
             may_return = Err(Refusal::VersionDeletes { bucket: self.bucket.clone() });
         }
-        if let Err(why) = may_return.map_err(|refusal| anyhow::anyhow!("{refusal}")).and_then(|_| Ok(well_formed(&version)?)) {
+        if let Err(why) =
+            may_return.map_err(|refusal| anyhow::anyhow!("{refusal}")).and_then(|_| Ok(well_formed(&version)?))
+        {
             return Err(FetchError::Skipped(format!("{}: {why}", read.key)));
         }
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());

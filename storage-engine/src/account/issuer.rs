@@ -5,9 +5,9 @@
 //! because anonymous clients can send any key ID.
 //!
 //! Source: RFC 7519; OpenID Connect Core 1.0, section 3.1.3.7.
-use anyhow::anyhow;
 use super::jwt::{KeySet, PublicKey, Token};
 use crate::config::{KeyPlace, WebIdentity, redact_url};
+use anyhow::anyhow;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;

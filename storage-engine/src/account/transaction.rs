@@ -280,7 +280,9 @@ impl Transaction<'_> {
         let is_full = after.size_bytes > table.size_bytes.max(ACCOUNTS_CAPACITY_BYTES);
         if is_full && self.checks != Checks::None && !disables_group {
             let most = ACCOUNTS_CAPACITY_BYTES >> 20;
-            return Err(Error::Invalid(format!("users, keys, groups and policies exceed the limit of {most} MiB; remove unused ones")));
+            return Err(Error::Invalid(format!(
+                "users, keys, groups and policies exceed the limit of {most} MiB; remove unused ones"
+            )));
         }
         let roster = before.updated(after, changed.clone());
         if self.checks == Checks::All {

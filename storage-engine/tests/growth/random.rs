@@ -6,7 +6,6 @@
 //! - The change feed delivers every change, each key's in order, and nothing for a move.
 //! - A deleted version stays deleted, even if another site sends it again.
 use super::rig::{PLAIN, Rig, VERSIONED, block_on, body, bytes_of, format, value_of};
-use storage_test_support::Dice;
 use futures::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +16,7 @@ use storage_engine::feed::{Cursor, Interest};
 use storage_engine::object::pools::PoolState;
 use storage_engine::object::{Applied, Conditions, Error, NewObject};
 use storage_engine::version::{Version, VersionId, merge};
+use storage_test_support::Dice;
 use tokio::time::{sleep, timeout};
 
 const KEYS: usize = 10;

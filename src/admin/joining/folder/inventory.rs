@@ -30,7 +30,8 @@ pub(super) fn read(folder: &Folder, only: Option<&str>) -> anyhow::Result<Invent
             spec,
         });
     }
-    let directory = folder.rules.canonicalize().map_err(|e| anyhow::anyhow!("cannot read {}: {e}", folder.rules.display()))?;
+    let directory =
+        folder.rules.canonicalize().map_err(|e| anyhow::anyhow!("cannot read {}: {e}", folder.rules.display()))?;
     Ok(Inventory {
         resources,
         managed_by: managers::volume_manager(&directory).map(String::from).or_else(|| on_nodes.get("").cloned()),

@@ -29,7 +29,6 @@ type Edit = (Range<usize>, Option<String>);
 fn edits(lines: &[String], map: &Node, patch: &Json, wanted: &Json) -> Option<Vec<Edit>> {
     let Value::Map(entries) = &map.value else { return None };
     let index = |line: u64| usize::try_from(line).ok()?.checked_sub(1).filter(|index| *index < lines.len());
-    let depth = |line: &str| line.len() - line.trim_start().len();
     let first = index(entries.first()?.0.line)?;
     let indent = depth(&lines[first]);
     let mut all = Vec::new();
@@ -42,6 +41,8 @@ fn edits(lines: &[String], map: &Node, patch: &Json, wanted: &Json) -> Option<Ve
         let is_block = matches!(&node.value, Value::Map(below) if below.iter().any(|(it, _)| it.line > key.line));
         if is_block && wanted[name].as_object().is_some_and(|fields| !fields.is_empty()) {
             all.extend(edits(lines, node, change, &wanted[name])?);
+        } else if let Some(removals) = removed_items(lines, node, change) {
+            all.extend(removals);
         } else {
             let start = index(key.line)?;
             let continued = lines[start + 1..].iter().take_while(|line| depth(line) > indent).count();
@@ -50,6 +51,26 @@ fn edits(lines: &[String], map: &Node, patch: &Json, wanted: &Json) -> Option<Ve
         }
     }
     Some(all)
+}
+
+/// Returns the edits that shorten a block list to `wanted`, if that has some of its items and no others.
+fn removed_items(lines: &[String], list: &Node, wanted: &Json) -> Option<Vec<Edit>> {
+    let Value::List(items) = &list.value else { return None };
+    let mut kept = wanted.as_array().filter(|kept| !kept.is_empty())?.iter().peekable();
+    let mut removals = Vec::new();
+    for item in items {
+        let start = usize::try_from(item.line).ok()?.checked_sub(1)?;
+        let first = lines.get(start).filter(|line| line.trim_start().starts_with("- "))?;
+        if kept.next_if(|next| **next == item.to_json()).is_none() {
+            let continued = lines[start + 1..].iter().take_while(|line| depth(line) > depth(first)).count();
+            removals.push((start..start + 1 + continued, None));
+        }
+    }
+    kept.next().is_none().then_some(removals)
+}
+
+fn depth(line: &str) -> usize {
+    line.len() - line.trim_start().len()
 }
 
 #[cfg(test)]

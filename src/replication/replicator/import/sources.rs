@@ -1,6 +1,5 @@
 //! Keeps one external store open for each Peer that rules import from, and reloads its credentials. The imports share it
 //! because a Peer has one event queue or webhook for all of its buckets.
-use anyhow::anyhow;
 use crate::journal::Journal;
 use crate::replicator::event_settings;
 use crate::replicator::resources::SiteResources;
@@ -15,6 +14,7 @@ use crate::store;
 use crate::store::external::{ExternalStore, Purpose, Settings, retain_catalogs};
 use crate::store::s3::rest::Rest;
 use crate::store::s3::{Dialect, Endpoint};
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

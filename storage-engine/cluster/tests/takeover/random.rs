@@ -4,7 +4,6 @@
 //! Seeds 2 and 3 of every four have the lowest parity.
 mod pools;
 
-use storage_test_support::Dice;
 use crate::client::{Key, LARGE, SMALL, UNVERSIONED, VERSIONED};
 use crate::cluster::{Cluster, Server};
 use crate::network::{NODES, Path, Step};
@@ -17,6 +16,7 @@ use storage_cluster::Layout;
 use storage_engine::drive::interface::DriveMirror;
 use storage_engine::drive::memory::{Loss, MemoryDisk};
 use storage_engine::object::Collector;
+use storage_test_support::Dice;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,6 @@
 //! The real coordinators of the object layer run against drives that consist only of the protocol logic
 //! (`quorum/participant.rs`). The network drops, delays, duplicates and reorders messages, clients crash, and drives
 //! restart. A seed reproduces each run.
-use storage_test_support::SplitMix;
 use crate::clock::{Clock, HlcClock};
 use crate::drive::{self, Drive, Logged, Lsn, ShardSink};
 use crate::object::metadata::condition::conditions_hold;
@@ -29,6 +28,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use storage_test_support::SplitMix;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 

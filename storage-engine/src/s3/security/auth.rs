@@ -243,9 +243,7 @@ fn scope_matches<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Resul
         (Some("aws4_request"), Some(named), Some(theirs)) if named == service => {
             Err(ScopeError::Region { theirs, region })
         }
-        (Some("aws4_request"), Some(_), Some(_)) => {
-            Err(ScopeError::Service(service))
-        }
+        (Some("aws4_request"), Some(_), Some(_)) => Err(ScopeError::Service(service)),
         _ => Err(ScopeError::Malformed),
     }
 }

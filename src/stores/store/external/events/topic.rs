@@ -2,9 +2,9 @@
 //!
 //! Ceph adds a notification to those that a bucket already has, so the others are not touched. The topic is not persistent,
 //! because Ceph refuses writes once the queue of a persistent topic is full.
-use crate::store::external::xml::Element;
 use super::followers::Follower;
 use super::{RETRY_AFTER, record_pass};
+use crate::store::external::xml::Element;
 use crate::store::s3::rest::Rest;
 use anyhow::{Context, Result, ensure};
 use hyper::Method;

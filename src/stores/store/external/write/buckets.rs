@@ -1,7 +1,7 @@
 //! Describes and creates the buckets of an external store, for `isthmus replicate` and drills.
-use crate::store::external::xml::Element;
 use super::failed;
 use crate::store::external::ExternalStore;
+use crate::store::external::xml::Element;
 use crate::store::s3::rest::Request;
 use crate::store::{Error, ProvisionAnswer, ProvisionRequest, Provisioning, s3};
 use async_trait::async_trait;
@@ -47,8 +47,7 @@ async fn describe(store: &ExternalStore, bucket: &str) -> Result<Option<BucketSe
         info => info?,
     };
     let lock = setting(store, bucket, "object-lock").await?;
-    let number =
-        |name| lock.texts(name).pop().and_then(|text| text.parse::<u32>().ok()).filter(|count| *count > 0);
+    let number = |name| lock.texts(name).pop().and_then(|text| text.parse::<u32>().ok()).filter(|count| *count > 0);
     let retention = lock.texts("Mode").pop().zip(number("Years").or(number("Days")));
     let is_in_years = number("Years").is_some();
     let methods = setting(store, bucket, "encryption").await?.texts("SSEAlgorithm");

@@ -2,7 +2,6 @@
 //!
 //! A setting that protects data is applied or fails the request. Lifecycle and notification rules that need a tier or a
 //! target that this store lacks are left out and reported.
-use anyhow::anyhow;
 use super::settings::{BucketMirror, Copyable};
 use super::{Provisioner, kind_of, lock_of};
 use crate::event::{Notifications, RuleError, SendRule};
@@ -12,6 +11,7 @@ use crate::s3::bucket::form::check_document;
 use crate::s3::bucket::{lifecycle, notification, policy};
 use crate::s3::handler::S3Handler;
 use crate::s3::request::text::{from_xml, to_xml};
+use anyhow::anyhow;
 use s3s::S3Error;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, PublicAccessBlockConfiguration};
 
