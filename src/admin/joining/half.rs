@@ -8,12 +8,13 @@ use super::error::Error;
 use super::side::{self, Side};
 use super::terms::Terms;
 use crate::drill::is_canary;
-use crate::rule::site_replication::is_generated;
+use crate::rule::site_replication::{is_generated, members};
 use crate::rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
 use crate::store::audit_bucket::AuditBucket;
 use crate::store::{self, ProvisionAnswer, ProvisionRequest};
 use storage_engine::object::bucket::name;
 use storage_engine::s3::provision::settings::{BucketChange, BucketSettings};
+use storage_engine::shared_buckets::{BucketState, Request, Response};
 
 /// This site's side of the replication of one bucket with one peer.
 pub(super) struct Half<'a> {
@@ -102,6 +103,25 @@ impl Half<'_> {
             "{suspended} is suspended at {}; remove `suspend: true` from it first",
             site.site_id
         )))
+    }
+
+    /// Checks that site replication does not keep the bucket apart from the peer's. A rule would mix the objects of unrelated
+    /// buckets, or bring a deleted bucket back.
+    ///
+    /// # Errors
+    /// The bucket is in conflict with the peer.
+    pub async fn check_no_conflict(&self) -> Result<(), Error> {
+        let (joining, bucket, peer) = (self.joining, self.bucket, &self.peer.name);
+        let is_member = members(&joining.rules.borrow(), &joining.site).iter().any(|member| member.peer == *peer);
+        let Some(store) = joining.provisioning.as_ref().filter(|_| is_member) else { return Ok(()) };
+        let answer = store.share_buckets(Request::Status { after: None, wait_millis: 0 }).await?;
+        let Some(Response::Status(status)) = answer else { return Ok(()) };
+        match status.peers.get(peer).and_then(|it| it.buckets.get(bucket)) {
+            Some(found) if found.state == BucketState::Conflict => {
+                Err(Error::Conflict(format!("bucket {bucket} is in conflict with {peer}: {}", found.detail)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that the bucket is not reserved for internal use.

@@ -111,6 +111,9 @@ async fn judge(
     if decision != Decision::NeedsConsent || may_create {
         half.check_not_reserved().await?;
     }
+    if matches!(decision, Decision::Create | Decision::Consented) {
+        half.check_no_conflict().await?;
+    }
     if let (Some(own), Some(theirs), true) = (&here.bucket, theirs, decision != Decision::NeedsConsent) {
         check_compatible(half.bucket, [(&half.joining.own()?.site_id, own), (&half.peer.site_id, theirs)])?;
     }

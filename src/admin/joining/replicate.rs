@@ -138,6 +138,9 @@ impl<'a> Command<'a> {
     pub async fn run(&mut self) -> Result<(), Error> {
         let (terms, peer) = (self.terms, self.half.peer.name.clone());
         self.check_buckets()?;
+        if !self.here.fulfils(terms) {
+            self.half.check_no_conflict().await?;
+        }
         match self.there {
             Remote::Unreachable(_) if terms.send && self.here.fulfils(terms) => return Ok(()),
             Remote::Unreachable(why) if terms.send => return Err(Error::Unreachable(why.clone())),

@@ -3,7 +3,7 @@
 use crate::cli::output::{self, Format};
 use crate::cli::{gaps, long_list};
 use crate::joining::readiness::Readiness;
-use crate::report::protection::{ProtectionReport, Unchecked, Unsent};
+use crate::report::protection::{ProtectionReport, Unchecked, Unprotected, Unsent};
 use crate::report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
 use crate::words::some_of;
 use serde::Serialize;
@@ -57,8 +57,12 @@ impl Findings {
         let no_rule = |bucket: &str, label: &str| {
             format!("no rule replicates bucket {label} to {peer}; run isthmus replicate {bucket} --with {peer}")
         };
+        let describe = |it: &Unprotected| match it.is_in_conflict {
+            true => format!("bucket {} is in conflict with {peer}; see CONFLICT in isthmus status", it.label()),
+            false => no_rule(&it.bucket, &it.label()),
+        };
         let buckets = match protection.unknown {
-            None => protection.unprotected.iter().map(|it| no_rule(&it.bucket, &it.label())).collect(),
+            None => protection.unprotected.iter().map(describe).collect(),
             Some(_) => readiness.unreplicated_buckets.iter().map(|bucket| no_rule(bucket, bucket)).collect(),
         };
         let limits =

@@ -98,7 +98,11 @@ fn role_lines(group: &GroupReport) -> Vec<String> {
 
 fn protection(report: &ProtectionReport, format: Format) -> String {
     let list = |names: &[String]| if format == Format::Wide { names.join(", ") } else { some_of(names, ", ") };
-    let unprotected = Vec::from_iter(report.unprotected.iter().map(|bucket| bucket.label()));
+    let [in_conflict, unprotected] = [true, false].map(|wanted| {
+        Vec::from_iter(report.unprotected.iter().filter(|it| it.is_in_conflict == wanted).map(|it| it.label()))
+    });
+    let in_conflict = (!in_conflict.is_empty())
+        .then(|| format!("a conflict stops the replication of {}: see CONFLICT in isthmus status", list(&in_conflict)));
     let unprotected = (!unprotected.is_empty()).then(|| {
         format!(
             "no rule replicates {}: isthmus replicate BUCKET --with PEER, or --all for every bucket",
@@ -115,7 +119,7 @@ fn protection(report: &ProtectionReport, format: Format) -> String {
     let unknown = report.unknown.iter().map(|why| format!("whether every bucket is replicated: {why}"));
     let unchecked = report.unchecked.iter().filter(|it| it.is_likely).map(Unchecked::message);
     let kinds: [(&str, Vec<String>); 4] = [
-        ("UNPROTECTED", Vec::from_iter(unprotected)),
+        ("UNPROTECTED", in_conflict.into_iter().chain(unprotected).collect()),
         ("NOT SENT", report.lasting().map(Unsent::message).collect()),
         ("UNCHECKED", unknown.chain(unchecked).collect()),
         ("HISTORY", Vec::from_iter(history)),

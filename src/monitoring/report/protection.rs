@@ -1,8 +1,10 @@
 //! The report on the data that no link will send: unprotected buckets, and the versions that a bucket's rules leave out.
 use super::ProblemReport;
+use super::site_replication::SiteReplicationReport;
 use crate::words::{bytes, count, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The reason code for an active-active bucket whose sites will never have the same objects.
 pub const NOT_RELAYED: &str = "NotRelayed";
@@ -31,6 +33,8 @@ pub struct Unprotected {
     /// The number of versions; absent for an external store.
     pub versions: Option<u64>,
     pub bytes: Option<u64>,
+    /// Whether a conflict in site replication is the cause. The remedy is then to resolve it, and not to add a rule.
+    pub is_in_conflict: bool,
 }
 
 /// Why this site does not send a version.
@@ -128,6 +132,15 @@ impl Unchecked {
 }
 
 impl ProtectionReport {
+    /// Marks the unprotected buckets that are in conflict with `peer`, or without one with any member.
+    pub(crate) fn mark_conflicts(&mut self, sites: &SiteReplicationReport, peer: Option<&str>) {
+        let members = sites.members.iter().filter(|member| peer.is_none_or(|peer| peer == member.peer));
+        let names = BTreeSet::from_iter(members.flat_map(|member| &member.conflicts).map(|it| it.bucket.as_str()));
+        for found in &mut self.unprotected {
+            found.is_in_conflict = names.contains(found.bucket.as_str());
+        }
+    }
+
     /// Returns the conditions that degrade the site.
     pub fn conditions(&self) -> Vec<ProblemReport> {
         let condition =

@@ -4,7 +4,8 @@ use super::notice::{Notice, Obstacle};
 use super::request::{Binding, BucketState};
 
 /// Returns the state of bucket `name` towards `peer` with its explanation, or `None` if there is nothing to report.
-pub fn state(name: &str, peer: &str, ours: &Notice, theirs: Option<&Notice>) -> Option<(BucketState, String)> {
+/// `rival` is any peer that would send another bucket of this name.
+pub fn state(name: &str, peer: &str, ours: &Notice, theirs: Option<&Notice>, rival: Option<&str>) -> Option<(BucketState, String)> {
     use BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
     if let Some(why) = &ours.skipped {
         return Some((Skipped, why.clone()));
@@ -14,11 +15,11 @@ pub fn state(name: &str, peer: &str, ours: &Notice, theirs: Option<&Notice>) -> 
     }
     let resolve = format!("isthmus bucket resolve {name}");
     if ours.bucket.is_some() && ours.living(theirs.unwrap_or(ours)).is_none() {
-        let remedy = match theirs.and_then(|theirs| theirs.living(ours)) {
-            Some(_) if ours.consent.receives => {
-                format!("`{resolve} --merge-with {peer}` to add its objects to the new bucket there")
-            }
-            _ => format!("`{resolve} --keep` to replicate it again"),
+        let has_successor = ours.consent.receives && theirs.is_some_and(|theirs| theirs.living(ours).is_some());
+        let remedy = match has_successor.then_some(peer).or(rival) {
+            Some(site) => format!("`{resolve} --merge-with {site}` to add its objects to the new bucket there"),
+            None if ours.consent.sends => format!("`{resolve} --keep` to replicate it again"),
+            None => format!("`{resolve} --keep` to keep it at this site"),
         };
         let cause = "the bucket was deleted at another site, and this site has kept its copy";
         return Some((Conflict, format!("{cause}; empty and remove it here, or run {remedy}")));
@@ -32,7 +33,11 @@ pub fn state(name: &str, peer: &str, ours: &Notice, theirs: Option<&Notice>) -> 
     }
     for (site, notice) in [("this site", ours), (peer, theirs)] {
         if let Some(Obstacle::CannotApply(why)) = &notice.obstacle {
-            return Some((Blocked, format!("{site} cannot apply {why}; objects wait until that is fixed")));
+            let mut detail = format!("{site} cannot apply {why}; objects wait until that is fixed");
+            if notice.bucket.is_some() {
+                detail += &format!(", and {site} serves its own clients without that setting");
+            }
+            return Some((Blocked, detail));
         }
     }
     if theirs.bucket.is_some() && theirs.living(ours).is_none() {

@@ -96,6 +96,14 @@ async fn conflicts_keep_all_objects_and_the_printed_commands_resolve_them() {
         until_conflict(fra, ams, bucket).await;
         until_conflict(ams, fra, bucket).await;
     }
+    // A rule would mix the two buckets, or bring the deleted one back.
+    for (site, line) in [(fra, "twice --with ams"), (ams, "twice --with fra"), (ams, "forced --to fra")] {
+        let refusal = site.run(&format!("replicate {line}"), 64).await;
+        assert!(refusal.contains("is in conflict with") && refusal.contains("bucket resolve"), "{refusal}");
+    }
+    fra.until_prints("status", &["a conflict stops the replication of twice"]).await;
+    fra.create_bucket("shared").await;
+    fra.until_prints("failover plan --peer ams", &[") is in conflict with ams; see CONFLICT"]).await;
     ams.until_bucket("empty", false).await;
     assert!(!fra.has_bucket("forced").await && !fra.has_bucket("written").await);
     assert_eq!(

@@ -70,6 +70,35 @@ async fn nothing_of_a_deleted_bucket_enters_its_successor() {
 }
 
 #[tokio::test]
+async fn the_remedy_for_a_kept_bucket_fits_an_archive_and_a_successor_at_a_third_site() {
+    let (fra, ams) = pair().await;
+    let waw = Store::open("waw", |_| {}).await;
+    waw.share(Scope { sends: false, ..everything() }).await;
+    fra.create().await;
+    for other in [&ams, &waw] {
+        exchange(&fra, other).await;
+        other.put().await;
+    }
+    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    exchange(&fra, &waw).await;
+    waw.expect(&fra, Conflict, "--keep` to keep it at this site").await;
+    fra.create().await;
+    exchange(&fra, &ams).await;
+    exchange(&ams, &waw).await;
+    ams.expect(&waw, Conflict, "--merge-with fra").await;
+}
+
+#[tokio::test]
+async fn a_setting_that_a_site_cannot_apply_is_reported_as_missing_for_its_clients() {
+    let (fra, ams) = pair().await;
+    fra.create().await;
+    exchange(&fra, &ams).await;
+    fra.set(Policy, Some("not a policy".into())).await;
+    exchange(&fra, &ams).await;
+    fra.expect(&ams, Blocked, "ams serves its own clients without that setting").await;
+}
+
+#[tokio::test]
 async fn buckets_of_one_name_merge_only_if_they_have_the_same_owner() {
     for (user, secret, state) in [("ann", "one", InSync), ("ann", "other", Conflict), ("bob", "one", Conflict)] {
         let (fra, ams) = pair().await;

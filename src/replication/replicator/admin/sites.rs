@@ -86,8 +86,10 @@ pub(super) async fn get(
     let groups = replicator.failover.reports();
     let sites = vec![SiteView::of(&report, &groups)];
     let mut view = SitesReport { sites, flows: Vec::new(), protection, received: received.ok(), groups };
+    let members = replicator.members.report();
+    view.protection.mark_conflicts(&members, only);
     if !query.local {
-        view.flows = flows(&report, &set, &replicator.members.report());
+        view.flows = flows(&report, &set, &members);
         for answer in answers {
             view.sites.push(answer.site);
             view.flows.extend(answer.flows);

@@ -9,7 +9,7 @@ use crate::shared_buckets::Scope;
 use crate::shared_buckets::entry::SharedBucket;
 use crate::shared_buckets::merge::{self, Step, Usage};
 use crate::shared_buckets::notice::{Notice, Obstacle};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use std::sync::Arc;
 
 /// The steps that one peer can cause: tombstones, a deletion and a creation.
@@ -156,18 +156,25 @@ impl Case {
         }
     }
 
+    /// Returns a peer that would send another bucket of this name.
+    pub fn rival(&self) -> Option<&str> {
+        let own = self.local.notice.bucket.as_ref()?;
+        let is_rival = |peer: &&PeerCase| {
+            let Some(theirs) = &peer.theirs else { return false };
+            let has_another = theirs.living(&self.local.notice).is_some_and(|other| !other.is_same(own));
+            has_another && self.notice(peer).agreed(theirs).receives
+        };
+        self.peers.iter().find(is_rival).map(|peer| peer.name.as_str())
+    }
+
     fn kept(&self, own: &SharedBucket) -> anyhow::Result<SharedBucket> {
+        if let Some(peer) = self.rival() {
+            bail!("{peer} has another bucket of this name; use --merge-with {peer}");
+        }
         let mut kept = own.clone();
         kept.revive(&self.local.notice.tombstones);
         for peer in self.peers.iter().filter(|peer| peer.scope.is_some()) {
             let Some(theirs) = &peer.theirs else { continue };
-            let has_another = theirs.living(&self.local.notice).is_some_and(|other| !other.is_same(own));
-            let can_merge = self.notice(peer).agreed(theirs).receives;
-            ensure!(
-                !(has_another && can_merge),
-                "{0} has another bucket of this name; use --merge-with {0}",
-                peer.name
-            );
             kept.revive(&theirs.tombstones);
         }
         ensure!(kept != *own, "no site is known to have deleted it");
