@@ -439,3 +439,17 @@ fn a_thousand_rules_take_seconds_at_most() {
     assert!(output.status.success(), "{output:?}");
     assert_eq!(serde_json::from_slice::<Json>(&output.stdout).expect("JSON")["links"], 1001);
 }
+
+#[test]
+fn mistakes_in_a_site_replication_get_advice_that_works() {
+    let dir = tempfile::tempdir().unwrap();
+    let spec = "{siteRef: {name: fra}, peers: [ams, waw], settings: true, buckets: {exclude: [{name: logs}]}}";
+    let api = crate::process::files::API;
+    let yaml = format!("{api}\nkind: SiteReplication\nmetadata: {{name: sites}}\nspec: {spec}\n");
+    std::fs::write(dir.path().join("sites.yaml"), yaml).unwrap();
+    let text = crate::process::ended(&crate::process::isthmus(dir.path(), &["check", "sites.yaml"]), 1);
+    for part in ["a map such as {name: waw}", "(Enabled or Disabled)", "is a map, must be text"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert!(!text.contains("listed twice") && !text.contains("quotes"), "{text}");
+}

@@ -36,6 +36,9 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
         return say(match (&node.value, hint) {
             (Value::Number(number), Some((_, instead))) => format!("is `{number}`; expected {instead}"),
             (Value::Text(text), _) if text.parse::<f64>().is_ok() => format!("is `{text}` in quotes, must be {wanted}"),
+            (Value::Text(text), _) if schema["required"] == serde_json::json!(["name"]) => {
+                format!("is text, must be {wanted} such as {{name: {text}}}")
+            }
             (value, _) => format!("is {}, must be {wanted}", kind_of(value)),
         });
     }
@@ -82,10 +85,15 @@ fn wrong_type(schema: &Json, value: &Value) -> Option<String> {
     if wanted.is_empty() || wanted.iter().any(fits) {
         return None;
     }
+    let words = Vec::from_iter(schema["enum"].as_array().into_iter().flatten().filter_map(Json::as_str));
+    if !words.is_empty() {
+        return Some(format!("text ({})", words.join(" or ")));
+    }
     let name = |t: &str| match t {
         "boolean" => "true or false",
         "integer" => "a whole number",
         "number" => "a number",
+        "string" if matches!(value, Value::List(_) | Value::Map(_)) => "text",
         "string" => "text (put it in quotes)",
         "array" => "a list",
         _ => "a map",
@@ -191,7 +199,7 @@ fn identity(schema: &Json, item: &Node) -> Option<String> {
         "map" => {
             let keys = schema["x-kubernetes-list-map-keys"].as_array()?;
             let one = |k: &Json| Some(format!("{} `{}`", k.as_str()?, item.text(k.as_str()?)?));
-            Some(keys.iter().filter_map(one).collect::<Vec<_>>().join(", "))
+            Some(keys.iter().filter_map(one).collect::<Vec<_>>().join(", ")).filter(|id| !id.is_empty())
         }
         _ => None,
     }

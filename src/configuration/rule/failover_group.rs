@@ -36,7 +36,7 @@ impl Extension for DeclaredGroup {
     }
 
     fn summary(&self) -> String {
-        format!("buckets {} with {}", self.spec.buckets.include.join(", "), self.spec.peers.join(", "))
+        format!("buckets {} with {}", self.spec.buckets.summary(), self.spec.peers.join(", "))
     }
 
     fn objections(&self, rules: &RuleSet, _earlier: &[Self]) -> Vec<Objection> {

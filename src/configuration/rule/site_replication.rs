@@ -2,7 +2,7 @@
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::extension::{self, Extension, Metadata, Objection};
 use super::resource::replication_rule::TransferClass;
-use super::resource::site_replication::{PeerDirection, SiteReplication, SiteReplicationSpec};
+use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
 use super::validate::derive_uid;
 use super::watch_directory::Snapshot;
 use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
@@ -95,7 +95,7 @@ impl Extension for SiteGroup {
 
     fn summary(&self) -> String {
         let peers = self.spec.peers.iter().map(|peer| format!("{} {}", peer.direction.preposition(), peer.name));
-        format!("buckets {} {}", self.spec.buckets.include.join(", "), Vec::from_iter(peers).join(", "))
+        format!("buckets {} {}", self.spec.buckets.summary(), Vec::from_iter(peers).join(", "))
     }
 
     fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
@@ -164,6 +164,14 @@ impl SiteGroup {
         let changed = switches.into_iter().filter(|(_, is_on, default)| is_on != default);
         options.extend(changed.map(|(name, is_on, _)| format!("{}{name}", if is_on { "" } else { "no-" })));
         options.iter().flat_map(|option| [" --", option.as_str()]).collect()
+    }
+}
+
+impl Buckets {
+    /// Describes the selection, such as `* except scratch-*`.
+    pub(super) fn summary(&self) -> String {
+        let except = if self.exclude.is_empty() { "" } else { " except " };
+        format!("{}{except}{}", self.include.join(", "), self.exclude.join(", "))
     }
 }
 

@@ -5,7 +5,13 @@ use super::request::{Binding, BucketState};
 
 /// Returns the state of bucket `name` towards `peer` with its explanation, or `None` if there is nothing to report.
 /// `rival` is any peer that would send another bucket of this name.
-pub fn state(name: &str, peer: &str, ours: &Notice, theirs: Option<&Notice>, rival: Option<&str>) -> Option<(BucketState, String)> {
+pub fn state(
+    name: &str,
+    peer: &str,
+    ours: &Notice,
+    theirs: Option<&Notice>,
+    rival: Option<&str>,
+) -> Option<(BucketState, String)> {
     use BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
     if let Some(why) = &ours.skipped {
         return Some((Skipped, why.clone()));

@@ -32,7 +32,9 @@ async fn set_policy(site: &Site, effect: &str) {
 async fn an_object_is_never_served_without_the_settings_before_it_or_to_a_namesake() {
     let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::OneProcess]).await;
     let [fra, ams] = sites.first();
-    fra.share(&["ams"], json!({"accounts": "Disabled"}));
+    fra.share(&["ams"], json!({"accounts": "Disabled", "buckets": {"exclude": ["scratch-*"]}}));
+    let checked = crate::process::text(&crate::process::isthmus(&fra.dir, &["check", "rules"]));
+    assert!(checked.contains("buckets * except scratch-* with ams"), "{checked}");
     ams.share(&["fra"], json!({"accounts": "Disabled"}));
     add_ann(fra, SECRET).await;
     add_ann(ams, "the-secret-of-another-ann").await;

@@ -77,7 +77,12 @@ impl Results {
         for unsent in found.iter().flat_map(|(_, findings)| findings.unsent()) {
             if unsent.cause == UnsentCause::NoRule {
                 let (versions, bytes) = (Some(unsent.versions), Some(unsent.bytes));
-                report.unprotected.push(Unprotected { bucket: unsent.bucket.clone(), versions, bytes, is_in_conflict: false });
+                report.unprotected.push(Unprotected {
+                    bucket: unsent.bucket.clone(),
+                    versions,
+                    bytes,
+                    is_in_conflict: false,
+                });
             } else {
                 report.unsent.push(unsent.clone());
             }
