@@ -172,7 +172,10 @@ async fn print_plan(request: &RequestArgs, peer: &str) -> u8 {
     let query = [("peer", peer)];
     let (readiness, view) = tokio::join!(gaps::ask(request, peer), status::sites::ask(&request.socket, &query));
     let sent = cost.links.iter().map(|link| link.bucket.clone()).collect();
-    let cost = cost.with(Findings::new(peer, sent, readiness, view));
+    let mut cost = cost.with(Findings::new(peer, sent, readiness, view));
+    if let Some(step) = roles::standby_step(request).await {
+        cost.steps.insert(0, step);
+    }
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &cost),
         format => say_all!(text(&cost, format)),
@@ -307,7 +310,7 @@ fn repairs(links: &[Link], peer: &str, is_up: bool, format: Format) -> Vec<Strin
 
 fn switch_steps(site: &str, peer: &str) -> [String; 4] {
     [
-        format!("once, at {peer}: isthmus failover allow {site}"),
+        "once, at each site: isthmus failover allow".into(),
         format!(
             "isthmus failover switch --peer {peer}; if this site is already lost, at {peer}: isthmus failover force --lost {site}"
         ),

@@ -20,6 +20,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(in crate::cli) enum RoleCommand {
     /// Show which site is active, and the progress of a switch.
     Status {
+        /// Show only the failover group with this name.
+        #[arg(long, value_name = "NAME")]
+        group: Option<String>,
         #[command(flatten)]
         request: RequestArgs,
     },
@@ -104,7 +107,7 @@ impl RoleCommand {
 
     async fn try_run(self) -> Result<u8, Error> {
         match self {
-            Self::Status { request } => status(&request).await,
+            Self::Status { group, request } => status(&request, group.as_deref()).await,
             Self::Allow { peers, include, exclude, group: GroupName { group }, request } => {
                 let [peers, include, exclude] = [peers, include, exclude].map(|list| list.join(","));
                 let query = [("group", &*group), ("peers", &*peers), ("include", &*include), ("exclude", &*exclude)];
@@ -140,6 +143,19 @@ async fn find(request: &RequestArgs, group: &str) -> Result<Option<GroupReport>,
     Ok(call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?.into_iter().find(|report| report.group == group))
 }
 
+async fn existing(request: &RequestArgs, group: &str) -> Result<GroupReport, Error> {
+    find(request, group).await?.ok_or_else(|| Error::refused(format!("failover group {group:?} not found")))
+}
+
+/// Returns the step that a plan needs first if this site is a standby, because it sees only what this site has to send.
+pub(super) async fn standby_step(request: &RequestArgs) -> Option<String> {
+    let report = find(request, DEFAULT_GROUP).await.ok()??;
+    let active = report.active_site.filter(|active| *active != report.site)?;
+    Some(format!(
+        "this site is a standby: run this command at {active} to see what the loss of the active site would cost"
+    ))
+}
+
 /// Creates the default group if it is missing. Whoever starts a failover consents to it.
 async fn consent(request: &RequestArgs, group: &str) -> Result<(), Error> {
     if group == DEFAULT_GROUP && find(request, group).await?.is_none() {
@@ -159,8 +175,11 @@ fn show(request: &RequestArgs, verdict: &str, report: &GroupReport) {
     report.notes.iter().for_each(|note| say!("NOTE  {note}"));
 }
 
-async fn status(request: &RequestArgs) -> Result<u8, Error> {
-    let reports = call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?;
+async fn status(request: &RequestArgs, group: Option<&str>) -> Result<u8, Error> {
+    let reports = match group {
+        Some(group) => vec![existing(request, group).await?],
+        None => call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?,
+    };
     if request.output.is_data() {
         output::data(request.output, &reports);
     } else if reports.is_empty() {
@@ -227,7 +246,7 @@ async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) 
 }
 
 async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
-    let outages = find(request, group).await?.unwrap_or_default().outages;
+    let outages = existing(request, group).await?.outages;
     if outages.is_empty() {
         return Err(Error::refused(format!("this site has survived no forced failover of group {group}")));
     }
@@ -254,6 +273,9 @@ async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
             say!("COMPLETE  {found}; the lost sites have sent all that they still had");
         } else {
             say!("INCOMPLETE  {found} so far; more may come from {awaited}");
+        }
+        if outages.iter().any(|outage| !outage.is_forced_here) {
+            say!("NOTE  this list may include writes that arrived in time; ask the site that forced the failover");
         }
         if !writes.is_empty() {
             let head = ["WRITTEN", "SITE", "OBJECT", "VERSION", "CHANGE", "LATEST"];

@@ -92,6 +92,8 @@ pub(crate) struct OutageReport {
     pub missing_since: Option<u64>,
     /// When it had returned and sent all that it still had.
     pub returned_at: Option<u64>,
+    /// Whether this site forced the failover. Other sites cannot tell exactly which writes were late.
+    pub is_forced_here: bool,
 }
 
 /// A page of the writes that a lost site delivered after a forced failover.
@@ -137,6 +139,7 @@ impl GroupReport {
             forced_at: it.forced_at,
             missing_since: it.missing_since,
             returned_at: it.returned_at,
+            is_forced_here: it.feed_end.is_some(),
         });
         let mut report = GroupReport {
             group: name.into(),

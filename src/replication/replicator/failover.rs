@@ -26,7 +26,7 @@ use peers::{Ask, Message, Peers, Reply, TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use storage_engine::object::site_roles::Event;
+use storage_engine::object::site_roles::{Event, Group};
 
 /// The limits of a switch's timeout.
 const TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=3_600_000;
@@ -154,6 +154,12 @@ impl Failover {
         if !is_member {
             match self.groups.current(&name).await {
                 Ok(own) if own.consent.peers.contains(site) => {}
+                // A removed member learns only the term. Otherwise it would stay active, or take this site for lost.
+                Ok(Group { site, term, switch: None, unheard, .. })
+                    if ask == Ask::Nothing && term.active.is_some() && unheard.is_empty() =>
+                {
+                    return Ok(Reply { state: Some(Group { site, term, ..Group::default() }), ..Reply::default() });
+                }
                 // A peer that has lost its state must not conclude that there are no roles.
                 Ok(own) if own.has_roles() => {
                     return Err(AdminError::Denied(format!("its group {name} does not list {site}")));

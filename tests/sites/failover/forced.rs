@@ -1,7 +1,7 @@
 //! Forced failovers, the resource, and the rules whose writes wait for other sites.
 use super::{BUCKET, once, pair, try_put, until_group, until_role};
 use crate::process::http;
-use crate::sites::{Layout, Site};
+use crate::sites::{Layout, Site, Sites};
 use crate::wait;
 use serde_json::{Value as Json, json};
 
@@ -67,6 +67,40 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
     assert!(!try_put(&once(fra), "refused").await);
     declare(fra, ams, buckets, Some(json!({"to": "*", "fromTerm": 2})));
     until_group(fra, |group| group["role"] == "active" && group["term"] == 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: three sites, restarts and a resync"]
+async fn a_removed_member_steps_down_when_it_returns_and_refusals_name_their_cause() {
+    let sites = Sites::replicated(3).await;
+    let [fra, ams, waw] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    fra.put(BUCKET, "early").await;
+    for site in [fra, ams, waw] {
+        site.until_has(BUCKET, "early").await;
+        site.run("failover allow", 0).await;
+    }
+    fra.until_succeeds("failover switch fra").await;
+    ams.until_prints("failover plan waw", &["run this command at fra", "each site: isthmus failover allow\n"]).await;
+
+    fra.kill().await;
+    ams.until_prints("failover switch ams", &["run at ams: isthmus failover force --lost fra"]).await;
+    ams.until_succeeds("failover force --lost fra").await;
+    assert!(!ams.run("failover late-writes", 2).await.contains("arrived in time"));
+    waw.until_prints("failover late-writes", &["arrived in time"]).await;
+
+    ams.run("failover allow waw", 0).await;
+    waw.run("failover allow ams", 0).await;
+    fra.start().await;
+    fra.until_prints("failover status", &["STANDBY", "ams is active", "ams has other members"]).await;
+    assert!(!try_put(&once(fra), "refused").await);
+    assert!(fra.run("failover force --lost ams,waw", 64).await.contains("still answers"));
+
+    waw.wipe().await;
+    waw.start().await;
+    ams.until_prints("status", &["PeerLostData"]).await;
+    let (_, text) = ams.try_run("failover switch waw --timeout 2s").await;
+    assert!(!text.contains("suspended"), "{text}");
 }
 
 async fn creates(site: &Site, key: &str) -> bool {

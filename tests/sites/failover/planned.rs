@@ -72,6 +72,10 @@ async fn three_sites_switch_there_and_back_under_load_and_return_to_active_activ
     fra.put("newest", "key").await;
     waw.kill().await;
     assert!(fra.run("failover switch --peer ams", 64).await.contains("--without"));
+    assert!(fra.run("failover active-active", 64).await.contains("add --lost waw"));
+    assert!(fra.run("failover switch waw", 64).await.contains("Start or reconnect waw"));
+    assert!(ams.run("failover status --group site", 0).await.contains("STANDBY"));
+    assert!(ams.run("failover late-writes --group sit", 64).await.contains("not found"));
     fra.run("failover switch --peer ams --without waw", 0).await;
     assert!(ams.has("newest", "key").await);
     waw.start().await;

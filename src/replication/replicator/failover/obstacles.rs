@@ -34,6 +34,16 @@ pub(super) fn disagreement(name: &str, own: &Group, site: &str, theirs: Option<&
     Some(format!("{site} {what}; to match {}, run there: {command}", own.site))
 }
 
+/// Says how a switch to `to` can go on although `site` is unreachable.
+pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
+    match (to, own.term.active.as_deref()) {
+        (None, _) => format!("If {site} is lost, add --lost {site}"),
+        (Some(to), _) if to == site => format!("Start or reconnect {site} first"),
+        (Some(_), Some(active)) if active != site => format!("To leave out this standby, add --without {site}"),
+        (Some(to), _) => format!("If {site} is lost, run at {to}: isthmus failover force --lost {site}"),
+    }
+}
+
 /// Returns why a failover without the `lost` sites must not be forced.
 pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &BTreeSet<String>) -> Option<String> {
     let coordinator = own.switch.as_ref().map(|switch| &switch.coordinator);
@@ -83,8 +93,10 @@ pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must
     selected.filter(matters).find_map(|link| {
         let what = if link.parked_versions > 0 {
             "has parked versions"
+        } else if let Some(condition) = link.conditions.first() {
+            return Some(format!("the link of rule {} to {peer} is not ready: {}", link.rule, condition.message));
         } else if link.is_held() {
-            "is suspended or blocked, or holds deletes"
+            "is suspended, or holds deletes"
         } else if link.lag_seconds.is_none() || link.compares {
             "has an unknown backlog"
         } else if must_be_empty && link.backlog_versions != Some(0) || link.lag_seconds > Some(LAG_MAX_SECONDS) {

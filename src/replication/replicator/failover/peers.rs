@@ -86,7 +86,15 @@ impl Peers {
         let own = self.groups.current(name).await?;
         let plan = request.plan(|site| self.groups.site_id(site));
         let started = match own.term.active.as_ref().filter(|site| **site != own.site) {
-            Some(active) => self.exchange(name, active, Ask::Start(plan)).await?.state,
+            Some(active) => {
+                let advice = obstacles::way_around(&own, plan.to.as_deref(), active);
+                match self.exchange(name, active, Ask::Start(plan)).await {
+                    Err(AdminError::Unavailable(why)) => {
+                        return Err(AdminError::Unavailable(format!("{why}. {advice}")));
+                    }
+                    reply => reply?.state,
+                }
+            }
             None => Some(self.start(name, plan).await?),
         };
         let id = started.and_then(|group| group.switch).map(|switch| switch.id);
@@ -102,9 +110,9 @@ impl Peers {
         let asking = Vec::from_iter(voters.iter().map(|site| self.exchange(name, site, Ask::Nothing)));
         let replies = join_all(asking).await;
         for (site, reply) in voters.iter().zip(replies) {
-            let advice =
-                "nothing was changed. A planned switch needs every member, except standbys named with --without";
-            let reply = reply.map_err(|error| AdminError::Conflict(format!("{error}; {advice}")))?;
+            let advice = obstacles::way_around(&own, plan.to.as_deref(), site);
+            let reply =
+                reply.map_err(|error| AdminError::Conflict(format!("{error}; nothing was changed. {advice}")))?;
             if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref()) {
                 return Err(AdminError::Conflict(why));
             }
