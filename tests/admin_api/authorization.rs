@@ -14,6 +14,7 @@ struct Case {
 fn cases() -> Vec<Case> {
     let case = |line: &'static str| {
         let [actions, status, request] = Vec::from_iter(line.splitn(3, ' '))[..] else { panic!("{line}") };
+        let actions = if actions == "*" { ADMIN.join(",") } else { actions.to_owned() };
         let actions = actions.split(',').map(|it| if it.contains(':') { it.into() } else { format!("admin:{it}") });
         Case { actions: actions.collect(), status: status.parse().unwrap(), request }
     };

@@ -10,6 +10,7 @@ use crate::report::resources::RuleRequest;
 use crate::rule::migration::{DesiredPhase, IAM_EXPORT};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
+use storage_engine::access::action::ADMIN;
 use storage_engine::account::AccountRequest;
 use storage_engine::api::PoolRequest;
 use storage_engine::config::redact_url;
@@ -85,11 +86,17 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             }
             unchanged
         }
+        Handler::ReplicateBucket => {
+            if query.get("history_days").is_some() {
+                intent.actions = ADMIN.to_vec();
+            }
+            unchanged
+        }
         Handler::ReplicateSite => {
             let request: SiteRequest = parse_body(&body, unknown)?;
-            // Without the field, the peers may join a resource that shares accounts.
-            if !request.dry_run && request.spec.get("accounts").is_none_or(|value| value != "Disabled") {
-                intent.actions.extend(["admin:ExportIAM", "admin:ImportIAM"]);
+            // The resource can share all accounts, and its history window can expire the versions of any bucket.
+            if !request.dry_run {
+                intent.actions = ADMIN.to_vec();
             }
             let spec = serde_json::json!(request.spec).to_string();
             let peers = request.peers.iter().map(|peer| (peer.direction.preposition(), peer.name.as_str()));

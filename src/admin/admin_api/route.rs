@@ -55,6 +55,7 @@ pub enum Handler {
     Migrate,
     CreateRule,
     ChangePeer,
+    ReplicateBucket,
     ReplicateSite,
     Store,
     Locations,

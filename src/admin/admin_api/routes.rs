@@ -225,7 +225,8 @@ fn setup() -> Vec<Route> {
             .about("Remove a peer and its rules at both sites.")
             .required::<String>("peer", "The peer."),
         Route::new(api::SET_UP_REPLICATION, "SetUpReplication", CONFIGURE)
-            .about("Set up the replication of a bucket.")
+            .about("Set up the replication of a bucket. With history_days, it needs admin:*.")
+            .handler(Handler::ReplicateBucket)
             .required::<String>("bucket", "The bucket.")
             .optional::<String>("peer", "The peer to send to.")
             .optional::<String>("from", "The peer to receive from, instead of `peer`.")
@@ -237,7 +238,7 @@ fn setup() -> Vec<Route> {
             .about("Relay a bucket between the peers that need it, and report on that and on its history.")
             .required::<String>("bucket", "The bucket."),
         Route::new(api::SET_UP_SITE_REPLICATION, "SetUpSiteReplication", CONFIGURE)
-            .about("Replicate the whole site. Unless accounts is Disabled, it needs admin:ExportIAM and ImportIAM.")
+            .about("Replicate the whole site. Unless it is a dry run, it needs admin:*.")
             .body::<SiteRequest>(Handler::ReplicateSite),
         Route::new(api::STOP_SITE_REPLICATION, "StopSiteReplication", CONFIGURE)
             .about("Stop replicating the whole site. No data is deleted.")
