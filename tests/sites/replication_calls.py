@@ -106,9 +106,10 @@ def options_take_effect() -> None:
     put("photos", rule("photos"))
     assert "10Mi" in next(Path("rules").glob("*photos-to-ams-s3.yaml")).read_text()
 
-    aws("delete")
-    refused("ReplicationConfigurationNotFoundError", read, "photos")
     fra.delete_bucket_replication(Bucket="photos")
+    fra.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Suspended"})
+    refused("ReplicationConfigurationNotFoundError", read, "photos")
+    aws("delete")
 
 
 def other_options_are_refused() -> None:

@@ -8,6 +8,7 @@ use crate::object::metadata::journal::JournalRequest;
 use crate::object::{
     Applied, Body, Completeness, Consumer, ConsumerUsage, Destination, Error, Objects, PieceLayout, Stretch,
 };
+use crate::record::BucketId;
 use crate::version::{Version, VersionId};
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -89,6 +90,7 @@ impl Objects {
         pub fn end() -> Cursor;
         pub(crate) async fn register_at_head(bucket: &str, consumer: &str, note: &str) -> Result<(), Error>;
         pub(crate) async fn consumer(bucket: &str, consumer: &str) -> Result<Option<Consumer>, Error>;
+        pub(crate) async fn needs_versioning(bucket: BucketId) -> Result<bool, Error>;
         pub(crate) async fn consumer_names(bucket: &str) -> Result<Vec<String>, Error>;
         pub(crate) async fn commit_with_note(bucket: &str, consumer: &str, cursor: &Cursor, note: &str)
             -> Result<(), Error>;

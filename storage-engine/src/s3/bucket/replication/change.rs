@@ -87,6 +87,12 @@ pub async fn clear(
     replace_rules(handler, &input.bucket, Vec::new()).await?;
     handler.objects.0.system.delete_key(&key(&input.bucket)).await.map_err(|e| handler.fail(e))?;
     wait_for(handler, &input.bucket, &|all: &[Destination]| all.is_empty()).await?;
+    // Terraform suspends versioning next, which is refused until the links have stopped.
+    let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    while Instant::now() < deadline && handler.objects.needs_versioning(bucket.id).await.unwrap_or(true) {
+        sleep(REPORT_PAUSE).await;
+    }
     Ok(S3Response::new(dto::DeleteBucketReplicationOutput::default()))
 }
 
