@@ -19,7 +19,7 @@ PART = os.urandom(5 << 20)
 
 def clients(user: str) -> list[Any]:
     config = Config(retries={"total_max_attempts": 1})
-    keys = {"aws_access_key_id": user, "aws_secret_access_key": sys.argv[1]}
+    keys: dict[str, Any] = {"aws_access_key_id": user, "aws_secret_access_key": sys.argv[1]}
     return [boto3.client("s3", "us-east-1", endpoint_url=url, config=config, **keys) for url in sys.argv[2:]]
 
 
