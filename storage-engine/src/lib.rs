@@ -1,7 +1,7 @@
 //! The storage engine as a library: a versioned object store that is erasure-coded over local drives, with an S3 API
 //! and a change feed.
 //!
-//! The engine knows nothing about sites, peers or replication rules. The site that created a version is only an opaque
+//! The engine knows other sites only by name, and no replication rules. The site that created a version is only an opaque
 //! [`version::Origin`].
 //!
 //! Calls go in one direction: `node` runs the `s3` and `api` listeners, both call `object`, and `object` calls `drive`.

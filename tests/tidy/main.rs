@@ -99,10 +99,15 @@ fn what_people_read_is_worded_below_the_verbs() {
 }
 
 #[test]
-fn the_store_knows_no_site_peer_or_rule() {
-    for word in ["struct Site", "struct Peer", "struct Rule", "isthmus::"] {
+fn the_store_knows_no_resources_and_knows_peers_only_to_share_buckets() {
+    for word in ["struct Site", "struct Rule", "isthmus::"] {
         assert_only_in(&STORE, word, &[]);
     }
+    assert_only_in(
+        &STORE,
+        "struct Peer",
+        &["storage-engine/src/shared_buckets", "storage-engine/src/s3/bucket/sharing"],
+    );
 }
 
 #[test]
