@@ -6,8 +6,8 @@
 mod apply;
 mod batch;
 mod begin;
-pub mod count;
-mod existing;
+mod count;
+pub mod existing;
 pub mod feed;
 mod idle;
 mod measure;
