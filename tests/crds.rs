@@ -4,6 +4,7 @@ mod api_server;
 mod cases;
 
 use cases::{Case, cases, good};
+use isthmus::rule::check::{Source, Text, check};
 use isthmus::rule::resource::{FailoverDrill, ReplicationJob, Resource, crd};
 use kube::core::cel::ValidationErrors;
 use serde_json::Value as Json;
@@ -33,6 +34,10 @@ fn said(kind: &str, new: &Json, old: Option<&Json>) -> Vec<String> {
         ("ReplicationJob", Some(old)) => listed(read::<ReplicationJob>(new).validate_cel_update(&read(old))),
         ("FailoverDrill", None) => listed(read::<FailoverDrill>(new).validate_cel()),
         ("FailoverDrill", Some(old)) => listed(read::<FailoverDrill>(new).validate_cel_update(&read(old))),
+        ("SiteReplication" | "FailoverGroup", _) => {
+            let problems = check(&[Text { file: kind.into(), text: new.to_string() }], &Source::Folder).problems;
+            problems.into_iter().filter(|it| it.reason == "InvalidSpec").map(|it| it.message).collect()
+        }
         _ => {
             let resource =
                 |json: &Json| Resource::from_json(kind, json.clone()).unwrap_or_else(|e| panic!("{e}: {json}"));

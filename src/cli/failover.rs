@@ -312,10 +312,10 @@ fn switch_steps(site: &str, peer: &str) -> [String; 4] {
     [
         "once, at each site: isthmus failover allow".into(),
         format!(
-            "isthmus failover switch --peer {peer}; if this site is already lost, at {peer}: isthmus failover force --lost {site}"
+            "isthmus failover switch {peer}; if this site is already lost, at {peer}: isthmus failover force --lost {site}"
         ),
         format!("point clients at {peer}, unless a load balancer follows the health URLs"),
-        format!("to fail back: isthmus failover switch --peer {site}"),
+        format!("to fail back: isthmus failover switch {site}"),
     ]
 }
 
@@ -445,7 +445,7 @@ mod tests {
             "{}",
             text(&cost)
         );
-        assert!(cost.steps.iter().any(|s| s.contains("isthmus failover switch --peer ams")), "{:?}", cost.steps);
+        assert!(cost.steps.iter().any(|s| s.contains("isthmus failover switch ams")), "{:?}", cost.steps);
     }
 
     #[test]

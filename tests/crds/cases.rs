@@ -76,6 +76,16 @@ fn migration() -> Json {
     document("Migration", "minio", spec)
 }
 
+fn site_replication() -> Json {
+    let spec = json!({"siteRef": {"name": "fra"}, "peers": [{"name": "ams"}], "historyWindow": "30d"});
+    document("SiteReplication", "sites", spec)
+}
+
+fn failover_group(timeout: &str) -> Json {
+    let switch = json!({"to": "ams", "fromTerm": 0, "timeout": timeout});
+    document("FailoverGroup", "site", json!({"siteRef": {"name": "fra"}, "peers": ["ams"], "switch": switch}))
+}
+
 /// Documents that hold, of every kind and variant.
 pub fn good() -> Vec<(&'static str, Json)> {
     vec![
@@ -85,6 +95,8 @@ pub fn good() -> Vec<(&'static str, Json)> {
         ("ReplicationRule", rule()),
         ("StoreUser", user()),
         ("Migration", migration()),
+        ("SiteReplication", site_replication()),
+        ("FailoverGroup", failover_group("30s")),
         ("ReplicationJob", job()),
         ("FailoverDrill", partition()),
         ("FailoverDrill", drill(json!({"type": "SiteLoss", "siteLoss": {"duration": "1m"}}))),
@@ -120,7 +132,8 @@ fn merge(into: &mut Json, change: &Json) {
 
 /// One or more a rule.
 pub fn cases() -> Vec<Case> {
-    [of_site(), of_peer(), of_rule(), of_job(), of_drill(), of_migration()].into_iter().flatten().collect()
+    let of_group = vec![new("FailoverGroup", failover_group("2h"), "timeout must be between 1s and 1h")];
+    [of_site(), of_peer(), of_rule(), of_job(), of_drill(), of_migration(), of_group].into_iter().flatten().collect()
 }
 
 fn of_migration() -> Vec<Case> {

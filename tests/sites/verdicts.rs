@@ -65,7 +65,7 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
     both_ways(ams, waw, "media").await;
     waw.until_has("media", "of-ams").await;
     fra.run("rule verify media-to-waw", 0).await;
-    fra.until_prints("failover plan waw", &["NOTHING", "READY", "isthmus failover switch --peer waw"]).await;
+    fra.until_prints("failover plan waw", &["NOTHING", "READY", "isthmus failover switch waw"]).await;
     let view = words(&fra.until_succeeds("status --all").await);
     assert_contains(&view, &["HEALTHY 3 sites", "fra ams 1", "ams fra 1", "ams waw 1", "waw ams 1"]);
     assert!(!fra.try_run("status --all -o json").await.1.contains("private"), "fra does not share that bucket");

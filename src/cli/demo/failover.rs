@@ -33,7 +33,7 @@ pub(super) async fn switch(sites: &[Site]) -> anyhow::Result<ClientFigures> {
         let peers = sites.iter().map(|other| other.name.as_str()).filter(|name| *name != site.name);
         failover(site, &Vec::from_iter(["allow"].into_iter().chain(peers))).await?;
     }
-    eprintln!("Running `isthmus failover switch --peer {}` while a client writes to {}.", to.name, from.name);
+    eprintln!("Running `isthmus failover switch {}` while a client writes to {}.", to.name, from.name);
     let switched = CancellationToken::new();
     let switching = async { failover(from, &["switch", "--peer", &to.name]).await.map(|()| switched.cancel()) };
     let (mut figures, ()) = tokio::try_join!(write(sites, &switched), switching)?;
