@@ -50,6 +50,7 @@ fn referenced_resources(resources: &[Json]) -> Vec<String> {
         let list = |field: &str| spec[field].as_array().into_iter().flatten();
         site = text(&spec["siteRef"]["name"]).unwrap_or(site);
         peers.extend(list("destinations").map(|to| &to["peer"]).chain([&spec["peerRef"]["name"]]).filter_map(text));
+        peers.extend(list("peers").filter_map(|peer| text(peer).or(text(&peer["name"]))));
         rules.extend(list("ruleRefs").chain([&spec["ruleRef"]]).filter_map(|rule| text(&rule["name"])));
     }
     if peers.is_empty() && !rules.is_empty() {
