@@ -89,6 +89,8 @@ def main() -> int:
         measurement.bring_back(fra, ams, "behind")
         ams.server.kill()
         ams.erase()
+        # Calls may fail until the balancer has noticed the kill, which is not what the next step measures.
+        wait("the clients have moved to fra", lambda: Boto(front).listing("backlog/0"))
         measurement.bring_back(ams, fra, "empty")
     if measurement.has_passed:
         shutil.rmtree(root)
