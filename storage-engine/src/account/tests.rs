@@ -243,9 +243,11 @@ async fn where_the_store_has_master_keys_the_secrets_are_sealed() {
         objects
     };
     let first = accounts(&with_keys().await).await;
-    let key = first.carry_out(add_user("bob", &[])).await.unwrap().key.unwrap();
+    // Base64 has no hyphen, so the ciphertext cannot contain this name by chance.
+    let name = "bob-smith";
+    let key = first.carry_out(add_user(name, &[])).await.unwrap().key.unwrap();
     let held = first.objects.0.system.document("accounts").await.unwrap().unwrap().content.fields;
-    assert!(held.values().all(|text| !text.contains("bob") && !text.contains(&key.secret_key.0)), "{held:?}");
+    assert!(held.values().all(|text| !text.contains(name) && !text.contains(&key.secret_key.0)), "{held:?}");
     assert!(accounts(&with_keys().await).await.now().secret(&key.access_key, 0).is_some());
     let without = Accounts::new(set.start(), Declaration::default()).read_made().await;
     assert!(matches!(&without, Err(Error::Unavailable(why)) if why.contains("encryption_keys_file")), "{without:?}");
