@@ -138,7 +138,8 @@ fn inspection() -> Vec<Route> {
             .about("Show which sites have the versions of an object.")
             .required::<String>("bucket", "The bucket.")
             .required::<String>("key", "The object key.")
-            .optional::<String>("version", "Only this version ID."),
+            .optional::<String>("version", "Only this version ID.")
+            .optional::<bool>("deleted", "List instead the versions that were deleted here, and that a peer may keep."),
         Route::new(api::LIST_FAILED_VERSIONS, "ListFailedVersions", INSPECT)
             .about("List the versions that failed to replicate.")
             .optional::<usize>("limit", "The most entries to return."),

@@ -96,6 +96,48 @@ impl Explainer {
         Ok(Explained { site, bucket, key, versions, not_in_force })
     }
 
+    /// Lists the versions that this site has permanently deleted, with the peers that keep them because their rule does not
+    /// replicate the delete. The state is unknown if the peer is unreachable, or did not get the version from this site.
+    ///
+    /// # Errors
+    /// [`AdminError`]: no such bucket here, or the local store does not answer.
+    pub async fn kept_at_peers(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Result<Explained, AdminError> {
+        let mut deleted = match self.store.stretch(bucket, key, None, 1).await {
+            Ok(stretch) => stretch.versions,
+            Err(e @ Error::NoSuchBucket(_)) => return Err(AdminError::NotFound(e.to_string())),
+            Err(e) => return Err(AdminError::Unavailable(e.to_string())),
+        };
+        deleted.retain(|version| {
+            version.key == key
+                && id.is_none_or(|id| id == version.id)
+                && version.purged().is_some_and(|it| it.origin.as_str() == self.site_id && !it.removes_marker())
+        });
+        let mut versions = Vec::from_iter(deleted.iter().map(|version| version_places(version, Vec::new())));
+        let set = self.rules.borrow().rules.clone();
+        for (name, view) in plan::links(&set, &self.site) {
+            if deleted.is_empty() || view.rule.bucket != bucket || view.rule.is_import() {
+                continue;
+            }
+            let rule = Projection::of(&view.settings());
+            if rule.version_deletes || !key.starts_with(&rule.prefix) {
+                continue;
+            }
+            // With this projection, the peer also reports its own deletes.
+            let at_peer = self.at_peer(&name, &view, &Projection { version_deletes: true, ..rule }, key).await;
+            for (version, shown) in deleted.iter().zip(&mut versions) {
+                let is_own = shown.origin.as_ref() == Some(&self.site_id);
+                let Some((state, why)) = state_of_deleted(version.id, is_own, &at_peer) else { continue };
+                let (rule, peer) = (view.rule.name.clone(), view.peer.name().to_string());
+                shown.places.push(Place { rule, peer, state: state.into(), why });
+            }
+        }
+        versions.retain(|version| !version.places.is_empty());
+        versions.sort_by_key(|version| std::cmp::Reverse(version.born_millis));
+        versions.truncate(VERSIONS_MAX);
+        let (site, bucket, key) = (self.site_id.clone(), bucket.into(), key.into());
+        Ok(Explained { site, bucket, key, versions, not_in_force: Vec::new() })
+    }
+
     /// What the peer of a link holds of an object, or why that is not known.
     async fn at_peer(
         &self,
@@ -148,6 +190,20 @@ async fn items_of(peer: &Connection, bucket: &str, projection: &Projection, key:
         if is_last {
             return Ok(all);
         }
+    }
+}
+
+/// State and reason of a version whose delete is not replicated, or `None` if the peer does not have it.
+fn state_of_deleted(id: VersionId, is_own: bool, at_peer: &anyhow::Result<PeerItems>) -> Option<(VersionState, String)> {
+    let items = match at_peer {
+        Ok(items) => items,
+        Err(reason) => return Some((VersionState::Unknown, reason.to_string())),
+    };
+    match items.binary_search_by_key(&id, |item| item.version_id) {
+        Ok(index) if items[index].is_deleted() => None,
+        Ok(_) => Some((VersionState::NotInScope, "the peer keeps the version".into())),
+        Err(_) if is_own => None,
+        Err(_) => Some((VersionState::Unknown, "the peer has not deleted the version, if it has it".into())),
     }
 }
 

@@ -26,6 +26,8 @@ struct CommandQuery {
     version: Option<String>,
     #[serde(default)]
     parked: bool,
+    #[serde(default)]
+    deleted: bool,
     limit: Option<usize>,
     consumer: Option<String>,
     confirm: Option<String>,
@@ -94,6 +96,9 @@ async fn explain(State(replicator): State<Arc<Replicator>>, Query(query): Query<
         Err(error) => return answer::<()>(Err(error)),
     };
     let (bucket, key) = (query.bucket.unwrap_or_default(), query.key.unwrap_or_default());
+    if query.deleted {
+        return answer(replicator.explainer.kept_at_peers(&bucket, &key, version_id).await);
+    }
     answer(replicator.explainer.explain(&bucket, &key, version_id).await)
 }
 
