@@ -6,12 +6,15 @@ use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use serde::Deserialize;
 use storage_engine::access::{User, action};
-use storage_engine::s3::admin::{AccessQuestion, AdminCall};
+use storage_engine::s3::admin::{AccessQuestion, AdminCall, Caller};
 
+/// The most folders that are offered to a user.
+const FOLDERS_MAX: usize = 100;
 const CREATE_BUCKET: &str = "s3:CreateBucket";
 const OF_BUCKETS: &[&str] = &[
     "s3:DeleteBucket",
     "s3:DeleteBucketPolicy",
+    "s3:ListBucketMultipartUploads",
     "s3:ListBucketVersions",
     "s3:PutBucketObjectLockConfiguration",
     "s3:PutBucketPolicy",
@@ -22,6 +25,7 @@ const OF_BUCKETS: &[&str] = &[
 ];
 const OF_OBJECTS: &[&str] = &[
     action::BYPASS,
+    "s3:AbortMultipartUpload",
     "s3:DeleteObject",
     "s3:DeleteObjectVersion",
     "s3:GetObject",
@@ -39,13 +43,15 @@ const OF_OBJECTS: &[&str] = &[
 struct Subject {
     bucket: String,
     key: String,
+    /// Whether to list the caller's folders.
+    folders: bool,
 }
 
 /// Answers with the caller's name and allowed actions.
 pub async fn answer(call: &AdminCall) -> Response<Bytes> {
     let caller = &call.caller;
     caller.name_operation("GetOwnPermissions");
-    let Subject { bucket, key } = serde_urlencoded::from_str(call.uri.query().unwrap_or_default()).unwrap_or_default();
+    let Subject { bucket, key, folders } = serde_urlencoded::from_str(call.uri.query().unwrap_or_default()).unwrap_or_default();
     let mut actions: Vec<&str> = action::ADMIN.iter().copied().filter(|action| caller.may(action)).collect();
     actions.extend(may_create_some_bucket(&caller.user).then_some(CREATE_BUCKET));
     let of_bucket = OF_BUCKETS.iter().map(|action| (*action, bucket.clone()));
@@ -60,10 +66,36 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
         let Ok(decision) = caller.check_own(&question).await else { break };
         actions.extend(decision.allowed.then_some(action));
     }
-    let body = serde_json::json!({ "user": caller.user.name, "actions": actions });
+    let mut body = serde_json::json!({ "user": caller.user.name, "actions": actions });
+    if folders {
+        let folders = own_folders(caller).await;
+        body["folders"] = folders.into();
+    }
     let mut response = Response::new(body.to_string().into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
+}
+
+/// Returns the folders that the caller's policies name, if their bucket exists and the caller may use them.
+async fn own_folders(caller: &Caller) -> Vec<serde_json::Value> {
+    let mut folders = Vec::new();
+    for (bucket, prefix) in caller.named_folders(FOLDERS_MAX) {
+        let mut actions = Vec::new();
+        for action in ["s3:ListBucket", "s3:GetObject", "s3:PutObject"] {
+            let resource = format!("{bucket}/{prefix}");
+            let mut question = AccessQuestion { action: action.into(), resource, ..AccessQuestion::default() };
+            if action == "s3:ListBucket" {
+                question.resource.clone_from(&bucket);
+                question.conditions = [("s3:prefix".into(), prefix.clone()), ("s3:delimiter".into(), "/".into())].into();
+            }
+            let Ok(decision) = caller.check_own(&question).await else { break };
+            actions.extend(decision.allowed.then_some(action));
+        }
+        if !actions.is_empty() {
+            folders.push(serde_json::json!({ "bucket": bucket, "prefix": prefix, "actions": actions }));
+        }
+    }
+    folders
 }
 
 /// A policy can allow only some names, and the name is not known until the form is sent.

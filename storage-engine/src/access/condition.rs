@@ -197,6 +197,14 @@ impl Condition {
         patterns.flat_map(Pattern::variables).chain([self.key()])
     }
 
+    /// Returns the strings that the condition accepts for a condition key.
+    pub(super) fn accepted(&self, key: &'static str) -> impl Iterator<Item = &Pattern> {
+        self.tests.iter().filter_map(move |test| match test {
+            Test::Text(pattern) | Test::TextAnyCase(pattern) if self.name == key && !self.is_negated => Some(pattern),
+            _ => None,
+        })
+    }
+
     /// Whether the operator begins with `ForAllValues` or `ForAnyValue`.
     pub fn has_set_operator(&self) -> bool {
         self.quantifier != Quantifier::Only

@@ -81,6 +81,12 @@ impl Pattern {
         self.0.iter().all(|piece| matches!(piece, Piece::Text(_)))
     }
 
+    /// Returns the text before the first wildcard, or `None` if a variable has no value.
+    pub(super) fn fixed_start(&self, facts: &dyn Facts) -> Option<String> {
+        let text = |piece: Piece| if let Piece::Text(text) = piece { Some(text) } else { None };
+        Some(self.resolve(facts)?.into_iter().map_while(text).collect())
+    }
+
     /// Returns the names of the pattern's variables.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|piece| if let Piece::Variable(name, _) = piece { Some(name.as_str()) } else { None })

@@ -1,6 +1,7 @@
 //! Parses and validates policy documents. A policy that cannot be enforced completely is refused when it is set. Pure.
 //!
 //! Source: IAM User Guide, "Grammar of the IAM JSON policy language"; Amazon S3 User Guide, "Bucket policies".
+mod folders;
 mod warnings;
 
 use super::condition::{CLAIM, Condition};

@@ -9,7 +9,7 @@ use hyper::HeaderMap;
 use s3s::{Body, S3Request, S3Result, s3_error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 type Facts = BTreeMap<String, Vec<String>>;
@@ -103,6 +103,16 @@ impl Caller {
     /// [`Error::Invalid`] for an unknown action or condition key, and any error of reading the bucket or object.
     pub async fn check_own(&self, question: &AccessQuestion) -> Result<Decision, Error> {
         self.check(Some(&self.user), self.facts.clone(), question).await
+    }
+
+    /// Returns up to `limit` pairs of a bucket and a prefix that the caller's policies name. They may not be accessible.
+    #[doc(hidden)]
+    pub fn named_folders(&self, limit: usize) -> Vec<(String, String)> {
+        let mut folders = BTreeSet::new();
+        for named in self.user.session.iter().chain(&self.user.policies) {
+            folders.extend(named.policy.folders(&self.facts, limit - folders.len()));
+        }
+        Vec::from_iter(folders)
     }
 
     /// Evaluates a question for another user, or for anonymous requests.
