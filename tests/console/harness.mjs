@@ -87,7 +87,7 @@ export class Site {
 /** One person's browser window. */
 export class Visitor {
   static async of(site) {
-    const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1280, height: 800 } });
+    const context = await browser.newContext({ ignoreHTTPSErrors: true, timezoneId: "Asia/Tokyo", viewport: { width: 1280, height: 800 } });
     context.setDefaultTimeout(DEADLINE_MILLIS);
     const page = await context.newPage();
     page.on("pageerror", (error) => faults.push(`${page.url()}: ${error}`));
@@ -135,7 +135,12 @@ export class Visitor {
 
   async confirm(name, scope) {
     await this.click(name, scope);
-    await this.follow("Confirm");
+    await Promise.all([this.page.waitForEvent("load"), this.agree()]);
+  }
+
+  /** Answers the open question with yes. */
+  agree() {
+    return this.page.locator("#confirm [value=yes]").click();
   }
 
   async fill(fields) {
@@ -178,13 +183,13 @@ export class Visitor {
     await this.follow("Create bucket");
   }
 
-  /** Checks the page with axe and for horizontal overflow: dark at 400 px, and light at 1280 px. */
+  /** Checks the page with axe and for horizontal overflow: dark at 375 px, and light at 1280 px. */
   async inspect(name) {
     const { page } = this;
     await page.evaluate(fs.readFileSync(require.resolve("axe-core/axe.min.js"), "utf8"));
     // A refresh must not replace elements while axe examines them.
     await page.evaluate(() => (Element.prototype.isEqualNode = () => true));
-    for (const [colorScheme, width] of [["dark", 400], ["light", 1280]]) {
+    for (const [colorScheme, width] of [["dark", 375], ["light", 1280]]) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 800 });
       const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"], preload: false }));

@@ -33,6 +33,12 @@ fn objects_and_accounts_are_managed_within_each_users_policies() {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn a_team_member_uploads_downloads_and_deletes_folders() {
+    run("files.mjs");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn logins_follow_their_settings_and_other_origins_change_nothing() {
     run("login.mjs");
 }

@@ -39,6 +39,8 @@ await run({
     assert.equal(await admin.row(".txt").count(), 100);
     await admin.follow("Next page");
     assert.deepEqual(await admin.page.locator(".entry").allTextContents(), ["200.txt", "201.txt", "202.txt"]);
+    await admin.follow("Previous page");
+    await admin.sees("100.txt");
     await admin.fill({ "Name starts": "15" });
     await admin.follow("Find");
     assert.equal(await admin.row(".txt").count(), 10);
@@ -93,7 +95,7 @@ await run({
     await admin.confirm("Save retention");
     assert.equal(await admin.page.getByLabel("Until").inputValue(), "2099-01-31T12:00");
     await admin.click("Delete version");
-    await admin.click("Confirm");
+    await admin.agree();
     await admin.page.locator("#messages .bad").waitFor();
     await admin.follow("Place legal hold");
     await admin.sees("Under legal hold");

@@ -50,6 +50,27 @@ await run({
     assert.equal(await ams.read(bucket, "cat.txt"), "one");
   },
 
+  async "a version that is deleted at one site is shown as kept at the other"() {
+    const key = "plan.txt";
+    for (const text of ["good", "mistake", "worse"]) await fra.put(bucket, key, text);
+    for (const [visitor, badge] of [[fra, "ams: has it"], [ams, "fra: wrote it"]]) {
+      await visitor.go("/object", { bucket, key });
+      await visitor.page.getByText(badge).nth(2).waitFor();
+    }
+    assert.doesNotMatch(await ams.page.locator("#live").innerText(), /not sent/);
+    await ams.confirm("Delete version");
+    await ams.sees("fra may still have 1 version");
+    await fra.confirm("Delete version");
+    assert.equal(await fra.page.locator("#live .note").count(), 0);
+    await fra.click("Delete version");
+    await fra.sees("Copies at ams are kept");
+    await fra.follow("Restore previous");
+    await until("the restored version", async () => (await ams.read(bucket, key)) === "good");
+    await fra.confirm("Delete version");
+    await fra.sees("ams still has 1 version");
+    await fra.inspect("object-kept");
+  },
+
   async "a drill is refused until the peer allows it, and then has a report"() {
     await fra.follow("Drills");
     await fra.click("Run a drill");
@@ -165,6 +186,9 @@ await run({
     await fra.follow("Buckets");
     for (const text of ["to and from ams: peer down", "Not replicated", /^degraded$/]) await fra.sees(text);
     await fra.inspect("buckets-degraded");
+    await fra.go("/object", { bucket, key: "cat.txt" });
+    await fra.sees("ams cannot be reached.");
+    assert.doesNotMatch(await fra.page.locator("main").innerText(), /os error|isthmus /);
     await ams.sees("cannot be refreshed");
   },
 

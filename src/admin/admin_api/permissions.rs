@@ -51,7 +51,8 @@ struct Subject {
 pub async fn answer(call: &AdminCall) -> Response<Bytes> {
     let caller = &call.caller;
     caller.name_operation("GetOwnPermissions");
-    let Subject { bucket, key, folders } = serde_urlencoded::from_str(call.uri.query().unwrap_or_default()).unwrap_or_default();
+    let Subject { bucket, key, folders } =
+        serde_urlencoded::from_str(call.uri.query().unwrap_or_default()).unwrap_or_default();
     let mut actions: Vec<&str> = action::ADMIN.iter().copied().filter(|action| caller.may(action)).collect();
     actions.extend(may_create_some_bucket(&caller.user).then_some(CREATE_BUCKET));
     let of_bucket = OF_BUCKETS.iter().map(|action| (*action, bucket.clone()));
@@ -86,7 +87,8 @@ async fn own_folders(caller: &Caller) -> Vec<serde_json::Value> {
             let mut question = AccessQuestion { action: action.into(), resource, ..AccessQuestion::default() };
             if action == "s3:ListBucket" {
                 question.resource.clone_from(&bucket);
-                question.conditions = [("s3:prefix".into(), prefix.clone()), ("s3:delimiter".into(), "/".into())].into();
+                question.conditions =
+                    [("s3:prefix".into(), prefix.clone()), ("s3:delimiter".into(), "/".into())].into();
             }
             let Ok(decision) = caller.check_own(&question).await else { break };
             actions.extend(decision.allowed.then_some(action));

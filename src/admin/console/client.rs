@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 use storage_engine::percent::encode_path;
 use storage_engine::s3::LocalConnector;
 
@@ -25,6 +26,8 @@ const PERMISSIONS: &str = "/_isthmus/console/permissions";
 const PASSED_ON: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
 /// The largest response that is read into memory.
 const DOCUMENT_BYTES_MAX: usize = storage_engine::s3::admin::relay::REPLY_BYTES_MAX;
+/// The pauses before a request is repeated.
+const RETRY_MILLIS: [u64; 5] = [250, 500, 1000, 2000, 4000];
 
 /// Headers or query parameters. Those with an empty value are left out.
 type Pairs<'a> = &'a [(&'a str, &'a str)];
@@ -51,6 +54,13 @@ impl Client<'_> {
     pub async fn permissions(&self, bucket: &str, key: &str) -> Result<Permissions> {
         let path = url(PERMISSIONS, &[("bucket", bucket), ("key", key)]);
         json(self.send(Method::GET, &path, &[], "").await?).await
+    }
+
+    /// Returns the folders that the user's policies name. A primary node of the previous release reports none.
+    pub async fn folders(&self) -> Result<serde_json::Value> {
+        let path = url(PERMISSIONS, &[("folders", "true")]);
+        let answer: serde_json::Value = json(self.send(Method::GET, &path, &[], "").await?).await?;
+        Ok(answer["folders"].clone())
     }
 
     /// Has the store verify the user's credentials and write an event to its audit log. A primary node of the previous
@@ -107,6 +117,18 @@ impl Client<'_> {
     pub async fn send(&self, method: Method, path: &str, headers: Pairs<'_>, body: &str) -> Result<Response<Body>> {
         let request = self.signed(method, path, headers, Some(body.as_bytes()))?;
         Box::pin(self.exchange(request.map(|()| Body::from(body.to_owned())))).await
+    }
+
+    /// Sends one of the many requests for a folder, and repeats it while the store is busy or limits the user's rate.
+    pub async fn send_with_retries(&self, method: Method, path: &str) -> Result<Response<Body>> {
+        for millis in RETRY_MILLIS {
+            match self.send(method.clone(), path, &[], "").await {
+                Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE => {}
+                result => return result,
+            }
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+        }
+        self.send(method, path, &[], "").await
     }
 
     /// Uploads a body while it arrives.

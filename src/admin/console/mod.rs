@@ -27,6 +27,7 @@ use storage_engine::entropy;
 use storage_engine::identity::ServerCertificate;
 use storage_engine::node::StoreNode;
 use storage_engine::s3::LocalConnector;
+use tokio::sync::Semaphore;
 
 /// Whoever has a cookie could guess a shorter secret offline.
 const SECRET_BYTES_MIN: usize = 32;
@@ -40,6 +41,8 @@ pub struct Console {
     s3_port: u16,
     certificate: Option<Arc<ServerCertificate>>,
     cookies: Cookies,
+    /// The bytes that are left for ZIP downloads.
+    archive_memory: Arc<Semaphore>,
 }
 
 impl Console {
@@ -73,6 +76,7 @@ impl Console {
             s3_port: node.s3_addr().context("the S3 listener is not bound")?.port(),
             certificate: node.certificate(),
             cookies: Cookies::new(&secret, site, Arc::new(SystemClock)),
+            archive_memory: Arc::new(Semaphore::new(pages::archive::MEMORY_BYTES)),
         })
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Templates hide what the user may not do, but only the store enforces it.
 mod accounts;
+pub mod archive;
 mod buckets;
 mod drills;
 mod failover;
@@ -12,6 +13,7 @@ mod object;
 mod pager;
 mod replication;
 mod rules;
+mod selection;
 mod settings;
 mod sites;
 mod storage;
@@ -50,6 +52,7 @@ pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result
         "/drills" => drills::list(visit).boxed(),
         "/drill" => drills::report(visit).boxed(),
         "/browse" => listing::browse(visit).boxed(),
+        "/archive" => archive::of_folder(visit).boxed(),
         "/object" => object::show(visit).boxed(),
         "/settings" => settings::show(visit).boxed(),
         "/users" => accounts::show(visit, "users.html", "admin:ListUsers").boxed(),
@@ -80,7 +83,9 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/drills/abort" => drills::abort(visit).boxed(),
         "/buckets/create" => buckets::create(visit).boxed(),
         "/buckets/delete" => buckets::delete(visit).boxed(),
-        "/browse/delete" => listing::delete_selected(visit).boxed(),
+        "/browse/delete" => selection::delete(visit).boxed(),
+        "/browse/abort" => transfer::discard_upload(visit).boxed(),
+        "/archive" => archive::of_selection(visit).boxed(),
         "/object/delete" => object::delete(visit).boxed(),
         "/object/restore" => object::restore(visit).boxed(),
         "/object/tags" => object::set_tags(visit).boxed(),

@@ -88,11 +88,16 @@ impl Cookies {
     /// Returns the value of a cookie, unless it is missing, altered or expired.
     pub fn read<T: DeserializeOwned>(&self, kind: Kind, is_secure: bool, headers: &HeaderMap) -> Option<T> {
         let name = self.name(kind, is_secure);
-        let mut pairs = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-        let text = pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+        let pairs = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut texts = pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="));
+        // A page at another port of this host can set a cookie of the same name, which must not hide ours.
+        texts.find_map(|text| self.decrypt(&name, text))
+    }
+
+    fn decrypt<T: DeserializeOwned>(&self, name: &str, text: &[u8]) -> Option<T> {
         let mut bytes = BASE64.decode(text).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
-        let plain = self.key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(&name), sealed).ok()?;
+        let plain = self.key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), sealed).ok()?;
         let (ends_millis, value): (u64, T) = serde_json::from_slice(plain).ok()?;
         (self.clock.now_millis() < ends_millis).then_some(value)
     }

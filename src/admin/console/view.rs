@@ -4,7 +4,7 @@ use crate::rfc2047::decode_words;
 use crate::words;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
-use minijinja::value::{Kwargs, Serde};
+use minijinja::value::{Kwargs, Serde, Value};
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
@@ -20,8 +20,9 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "failover.html",
     "error.html", "fragment.html", "groups.html", "layout.html", "login.html", "object.html", "overview.html",
     "policies.html", "result.html", "rules.html", "settings.html", "sites.html", "storage.html", "ui.html", "user.html",
-    "users.html");
-const ASSETS: &[(&str, &str)] = embed!("assets": "console.css", "console.js", "logo.svg", "theme.js", "upload.js");
+    "users.html", "versions.html");
+const ASSETS: &[(&str, &str)] =
+    embed!("assets": "console.css", "console.js", "logo.svg", "meter.js", "theme.js", "upload.js");
 
 /// The directory of the static files in URLs. It contains their digest, so that browsers can keep them.
 static ASSET_PATH: LazyLock<String> = LazyLock::new(|| {
@@ -42,7 +43,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("bytes", |value: Option<u64>| or_unknown(value.map(size)));
     environment.add_filter("seconds", |value: Option<f64>| or_unknown(value.map(duration)));
     environment.add_filter("number", |value: Option<u64>| or_unknown(value.map(number)));
-    environment.add_filter("utc", |millis: Option<u64>| or_unknown(millis.map(words::utc)));
+    environment.add_filter("utc", |millis: Option<u64>| Value::from_safe_string(or_unknown(millis.map(time))));
     environment.add_filter("count", |value: u64, noun: &str| words::count(number(value), noun));
     environment.add_filter("printable", words::printable);
     environment.add_filter("metadata", |value: String| decode_words(&value).unwrap_or(value));
@@ -86,6 +87,12 @@ fn xml_text(document: Serde<Json>, path: &str) -> String {
 
 fn or_unknown(text: Option<String>) -> String {
     text.unwrap_or_else(|| "unknown".into())
+}
+
+/// Returns the HTML of a time in UTC, which the script converts to the browser's time zone.
+fn time(millis: u64) -> String {
+    let text = words::utc(millis);
+    format!("<time datetime=\"{}\">{text}</time>", text.replace(' ', "T"))
 }
 
 /// Formats seconds. A short lag or RPO must not be rounded to zero.

@@ -2,6 +2,8 @@
 const REFRESH_MILLIS = 3000;
 const REFRESH_TIMEOUT_MILLIS = 15000;
 const HEALTH_MILLIS = 15000;
+const NAMES_SHOWN = 3;
+const ZONE = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
 
 export const csrf = document.querySelector("meta[name=csrf]")?.getAttribute("content") ?? "";
 const headers = { "x-csrf-token": csrf };
@@ -16,6 +18,33 @@ function labelCells(root) {
   for (const table of root.querySelectorAll("table")) {
     for (const cell of table.querySelectorAll("td")) cell.dataset.label = table.rows[0].cells[cell.cellIndex].textContent ?? "";
   }
+}
+
+/** Shows times in the browser's zone, and in UTC as their tooltip. @param {ParentNode} root */
+function localizeTimes(root) {
+  for (const time of root.querySelectorAll("time")) {
+    const date = new Date(time.dateTime);
+    if (Number.isNaN(date.getTime())) continue;
+    const local = new Date(date.getTime() - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19).replace("T", " ");
+    time.textContent = `${local} ${ZONE.formatToParts(date).find((part) => part.type === "timeZoneName")?.value}`;
+    time.title = time.dateTime;
+  }
+}
+
+/** Remembers this page of a listing as the one before the next, and links to the one before itself. @param {ParentNode} root */
+function linkPages(root) {
+  const [next, previous] = [root.querySelector("a[rel=next]"), root.querySelector("a[rel=prev]")];
+  const here = location.pathname + location.search;
+  if (next) sessionStorage.setItem(`before ${next.getAttribute("href")}`, here);
+  const href = sessionStorage.getItem(`before ${here}`);
+  if (previous && href) Object.assign(previous, { href, hidden: false });
+}
+
+/** Adds what only the browser knows to HTML from the server. @param {ParentNode} root */
+function prepare(root) {
+  labelCells(root);
+  localizeTimes(root);
+  linkPages(root);
 }
 
 /** @param {Element} root @returns {HTMLElement[]} */
@@ -36,7 +65,7 @@ export async function refresh() {
   document.getElementById("stale")?.toggleAttribute("hidden", fresh !== null);
   const live = document.getElementById("live");
   if (!fresh || !live) return;
-  labelCells(fresh);
+  prepare(fresh);
   // Replacing a button while it is pressed would lose the click.
   if (fresh.isEqualNode(live) || live.matches(":active")) return;
   // The search field keeps what is being typed.
@@ -79,13 +108,69 @@ function open(dialog) {
   if (dialog instanceof HTMLDialogElement) dialog.showModal();
 }
 
-/** @param {string} question @returns {Promise<boolean>} */
-function confirmed(question) {
+/** @param {string} tone @param {string} textContent */
+function note(tone, textContent) {
+  return Object.assign(document.createElement("div"), { className: `note ${tone}`, textContent });
+}
+
+/** Returns the question before the selected rows are deleted. @param {HTMLFormElement} form */
+function selectionQuestion(form) {
+  const names = [...form.querySelectorAll("tr:has(:checked) .entry")].map((entry) => entry.textContent);
+  const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : "";
+  const folders = form.querySelector("[name=folder]:checked") ? "Folders are deleted with everything in them. " : "";
+  return `Delete ${names.slice(0, NAMES_SHOWN).join(", ")}${more}? ${folders}`;
+}
+
+/**
+ * Asks the form's question, and returns the URL of the chosen action, if any. The text up to the last question mark is the title.
+ * @param {HTMLFormElement} form
+ * @param {HTMLElement | null} button
+ */
+async function confirmedAction(form, button) {
   const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("confirm"));
-  dialog.querySelector("p")?.replaceChildren(question);
+  const text = (form.id === "selection" ? selectionQuestion(form) : "") + form.dataset.confirm;
+  const label = button?.textContent?.trim() || "Continue";
+  const titleEnd = text.lastIndexOf("?") + 1;
+  dialog.querySelector("h2")?.replaceChildren(text.slice(0, titleEnd) || `${label}?`);
+  dialog.querySelector("p")?.replaceChildren(text.slice(titleEnd));
+  const [, instead, yes] = dialog.querySelectorAll("button");
+  Object.assign(instead, { textContent: form.dataset.instead, hidden: !form.dataset.instead });
+  Object.assign(yes, { textContent: label, className: button?.matches(".danger") ? "primary danger" : "primary" });
   dialog.returnValue = "";
   dialog.showModal();
-  return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes"), { once: true }));
+  await new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
+  return { yes: form.action, instead: form.dataset.insteadAction }[dialog.returnValue];
+}
+
+/**
+ * Posts a form. The status 202 means that a part of the work is done, so the form is sent again until the user stops it.
+ * @param {string} action
+ * @param {URLSearchParams} body
+ */
+async function post(action, body) {
+  const progress = document.getElementById("progress");
+  const running = new AbortController();
+  const { signal } = running;
+  progress?.querySelector("button")?.addEventListener("click", () => running.abort(), { signal });
+  try {
+    for (;;) {
+      const response = await fetch(action, { method: "POST", headers, body });
+      if (response.status !== 202 || signal.aborted) return response;
+      const { text, fields } = await response.json();
+      for (const name in fields) body.set(name, fields[name]);
+      progress?.querySelector("div")?.replaceChildren(text);
+      progress?.removeAttribute("hidden");
+      addEventListener("beforeunload", askBeforeLeaving, { signal });
+    }
+  } finally {
+    running.abort();
+    progress?.setAttribute("hidden", "");
+  }
+}
+
+/** @param {Event} event */
+function askBeforeLeaving(event) {
+  event.preventDefault();
 }
 
 /**
@@ -95,18 +180,24 @@ function confirmed(question) {
  */
 async function submit(form, button) {
   const body = new URLSearchParams([...new FormData(form, button)].map(([name, value]) => [name, String(value)]));
-  if (form.ariaBusy || (form.dataset.confirm && !(await confirmed(form.dataset.confirm)))) return;
+  if (form.ariaBusy) return;
+  const action = form.dataset.confirm ? await confirmedAction(form, button) : form.action;
+  if (!action) return;
+  document.getElementById("messages")?.replaceChildren();
   const result = /** @type {HTMLElement} */ (form.querySelector(".result") ?? document.getElementById("messages"));
   form.ariaBusy = "true";
   result.replaceChildren();
   try {
-    const response = await fetch(form.action, { method: "POST", headers, body });
+    const response = await post(action, body);
     const next = response.headers.get("location");
     if (next) return location.assign(next);
-    result.replaceChildren(...parse(await response.text()).childNodes);
+    if (response.status === 202) result.replaceChildren(note("warn", `Stopped. ${(await response.json()).text}`));
+    else result.replaceChildren(...parse(await response.text()).childNodes);
+    prepare(result);
+    // Some of the listed objects may have been deleted.
+    if (form.closest("#drop")) await refresh();
   } catch {
-    const textContent = "The server did not answer. The change may or may not have been made.";
-    result.replaceChildren(Object.assign(document.createElement("div"), { className: "note bad", textContent }));
+    result.replaceChildren(note("bad", "The server did not answer. The change may or may not have been made."));
   }
   form.ariaBusy = null;
   if (result.querySelector("[data-done]")) {
@@ -137,7 +228,7 @@ function switchTheme() {
 
 document.addEventListener("submit", (event) => {
   const form = /** @type {HTMLFormElement} */ (event.target);
-  if (form.method !== "post" || "native" in form.dataset) return;
+  if (form.method !== "post" || "native" in form.dataset || event.submitter?.hasAttribute("data-native")) return;
   event.preventDefault();
   submit(form, event.submitter);
 });
@@ -161,6 +252,6 @@ if (location.hash.startsWith("#new-")) {
   history.replaceState(null, "", location.pathname + location.search);
 }
 open(document.querySelector("dialog[data-opened]"));
-labelCells(document);
+prepare(document);
 setTimeout(keepFresh, refreshMillis());
 showHealth();

@@ -1,10 +1,12 @@
 // Uploads dropped or chosen files and folders. Large files go in parts, so that a failure repeats only one part.
 import { csrf, parse, refresh } from "./console.js";
+import { Meter } from "./meter.js";
 
 const PART_BYTES = 16 << 20;
 const PARTS_MAX = 10000;
 const PARALLEL_FILES = 4;
 const ATTEMPTS = 4;
+const SHOW_MILLIS = 500;
 
 const panel = /** @type {HTMLElement} */ (document.getElementById("uploads"));
 const bar = /** @type {HTMLProgressElement} */ (panel.querySelector("progress"));
@@ -12,45 +14,64 @@ const cancel = /** @type {HTMLButtonElement} */ (panel.querySelector("button"));
 const folder = decodeURIComponent(panel.dataset.folder ?? "");
 
 /** @typedef {{ path: string, file: File }} Item */
+/** @typedef {{ meter: Meter, signal: AbortSignal, abortUrl?: string }} Transfer */
 /** @type {Item[]} */
 const queue = [];
-const totals = { files: 0, stored: 0, bytes: 0, sentBytes: 0 };
+const totals = { files: 0, stored: 0 };
+let overall = new Meter(panel);
+/** The files that are being sent. @type {Set<Transfer>} */
+const running = new Set();
 let workers = 0;
+let timer = 0;
 let cancellation = new AbortController();
 
 function show() {
-  const { files, stored, bytes, sentBytes } = totals;
-  const isComplete = stored === files;
+  const { files, stored } = totals;
   const text = `${workers ? "Uploading: stored" : "Uploaded"} ${stored} of ${files} ${files === 1 ? "file" : "files"}.`;
   const status = panel.querySelector("strong");
   if (status && status.textContent !== text) status.textContent = text;
-  bar.value = workers ? sentBytes / Math.max(bytes, 1) : 1;
-  bar.className = workers ? "info" : isComplete ? "good" : "bad";
+  overall.show(workers > 0);
+  for (const { meter } of running) meter.show();
+  bar.className = workers ? "info" : stored === files ? "good" : "bad";
+  bar.parentElement?.toggleAttribute("hidden", workers > 0 && files === 1);
+  panel.querySelector("p")?.toggleAttribute("hidden", !workers);
   cancel.hidden = !workers;
   panel.hidden = false;
+  clearTimeout(timer);
+  if (workers) timer = setTimeout(show, SHOW_MILLIS);
+}
+
+/** Adds the row of a file to the panel. @param {Item} item */
+function addMeter({ path, file }) {
+  const row = /** @type {Element} */ (panel.querySelector("template")?.content.firstElementChild?.cloneNode(true));
+  row.querySelector("span")?.replaceChildren(path);
+  row.querySelector("progress")?.setAttribute("aria-label", path);
+  panel.querySelector(".running")?.append(row);
+  const meter = Object.assign(new Meter(row), { bytes: file.size });
+  meter.show();
+  return meter;
 }
 
 /** @param {string} path @param {unknown} error */
 function showFailure(path, error) {
   const textContent = `${path}: ${error instanceof Error ? error.message : error}`;
-  panel.querySelector("ul")?.append(Object.assign(document.createElement("li"), { textContent }));
+  panel.querySelector(".failures")?.append(Object.assign(document.createElement("li"), { textContent }));
 }
 
 /**
  * Sends one request. Unlike fetch, XMLHttpRequest reports the progress of its body.
  * @param {string} url
  * @param {Blob | URLSearchParams} body
- * @param {AbortSignal} [signal]
+ * @param {Partial<Transfer>} transfer
  * @returns {Promise<XMLHttpRequest>}
  */
-function attempt(url, body, signal) {
+function attempt(url, body, { meter, signal }) {
   const request = new XMLHttpRequest();
   let counted = 0;
   /** @param {number} bytes */
   const count = (bytes) => {
-    totals.sentBytes += bytes - counted;
+    for (const each of [meter, overall]) each?.add(bytes - counted);
     counted = bytes;
-    show();
   };
   const abort = () => request.abort();
   signal?.addEventListener("abort", abort);
@@ -60,7 +81,7 @@ function attempt(url, body, signal) {
   return new Promise((resolve) => {
     request.onloadend = () => {
       signal?.removeEventListener("abort", abort);
-      if (request.status !== 200) count(0);
+      count(request.status === 200 && body instanceof Blob ? body.size : 0);
       resolve(request);
     };
     request.send(body);
@@ -71,12 +92,13 @@ function attempt(url, body, signal) {
  * Sends a request, repeats it after temporary failures, and returns the text of the response.
  * @param {string} url
  * @param {Blob | URLSearchParams} body
- * @param {AbortSignal} signal
+ * @param {Transfer} transfer
  */
-async function send(url, body, signal) {
+async function send(url, body, transfer) {
+  const { signal } = transfer;
   for (let number = 1; ; number++) {
     signal.throwIfAborted();
-    const { status, responseText } = await attempt(url, body, signal);
+    const { status, responseText } = await attempt(url, body, transfer);
     if (status === 200 || status === 204) return responseText;
     signal.throwIfAborted();
     if (![0, 502, 503, 504].includes(status) || number === ATTEMPTS) {
@@ -86,20 +108,21 @@ async function send(url, body, signal) {
   }
 }
 
-/** @param {Item} item @param {AbortSignal} signal */
-async function upload({ path, file }, signal) {
+/** @param {Item} item @param {Transfer} transfer */
+async function upload({ path, file }, transfer) {
   const query = new URLSearchParams({ bucket: panel.dataset.bucket ?? "", key: folder + path });
-  if (file.size <= PART_BYTES) return void (await send(`/upload?${query}`, file, signal));
-  query.set("upload", await send(`/upload/begin?${query}`, new URLSearchParams({ type: file.type }), signal));
+  if (file.size <= PART_BYTES) return void (await send(`/upload?${query}`, file, transfer));
+  query.set("upload", await send(`/upload/begin?${query}`, new URLSearchParams({ type: file.type }), transfer));
+  transfer.abortUrl = `/upload/abort?${query}`;
   const partBytes = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
   const parts = new URLSearchParams();
   try {
     for (let start = 0; start < file.size; start += partBytes) {
-      parts.append("etag", await send(`/upload?${query}&part=${parts.size + 1}`, file.slice(start, start + partBytes), signal));
+      parts.append("etag", await send(`/upload?${query}&part=${parts.size + 1}`, file.slice(start, start + partBytes), transfer));
     }
-    await send(`/upload/complete?${query}`, parts, signal);
+    await send(`/upload/complete?${query}`, parts, transfer);
   } catch (error) {
-    await attempt(`/upload/abort?${query}`, new URLSearchParams());
+    await attempt(transfer.abortUrl, new URLSearchParams(), {});
     throw error;
   }
 }
@@ -107,13 +130,19 @@ async function upload({ path, file }, signal) {
 async function work() {
   workers++;
   for (let item = queue.pop(); item; item = queue.pop()) {
-    show();
+    const meter = addMeter(item);
+    const transfer = { meter, signal: cancellation.signal };
+    running.add(transfer);
     try {
-      await upload(item, cancellation.signal);
+      await upload(item, transfer);
       totals.stored++;
     } catch (error) {
       showFailure(item.path, error);
+      overall.add(-meter.sentBytes);
+      overall.bytes -= meter.bytes;
     }
+    running.delete(transfer);
+    meter.element.remove();
   }
   workers--;
   show();
@@ -123,13 +152,14 @@ async function work() {
 /** @param {Item[]} items @param {[string, unknown][]} unreadable */
 function start(items, unreadable = []) {
   if (!workers) {
-    Object.assign(totals, { files: 0, stored: 0, bytes: 0, sentBytes: 0 });
-    panel.querySelector("ul")?.replaceChildren();
+    Object.assign(totals, { files: 0, stored: 0 });
+    overall = new Meter(panel);
+    panel.querySelector(".failures")?.replaceChildren();
   }
   totals.files += items.length + unreadable.length;
   for (const [path, error] of unreadable) showFailure(path, error);
   for (const item of items.reverse()) {
-    totals.bytes += item.file.size;
+    overall.bytes += item.file.size;
     queue.push(item);
   }
   while (queue.length && workers < PARALLEL_FILES) work();
@@ -195,6 +225,17 @@ cancel.addEventListener("click", () => {
   queue.length = 0;
   cancellation.abort(new Error("The upload was cancelled."));
   cancellation = new AbortController();
+});
+
+// Leaving the page would end the uploads, so links and searches open in a new tab until then.
+for (const [type, selector] of [["click", "a[href^='/']"], ["submit", "form"]]) {
+  document.addEventListener(type, ({ target }) => {
+    if (target instanceof Element) target.closest(selector)?.setAttribute("target", workers ? "_blank" : "_self");
+  });
+}
+
+addEventListener("pagehide", () => {
+  for (const { abortUrl } of running) if (abortUrl) navigator.sendBeacon(abortUrl, new URLSearchParams({ csrf }));
 });
 
 addEventListener("beforeunload", (event) => {

@@ -33,11 +33,12 @@ struct Bucket {
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let path = url("/", &[("max-buckets", PAGE_BUCKETS), ("continuation-token", visit.params.text("after"))]);
-    let (page, store, status, view) = tokio::join!(
+    let (page, store, status, view, folders) = tokio::join!(
         visit.client.read::<Page>(&path),
         visit.part("admin:ServerInfo", api::GET_STORE, &[]),
         visit.part("admin:ServerInfo", api::GET_STATUS, &[]),
         sites::read(visit),
+        visit.client.folders(),
     );
     let (store, status) = (store.and_then(Result::ok), status.and_then(Result::ok));
     let usage: HashMap<_, _> = store.iter().flat_map(|store| &store.buckets).map(|it| (&it.bucket, it)).collect();
@@ -56,7 +57,9 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let page = page.map(|page| {
         json!({ "rows": page.buckets.bucket.iter().map(row).collect::<Vec<_>>(), "next": page.continuation_token })
     });
-    Ok(Reply::Page("buckets.html", json!({ "page": section(page) })))
+    let values =
+        json!({ "page": section(page), "folders": section(folders), "is_first_page": !visit.params.has("after") });
+    Ok(Reply::Page("buckets.html", values))
 }
 
 pub async fn create(visit: &Visit<'_>) -> Result<Reply> {

@@ -1,17 +1,23 @@
-//! Listings of objects and versions. A page costs one S3 listing, whatever the size of the bucket.
+//! Listings of objects, versions and unfinished uploads. The cost of a page does not depend on the size of the bucket.
 use super::{Reply, Visit, section};
-use crate::console::client::object_path;
-use crate::console::error::{Error, Result};
+use crate::console::browser::header;
+use crate::console::client::xml;
+use crate::console::error::Result;
 use crate::console::params::url;
-use crate::words::count;
-use hyper::StatusCode;
+use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use storage_engine::percent::decode_query;
+use storage_engine::percent::{decode_query, encode_component};
 
-const PAGE_ROWS: &str = "100";
+const PAGE_ROWS: usize = 100;
+const UPLOAD_ROWS: usize = 20;
 
-/// A response of ListObjectsV2 or ListObjectVersions. It is read in order, because versions and delete markers alternate.
+/// The kinds of listing. Each query ends with the parameter that limits the number of rows.
+const OBJECTS: &str = "?list-type=2&max-keys";
+const VERSIONS: &str = "?versions&max-keys";
+const UPLOADS: &str = "?uploads&max-uploads";
+
+/// A response of an S3 listing. It is read in order, because versions and delete markers alternate.
 #[derive(Deserialize)]
 struct Document {
     #[serde(rename = "$value", default)]
@@ -22,6 +28,7 @@ struct Document {
 enum Element {
     Contents(Entry),
     Version(Entry),
+    Upload(Entry),
     DeleteMarker(Entry),
     CommonPrefixes(Entry),
     NextContinuationToken(String),
@@ -36,16 +43,19 @@ enum Element {
 struct Entry {
     #[serde(alias = "Prefix")]
     key: String,
+    #[serde(alias = "UploadId")]
     version_id: String,
     is_latest: Option<bool>,
+    #[serde(alias = "Initiated")]
     last_modified: String,
     size: u64,
 }
 
-/// An object, a version or a delete marker.
+/// An object, a version, a delete marker or an unfinished upload.
 #[derive(Serialize)]
 pub struct Row {
     key: String,
+    /// The ID of the version or the upload.
     version: String,
     is_latest: bool,
     is_marker: bool,
@@ -76,7 +86,9 @@ impl From<Document> for Page {
         let mut page = Page::default();
         for element in document.elements {
             match element {
-                Element::Contents(entry) | Element::Version(entry) => page.rows.push(row(entry, false)),
+                Element::Contents(entry) | Element::Version(entry) | Element::Upload(entry) => {
+                    page.rows.push(row(entry, false))
+                }
                 Element::DeleteMarker(entry) => page.rows.push(row(entry, true)),
                 Element::CommonPrefixes(entry) => page.folders.push(decode(entry.key)),
                 Element::NextContinuationToken(token) => page.after = token,
@@ -94,27 +106,66 @@ pub fn millis(timestamp: &str) -> Option<u64> {
     timestamp.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
 }
 
+/// Returns the time at which an object was written, from the headers of a response.
+pub fn last_modified(headers: &HeaderMap) -> Option<jiff::Timestamp> {
+    jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(header(headers, "last-modified")).ok()
+}
+
 /// Returns the part of a key up to and including its last slash.
 pub fn folder_of(key: &str) -> &str {
     key.trim_end_matches(|c| c != '/')
 }
 
-async fn list(visit: &Visit<'_>, prefix: &str, with_versions: bool) -> Result<Page> {
-    let (after, after_version) = (visit.params.text("after"), visit.params.text("after_version"));
-    let path = if with_versions {
-        url(&visit.bucket_path("?versions")?, &[("key-marker", after), ("version-id-marker", after_version)])
-    } else {
-        url(&visit.bucket_path("?list-type=2")?, &[("continuation-token", after)])
-    };
-    let path = url(&path, &[("delimiter", "/"), ("encoding-type", "url"), ("max-keys", PAGE_ROWS)]);
+fn listing_path(visit: &Visit<'_>, kind: &str, prefix: &str, rows: usize, query: &[(&str, &str)]) -> Result<String> {
     // An empty prefix is sent too, because policies allow the top level by that value of `s3:prefix`.
-    let path = format!("{path}&prefix={}", storage_engine::percent::encode_component(prefix));
-    Ok(visit.client.read::<Document>(&path).await?.into())
+    let path = format!("{}={rows}&encoding-type=url&prefix={}", visit.bucket_path(kind)?, encode_component(prefix));
+    Ok(url(&path, query))
+}
+
+async fn list(visit: &Visit<'_>, kind: &str, prefix: &str, rows: usize, query: &[(&str, &str)]) -> Result<Page> {
+    Ok(visit.client.read::<Document>(&listing_path(visit, kind, prefix, rows, query)?).await?.into())
+}
+
+/// Returns the next `limit` keys in a folder and its subfolders, or fewer if there are no more.
+pub async fn keys_below(visit: &Visit<'_>, prefix: &str, after: &str, limit: usize) -> Result<Vec<String>> {
+    let mut keys: Vec<String> = Vec::new();
+    let mut token = String::new();
+    loop {
+        let query = [("start-after", after), ("continuation-token", token.as_str())];
+        let path = listing_path(visit, OBJECTS, prefix, limit - keys.len(), &query)?;
+        let page = Page::from(xml::<Document>(visit.client.send_with_retries(Method::GET, &path).await?).await?);
+        keys.extend(page.rows.into_iter().map(|row| row.key));
+        token = page.after;
+        if token.is_empty() || keys.len() >= limit {
+            return Ok(keys);
+        }
+    }
+}
+
+/// Returns a page with the newest version or delete marker of each key. Each request continues with the next key, and so
+/// skips the rest of a long history.
+async fn with_deleted(visit: &Visit<'_>, prefix: &str) -> Result<Page> {
+    let mut page = Page { after: visit.params.text("after").to_owned(), ..Page::default() };
+    let mut missing = PAGE_ROWS;
+    for _ in 0..PAGE_ROWS {
+        let query = [("delimiter", "/"), ("key-marker", page.after.as_str())];
+        let part = list(visit, VERSIONS, prefix, missing, &query).await?;
+        page.folders.extend(part.folders);
+        page.rows.extend(part.rows.into_iter().filter(|row| row.is_latest));
+        page.after = part.after;
+        missing = PAGE_ROWS.saturating_sub(page.folders.len() + page.rows.len());
+        if page.after.is_empty() || missing == 0 {
+            break;
+        }
+    }
+    Ok(page)
 }
 
 /// Returns a page of the versions of one key, newest first.
 pub async fn versions(visit: &Visit<'_>, key: &str) -> Result<Page> {
-    let mut page = list(visit, key, true).await?;
+    let (after, after_version) = (visit.params.text("after"), visit.params.text("after_version"));
+    let query = [("delimiter", "/"), ("key-marker", after), ("version-id-marker", after_version)];
+    let mut page = list(visit, VERSIONS, key, PAGE_ROWS, &query).await?;
     page.rows.retain(|row| row.key == key);
     if page.after != key {
         page.after.clear();
@@ -132,30 +183,25 @@ pub async fn browse(visit: &Visit<'_>) -> Result<Reply> {
         let query = [("bucket", visit.bucket()), ("prefix", &prefix), ("deleted", params.text("deleted"))];
         return Ok(Reply::Redirect { to: url("/browse", &query), notice: None });
     }
-    // A user who may not list the folder may still upload to it, or open a key by its name.
-    let page = match list(visit, &prefix, params.has("deleted")).await {
-        Err(error) if error.status() != StatusCode::FORBIDDEN => return Err(error),
-        page => page,
+    let page = if params.has("deleted") {
+        with_deleted(visit, &prefix).await
+    } else {
+        let query = [("delimiter", "/"), ("continuation-token", params.text("after"))];
+        list(visit, OBJECTS, &prefix, PAGE_ROWS, &query).await
     };
+    // A user who may not list the folder may still upload to it, or open a key by its name.
+    let folders = match &page {
+        Ok(_) => None,
+        Err(error) if error.status() == StatusCode::FORBIDDEN => Some(visit.client.folders().await?),
+        Err(error) => return Err(error.clone()),
+    };
+    let mut uploads = None;
+    if visit.may("s3:ListBucketMultipartUploads") && !params.has("after") {
+        uploads = Some(section(list(visit, UPLOADS, &prefix, UPLOAD_ROWS, &[]).await));
+    }
     let values = json!({
         "bucket": visit.bucket(), "prefix": prefix, "folder": folder_of(&prefix), "page": section(page),
-        "deleted": params.text("deleted"), "is_first_page": !params.has("after"),
+        "deleted": params.text("deleted"), "is_first_page": !params.has("after"), "folders": folders, "uploads": uploads,
     });
     Ok(Reply::Page("browse.html", values))
-}
-
-pub async fn delete_selected(visit: &Visit<'_>) -> Result<Reply> {
-    let keys = visit.params.all("selected");
-    if keys.is_empty() {
-        return Err(Error::invalid("Select the objects to delete."));
-    }
-    for (done, encoded) in keys.iter().enumerate() {
-        let key = decode_query(encoded).unwrap_or_default();
-        visit.client.delete(&object_path(visit.bucket(), &key)?).await.map_err(|error| Error {
-            message: format!("Deleted {done} of {}, and stopped at {key}. {}", keys.len(), error.message),
-            ..error
-        })?;
-    }
-    let back = url("/browse", &[("bucket", visit.bucket()), ("prefix", visit.params.text("prefix"))]);
-    Ok(Reply::done(back, format!("Deleted {}.", count(keys.len(), "object"))))
 }

@@ -19,11 +19,15 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
     let (bucket, key) = (visit.bucket(), visit.params.text("key"));
     let tagging = visit.object_path("?tagging")?;
     let query = [("bucket", bucket), ("key", key)];
-    let (versions, places) =
-        tokio::join!(listing::versions(visit, key), visit.section("admin:InspectObjects", api::EXPLAIN_OBJECT, &query));
+    let of_deleted = [("bucket", bucket), ("key", key), ("deleted", "true")];
+    let (versions, places, kept) = tokio::join!(
+        listing::versions(visit, key),
+        visit.section("admin:InspectObjects", api::EXPLAIN_OBJECT, &query),
+        visit.section("admin:InspectObjects", api::EXPLAIN_OBJECT, &of_deleted),
+    );
     let mut values = json!({
         "bucket": bucket, "key": key, "folder": folder_of(key), "version": visit.params.text("version"),
-        "versions": section(versions), "places": places,
+        "versions": section(versions), "places": places, "kept": kept, "is_first_page": !visit.params.has("after"),
     });
     // The script refreshes only the versions, so the object is not read again.
     if !visit.is_scripted() {
@@ -31,6 +35,8 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
             tokio::join!(head(visit), visit.client.read::<Tagging>(&tagging), settings::lock(visit));
         if let Ok(headers) = &head {
             values["preview"] = section(preview(visit, headers).await);
+            values["modified"] = json!(listing::last_modified(headers).map(|time| time.as_millisecond()));
+            values["expires"] = json!(expiry_millis(header(headers, "x-amz-expiration")));
         }
         values["head"] = section(head.map(|headers| {
             headers
@@ -42,6 +48,12 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         values["lock"] = section(lock);
     }
     Ok(Reply::Page("object.html", values))
+}
+
+/// Reads the date in `expiry-date="Fri, 23 Dec 2033 00:00:00 GMT", rule-id="old"`.
+fn expiry_millis(expiration: &str) -> Option<i64> {
+    let date = expiration.split('"').nth(1)?;
+    Some(jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?.as_millisecond())
 }
 
 pub(super) async fn head(visit: &Visit<'_>) -> Result<HeaderMap> {
@@ -77,7 +89,7 @@ fn back(visit: &Visit<'_>, version: &str, notice: &str) -> Reply {
 pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {
     visit.client.delete(&visit.object_path("")?).await?;
     if visit.params.has("version") {
-        return Ok(back(visit, "", "The version was permanently deleted."));
+        return Ok(back(visit, "", "The version was permanently deleted at this site."));
     }
     let folder = url("/browse", &[("bucket", visit.bucket()), ("prefix", folder_of(visit.params.text("key")))]);
     Ok(Reply::done(folder, "The object was deleted."))

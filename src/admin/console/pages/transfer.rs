@@ -38,6 +38,14 @@ pub fn media_type(content_type: &str, key: &str) -> Option<&'static str> {
     by_type.or(MEDIA.iter().find(|(_, extensions)| extensions.contains(&extension.as_str()))).map(|(name, _)| *name)
 }
 
+/// Begins a response that the browser saves as a file.
+pub fn attachment(name: &str, content_type: &str) -> hyper::http::response::Builder {
+    Response::builder()
+        .header("content-type", content_type)
+        .header("content-disposition", format!("attachment; filename*=UTF-8''{}", encode_component(name)))
+        .header("content-security-policy", OBJECT_POLICY)
+}
+
 /// Serves an object as an attachment. None of the headers that its writer chose reach the browser.
 pub async fn download(visit: &Visit<'_>) -> Result<Reply> {
     let (request, key) = (&visit.head.headers, visit.params.text("key"));
@@ -45,12 +53,8 @@ pub async fn download(visit: &Visit<'_>) -> Result<Reply> {
     let headers = [("range", header(request, "range")), ("if-match", header(request, "if-range"))];
     let (head, body) = visit.client.send(Method::GET, &visit.object_path("")?, &headers, "").await?.into_parts();
     let media = media_type(header(&head.headers, "content-type"), key).filter(|_| visit.params.has("preview"));
-    let name = encode_component(key.rsplit('/').find(|name| !name.is_empty()).unwrap_or("object"));
-    let mut response = Response::builder()
-        .status(head.status)
-        .header("content-type", media.unwrap_or("application/octet-stream"))
-        .header("content-disposition", format!("attachment; filename*=UTF-8''{name}"))
-        .header("content-security-policy", OBJECT_POLICY);
+    let name = key.rsplit('/').find(|name| !name.is_empty()).unwrap_or("object");
+    let mut response = attachment(name, media.unwrap_or("application/octet-stream")).status(head.status);
     for name in ["content-length", "content-range", "accept-ranges", "etag"] {
         if let Some(value) = head.headers.get(name) {
             response = response.header(name, value);
@@ -95,8 +99,26 @@ pub async fn abort_upload(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::Raw(StatusCode::NO_CONTENT.into_response()))
 }
 
+/// Aborts an upload from a folder's list of unfinished uploads.
+pub async fn discard_upload(visit: &Visit<'_>) -> Result<Reply> {
+    abort_upload(visit).await?;
+    let back = url("/browse", &[("bucket", visit.bucket()), ("prefix", visit.params.text("prefix"))]);
+    Ok(Reply::done(back, "The unfinished upload was discarded."))
+}
+
 fn upload_path(visit: &Visit<'_>) -> Result<String> {
     Ok(url(&visit.object_path("")?, &[("uploadId", visit.params.required("upload")?)]))
+}
+
+/// Returns the parameter that keeps a shared link from running a script. A harmless type is signed into the link, because
+/// the object may later be replaced by a page.
+fn presentation(content_type: &str) -> (&str, &str) {
+    let is_media = content_type != "image/svg+xml" && MEDIA.iter().any(|(name, _)| *name == content_type);
+    if is_media || matches!(content_type, "application/pdf" | "text/plain") {
+        ("response-content-type", content_type)
+    } else {
+        ("response-content-disposition", "attachment")
+    }
 }
 
 /// Creates a presigned URL at the S3 endpoint, for an object that the user can read.
@@ -107,7 +129,8 @@ pub async fn share(visit: &Visit<'_>) -> Result<Reply> {
     if visit.params.text("key").split('/').any(|segment| matches!(segment, "." | "..")) {
         return Err(Error::invalid("This key cannot be shared, because browsers remove . and .. from a link."));
     }
-    object::head(visit).await?;
+    let headers = object::head(visit).await?;
+    let path = url(&visit.object_path("")?, &[presentation(header(&headers, "content-type"))]);
     let now = visit.now_millis();
     let left = session.ends_millis.saturating_sub(now) / 1000;
     let seconds = if session.keys.session_token.is_some() { wanted.min(left) } else { wanted };
@@ -116,12 +139,17 @@ pub async fn share(visit: &Visit<'_>) -> Result<Reply> {
         let origin = visit.origin.parse::<Uri>().unwrap_or_default();
         format!("{}://{}:{}", console.scheme(), origin.host().unwrap_or("localhost"), console.s3_port)
     });
-    let link = session.keys.presign(&(endpoint + &visit.object_path("")?), Duration::from_secs(seconds));
+    let link = session.keys.presign(&(endpoint + &path), Duration::from_secs(seconds));
     let link = link.map_err(Error::upstream)?;
     let (key, version, lifetime) = (visit.params.text("key"), visit.params.text("version"), seconds.to_string());
     let details = [("bucket", visit.bucket()), ("key", key), ("versionId", version), ("seconds", &lifetime)];
     visit.client.report("ShareObject", &details).await?;
-    Ok(Reply::result(
-        json!({ "share": { "url": link, "ends": now + seconds * 1000, "is_shortened": seconds < wanted } }),
-    ))
+    let is_proxied = console.settings.url.is_some()
+        || ["forwarded", "x-forwarded-for", "x-forwarded-proto"]
+            .iter()
+            .any(|name| visit.head.headers.contains_key(*name));
+    Ok(Reply::result(json!({ "share": {
+        "url": link, "ends": now + seconds * 1000, "is_shortened": seconds < wanted,
+        "bypasses_proxy": is_proxied && console.settings.s3_url.is_none(),
+    } })))
 }

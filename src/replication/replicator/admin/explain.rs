@@ -194,7 +194,11 @@ async fn items_of(peer: &Connection, bucket: &str, projection: &Projection, key:
 }
 
 /// State and reason of a version whose delete is not replicated, or `None` if the peer does not have it.
-fn state_of_deleted(id: VersionId, is_own: bool, at_peer: &anyhow::Result<PeerItems>) -> Option<(VersionState, String)> {
+fn state_of_deleted(
+    id: VersionId,
+    is_own: bool,
+    at_peer: &anyhow::Result<PeerItems>,
+) -> Option<(VersionState, String)> {
     let items = match at_peer {
         Ok(items) => items,
         Err(reason) => return Some((VersionState::Unknown, reason.to_string())),
