@@ -1,6 +1,7 @@
 //! Tests the Kubernetes manifests without a cluster: they parse, pods have a restricted security context, probes and
 //! resource limits, mounts are documented, and the Role grants what the controller needs and no more. Overlays are
 //! built if kubectl is installed.
+pub(crate) mod argocd;
 pub(crate) mod chart;
 mod image;
 mod install;

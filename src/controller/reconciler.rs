@@ -108,8 +108,13 @@ impl<'a> Pass<'a> {
         self.due.extend(self.writer.if_due(object, wanted));
     }
 
-    /// Deletes a finished resource once its time is over. Until then, it only loses its finalizer.
-    async fn release(&self, object: &Object, ttl: Option<&Ttl>) {
+    /// Deletes a finished resource once its time is over. Until then, it loses its finalizer, and edits are marked as observed.
+    async fn release(&mut self, object: &Object, ttl: Option<&Ttl>) {
+        let mut last = object.status.json();
+        if last["observedGeneration"].as_u64() != Some(object.generation) {
+            last["observedGeneration"] = object.generation.into();
+            self.set_status(object, last);
+        }
         if status::job::delete_at(object, ttl.and_then(parse_duration)).is_some_and(|at| at <= self.view.now) {
             self.writer.delete(object).await;
         } else if object.finalizers.iter().any(|f| f == FINALIZER) {

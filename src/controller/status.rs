@@ -7,6 +7,7 @@ pub mod drill;
 pub mod events;
 pub(super) mod failover_group;
 pub mod job;
+mod kstatus;
 pub(super) mod migration;
 mod reason;
 pub mod replication;

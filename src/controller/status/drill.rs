@@ -1,4 +1,5 @@
 //! Converts a drill report into the status of a FailoverDrill resource, without I/O.
+use super::kstatus::complete_task;
 use super::replication::{ConditionDraft, conditions, time, verdict};
 use crate::drill::machine::{Step, StepRun};
 use crate::drill::report::{Report, Verdict};
@@ -99,7 +100,7 @@ pub fn status(object: &Object, stage: &Stage, now: u64) -> FailoverDrillStatus {
         status.completion_time = Some(time(now));
     }
     status.phase = Some(phase.into());
-    status.conditions = conditions(drafts, object, now);
+    status.conditions = conditions(complete_task(drafts, phase.word()), object, now);
     status
 }
 

@@ -1,4 +1,5 @@
 //! Computes the status of a ReplicationJob resource, without I/O.
+use super::kstatus::complete_task;
 use super::replication::{conditions, time, verdict};
 use crate::report::{LinkVerify, Sample, VerifyReport};
 use crate::rule::request::Obstacle;
@@ -82,8 +83,9 @@ pub fn status(
     if final_condition.is_some() {
         status.completion_time = Some(time(now));
     }
+    let drafts = [accepted].into_iter().chain(final_condition).collect();
+    status.conditions = conditions(complete_task(drafts, phase.word()), object, now);
     status.phase = Some(phase.into());
-    status.conditions = conditions([Some(accepted), final_condition].into_iter().flatten().collect(), object, now);
     status
 }
 

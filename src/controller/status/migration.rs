@@ -28,7 +28,11 @@ pub(crate) fn status(view: &View<'_>, object: &Object) -> MigrationStatus {
         doc.and_then(|doc| doc.buckets.get(&bucket.bucket)).is_none_or(|desired| desired.is_reached(bucket))
     };
     let of_phase = |kind, holds| verdict(kind, if holds { "True" } else { "False" }, &phase.to_string(), "");
-    all.push(first_failing(&all).unwrap_or_else(|| of_phase("Ready", report.buckets.iter().all(is_reached))));
+    match first_failing(&all) {
+        Some(failing) => all.push(failing),
+        None if report.buckets.iter().all(is_reached) => all.push(of_phase("Ready", true)),
+        None => all.extend([of_phase("Ready", false), of_phase("Reconciling", true)]),
+    }
     all.push(of_phase("Complete", phase == Phase::Completed));
     let buckets: Vec<_> = report.buckets.iter().map(of_bucket).collect();
     let pending: Option<i64> = buckets.iter().map(|bucket| bucket.pending_versions).sum();

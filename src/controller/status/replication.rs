@@ -2,7 +2,7 @@
 //! report. This module is pure: the caller passes in the time.
 //!
 //! The `Ready` condition summarizes the other conditions and takes the reason of the first one that fails.
-use super::reason;
+use super::{kstatus, reason};
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use crate::report::LinkState;
@@ -53,7 +53,7 @@ impl ConditionDraft {
         self.status == "True"
     }
 
-    fn is_false(&self) -> bool {
+    pub(super) fn is_false(&self) -> bool {
         self.status == "False"
     }
 }
@@ -70,9 +70,9 @@ pub fn time(millis: u64) -> Time {
 }
 
 /// Adds the observed generation and transition time to conditions. A condition whose status is unchanged keeps its
-/// previous transition time.
+/// previous transition time. A resource that is not Ready also gets the condition Reconciling or Stalled.
 pub fn conditions(verdicts: Vec<ConditionDraft>, object: &Object, now: u64) -> Vec<Condition> {
-    conditions_at(verdicts, &object.status.json()["conditions"], object.generation, now)
+    conditions_at(kstatus::complete(verdicts), &object.status.json()["conditions"], object.generation, now)
 }
 
 fn conditions_at(verdicts: Vec<ConditionDraft>, before: &Json, generation: u64, now: u64) -> Vec<Condition> {

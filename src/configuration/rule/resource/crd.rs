@@ -29,6 +29,9 @@ pub(in crate::rule) fn definition<K: CustomResourceExt>() -> (String, Json) {
     let mut crd = serde_json::to_value(K::crd()).expect("a definition is JSON");
     crate::rule::kms_key::add_to(&mut crd);
     without_nullable(&mut crd["spec"]["versions"]);
+    // Without this default, kstatus calls a resource current that no controller has seen.
+    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"]["default"] =
+        serde_json::json!({"observedGeneration": -1});
     let plural = crd["spec"]["names"]["plural"].as_str().expect("the derive names it").to_string();
     (format!("{plural}.yaml"), crd)
 }
