@@ -25,6 +25,7 @@ offer:
 # Regenerate the reference pages, docs/metrics.md and crds/ from the code.
 docs:
     UPDATE_DOCS=1 cargo test --workspace --locked --test system -- --nocapture released::manual::reference:: the_openapi_document_is_current
+    bin/chart-files
 
 # Build the manual as a searchable book in target/book; `just book --open` shows it. Needs mdBook (`just tools`).
 book *ARGS:

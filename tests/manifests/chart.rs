@@ -65,6 +65,18 @@ fn chart_file(name: &str) -> Json {
 }
 
 #[test]
+fn the_chart_has_current_copies_and_no_symbolic_links() {
+    let (chart, fresh) = (root().join("manifests/chart"), tempfile::tempdir().expect("create a directory"));
+    let is_silent = |command: &mut std::process::Command| {
+        let output = command.output().expect("run the command");
+        assert!(output.status.success() && output.stdout.is_empty(), "run bin/chart-files: {output:?}");
+    };
+    is_silent(tool("bash").arg(root().join("bin/chart-files")).arg(fresh.path()));
+    is_silent(tool("diff").arg("-rq").arg(chart.join("files")).arg(fresh.path()));
+    is_silent(tool("find").arg(&chart).args(["-type", "l"]));
+}
+
+#[test]
 fn the_chart_has_the_version_of_the_binary() {
     for field in ["version", "appVersion"] {
         assert_eq!(chart_file("Chart.yaml")[field], env!("CARGO_PKG_VERSION"), "{field}");

@@ -1,0 +1,593 @@
+# Written by `isthmus tools crds`; change src/configuration/rule/resource instead.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: replicationrules.replication.isthmus.dev
+spec:
+  group: replication.isthmus.dev
+  names:
+    categories:
+    - isthmus
+    kind: ReplicationRule
+    plural: replicationrules
+    shortNames:
+    - rr
+    singular: replicationrule
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.bucket
+      name: Bucket
+      type: string
+    - jsonPath: .spec.mode
+      name: Mode
+      type: string
+    - description: Destinations within the recovery point objective, out of all destinations
+      jsonPath: .status.peersReady
+      name: Peers
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - description: Age of the oldest change that has not reached every peer; empty if there is none
+      jsonPath: .status.oldestPendingTime
+      name: Lag
+      type: date
+    - jsonPath: .status.backlogVersions
+      name: Backlog
+      type: integer
+    - jsonPath: .status.backlogBytes
+      name: Bytes
+      type: string
+    - jsonPath: .status.parkedVersions
+      name: Parked
+      type: integer
+    - jsonPath: .spec.recoveryPointObjective
+      name: RPO
+      priority: 1
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      priority: 1
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          ReplicationRule replicates one bucket of this site to one or more peers, or an
+          external bucket into it.
+        properties:
+          spec:
+            description: The bucket to replicate, its destinations, and what to send.
+            properties:
+              bandwidthLimit:
+                description: "Maximum bytes per second that this rule sends to all peers together. Default: no limit."
+                maxLength: 20
+                pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                type: string
+              brake:
+                default:
+                  minVersions: 10000
+                  percent: 50
+                  window: 10m
+                description: |-
+                  Thresholds at which mass deletes are held back until an operator releases them. Lifecycle expirations do not
+                  count. No effect if replicate.deleteMarkers is Disabled.
+                properties:
+                  minVersions:
+                    default: 10000
+                    description: "Minimum number of deletes within the window to engage the brake. Default: 10000."
+                    format: int64
+                    minimum: 1.0
+                    type: integer
+                  percent:
+                    default: 50
+                    description: "Percentage of the bucket's versions, or of its current objects, that must be deleted within the window to engage the brake. Default: 50."
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    type: integer
+                  window:
+                    default: 10m
+                    description: "Period over which deletes are counted, from 1s to 24h. Default: 10m."
+                    maxLength: 24
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: window must be between 1s and 24h
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                type: object
+              brakeRelease:
+                default: 0
+                description: "Increase this counter to replicate the deletes that the brake currently holds. It cannot decrease. Default: 0."
+                format: int64
+                minimum: 0.0
+                type: integer
+                x-kubernetes-validations:
+                - message: brakeRelease cannot decrease
+                  rule: self >= oldSelf
+              bucket:
+                description: >-
+                  Local bucket to replicate. It must have versioning enabled, unless its source
+                  is unversioned. Immutable.
+                maxLength: 63
+                minLength: 3
+                pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
+                type: string
+                x-kubernetes-validations:
+                - message: bucket is immutable
+                  rule: self == oldSelf
+                - message: a bucket name must not contain two dots in a row
+                  rule: "!self.contains('..')"
+              conditionalWrites:
+                description: |-
+                  Makes one site decide the conditional writes (If-Match, If-None-Match) under the rule's prefix, so that they are
+                  exclusive across sites. Every site needs it with the same prefix and decidingSite. Requires mode ActiveActive.
+                  Default: each site decides for itself.
+                properties:
+                  decidingSite:
+                    description: >-
+                      The siteID of this site or of a peer that the prefix is replicated to. Changing
+                      it at all sites hands the role over without loss.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                required:
+                - decidingSite
+                type: object
+              destinations:
+                description: "The peers to replicate to. Required unless source is set. Default: none."
+                items:
+                  description: A peer that a rule sends to.
+                  properties:
+                    bandwidthLimit:
+                      description: "Maximum bytes per second that this rule sends to this peer. Default: no limit."
+                      maxLength: 20
+                      pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                      type: string
+                    bucket:
+                      description: "Name of the bucket at the peer. Default: the local bucket's name."
+                      maxLength: 63
+                      minLength: 3
+                      pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
+                      type: string
+                    peer:
+                      description: Name of a Peer in the same namespace, unique in this list.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    suspend:
+                      default: false
+                      description: "Pauses sending to this peer. Changes wait in the change feed. Default: false."
+                      type: boolean
+                  required:
+                  - peer
+                  type: object
+                maxItems: 8
+                minItems: 1
+                type: array
+                x-kubernetes-list-map-keys:
+                - peer
+                x-kubernetes-list-type: map
+              filter:
+                description: "Selects the objects to replicate. An object must match every field that is set. Default: all objects."
+                properties:
+                  prefix:
+                    description: "Replicates only keys with this prefix. Default: all keys."
+                    maxLength: 1024
+                    type: string
+                  tags:
+                    additionalProperties:
+                      maxLength: 256
+                      type: string
+                    description: |-
+                      Replicates only objects that have all of these tags (at most 10). Requires replicate.deleteMarkers: Disabled.
+                      Default: none.
+                    maxProperties: 10
+                    type: object
+                type: object
+              forward:
+                default: Own
+                description: |-
+                  Own sends only versions written at this site. All also relays versions written at other sites, except the
+                  destination's own. Default: Own.
+                enum:
+                - Own
+                - All
+                type: string
+              kmsKey:
+                description: "Encrypts new replicas with this SSE-KMS key: its ID or ARN at a Peer of type S3, or the name of a local master key for a rule with a source. Default: the destination bucket's default encryption."
+                maxLength: 2048
+                pattern: ^[!-~]+$
+                type: string
+              mode:
+                default: OneWay
+                description: |-
+                  Declares whether the peers also write to this bucket (ActiveActive) or not (OneWay). It does not change what is
+                  sent or accepted: the reverse direction needs a rule at the peer and an inbound grant here. ActiveActive is
+                  rejected if a destination is a Peer of type S3. Default: OneWay.
+                enum:
+                - OneWay
+                - ActiveActive
+                type: string
+              ordering:
+                default: None
+                description: |-
+                  None preserves order only within each key. CommitOrder sends one version at a time in commit order, so that, for
+                  example, a "backup complete" marker arrives after its data. Default: None.
+                enum:
+                - None
+                - CommitOrder
+                type: string
+              priority:
+                default: 0
+                description: |-
+                  If several rules match an object for the same peer, the one with the highest priority applies. Overlapping rules
+                  with equal priority are rejected (OverlapsRule). It does not affect transfer order. Default: 0.
+                format: int32
+                maximum: 1000.0
+                minimum: 0.0
+                type: integer
+              readFromPeers:
+                default: Disabled
+                description: |-
+                  Proxies a GET to this rule's peers if the object has not arrived here yet. No effect for a Peer of type S3.
+                  Default: Disabled.
+                enum:
+                - Enabled
+                - Disabled
+                type: string
+              recoveryPointObjective:
+                description: |-
+                  Maximum acceptable replication lag, from 1s to 24h. Without it, the LagWithinObjective condition stays Unknown.
+                  Default: none.
+                maxLength: 24
+                pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                type: string
+                x-kubernetes-validations:
+                - message: recoveryPointObjective must be between 1s and 24h
+                  rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
+              replicate:
+                default:
+                  bucketDocuments: Disabled
+                  deleteMarkers: Enabled
+                  existingObjects: Enabled
+                  objectLock: Enabled
+                  tags: Enabled
+                  versionDeletes: Disabled
+                description: The kinds of changes to replicate.
+                properties:
+                  bucketDocuments:
+                    default: Disabled
+                    description: |-
+                      Replicates the bucket's lifecycle, tag and CORS configuration; the last write wins. Policies need a
+                      SiteReplication. No effect for a Peer of type S3. Default: Disabled.
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
+                  deleteMarkers:
+                    default: Enabled
+                    description: "Replicates delete markers and their removal. Default: Enabled."
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
+                  existingObjects:
+                    default: Enabled
+                    description: "Also replicates versions that were written before the rule was created. Default: Enabled."
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
+                  objectLock:
+                    default: Enabled
+                    description: |-
+                      Replicates retention and legal holds. If Disabled, the two buckets may differ in whether Object Lock is enabled.
+                      Default: Enabled.
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
+                  tags:
+                    default: Enabled
+                    description: |-
+                      Replicates object tags and changes to them. Enabling it later also sends the tags of existing versions. Default:
+                      Enabled.
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
+                  versionDeletes:
+                    default: Disabled
+                    description: "Replicates permanent deletes of versions. The peer's inbound grant must accept them too. Default: Disabled."
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: versionDeletes requires deleteMarkers to be Enabled
+                  rule: self.versionDeletes == 'Disabled' || self.deleteMarkers == 'Enabled'
+              siteRef:
+                description: The local Site that holds the bucket.
+                properties:
+                  name:
+                    description: Name of the object, in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                type: object
+              source:
+                description: |-
+                  An external bucket to replicate into the local bucket. It is only read. Set either source or destinations.
+                  Default: none.
+                properties:
+                  bucket:
+                    description: "Name of the bucket at the peer. Default: the local bucket's name."
+                    maxLength: 63
+                    minLength: 3
+                    pattern: ^[a-z0-9][a-z0-9.-]*[a-z0-9]$
+                    type: string
+                  peer:
+                    description: Name of a Peer of type S3 in the same namespace.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - peer
+                type: object
+              suspend:
+                default: false
+                description: "Pauses sending to all destinations. Changes wait in the change feed. Default: false."
+                type: boolean
+              synchronous:
+                description: |-
+                  Acknowledges a write that the rule replicates only after destinations have stored it. Default: replication is
+                  asynchronous.
+                properties:
+                  onTimeout:
+                    default: Fail
+                    description: |-
+                      Fail answers 503 after the timeout. Continue acknowledges the write, and replicates asynchronously until the links
+                      have recovered. Default: Fail.
+                    enum:
+                    - Fail
+                    - Continue
+                    type: string
+                  peers:
+                    description: Whether One or All of the rule's destinations must have a write.
+                    enum:
+                    - One
+                    - All
+                    type: string
+                  timeout:
+                    default: 10s
+                    description: |-
+                      How long a write waits for enough links to be up, and then for the destinations to confirm it, from 100ms to 10m. It
+                      must cover the transfer of the largest object. Default: 10s.
+                    maxLength: 24
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: timeout must be between 100ms and 10m
+                      rule: duration(self) >= duration('100ms') && duration(self) <= duration('10m')
+                required:
+                - peers
+                type: object
+              transferClass:
+                default: Interactive
+                description: |-
+                  Priority of this rule's transfers. Bulk gets one turn in eight at a bandwidth limit, and a smaller send
+                  window. Default: Interactive.
+                enum:
+                - Interactive
+                - Bulk
+                type: string
+            required:
+            - bucket
+            - siteRef
+            type: object
+            x-kubernetes-validations:
+            - message: "filter.tags requires replicate.deleteMarkers: Disabled, because a delete marker has no tags"
+              rule: "!has(self.filter) || !has(self.filter.tags) || self.filter.tags.size() == 0 || self.replicate.deleteMarkers == 'Disabled'"
+            - message: set either destinations or source
+              rule: has(self.source) != has(self.destinations)
+          status:
+            description: Observed state of a ReplicationRule.
+            properties:
+              backlogBytes:
+                description: Size in bytes of the versions that have not reached every peer.
+                maxLength: 20
+                pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                type: string
+              backlogVersions:
+                description: Number of versions that have not reached every peer.
+                format: int64
+                type: integer
+              brakeReleased:
+                description: The last value of spec.brakeRelease that was applied.
+                format: int64
+                type: integer
+              conditions:
+                description: Current conditions, one per type.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      maxLength: 32768
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      minimum: 0.0
+                      type: integer
+                    reason:
+                      maxLength: 1024
+                      minLength: 1
+                      pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      maxLength: 316
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              destinations:
+                description: Status of each destination.
+                items:
+                  description: Observed state of one destination of a rule.
+                  properties:
+                    backlogBytes:
+                      description: Size in bytes of the versions that have not reached this peer.
+                      maxLength: 20
+                      pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                      type: string
+                    backlogVersions:
+                      description: Number of versions that have not reached this peer.
+                      format: int64
+                      type: integer
+                    conditions:
+                      description: Current conditions, one per type.
+                      items:
+                        properties:
+                          lastTransitionTime:
+                            format: date-time
+                            type: string
+                          message:
+                            maxLength: 32768
+                            type: string
+                          observedGeneration:
+                            format: int64
+                            minimum: 0.0
+                            type: integer
+                          reason:
+                            maxLength: 1024
+                            minLength: 1
+                            pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
+                            type: string
+                          status:
+                            enum:
+                            - "True"
+                            - "False"
+                            - Unknown
+                            type: string
+                          type:
+                            maxLength: 316
+                            type: string
+                        required:
+                        - lastTransitionTime
+                        - message
+                        - reason
+                        - status
+                        - type
+                        type: object
+                      maxItems: 16
+                      type: array
+                      x-kubernetes-list-map-keys:
+                      - type
+                      x-kubernetes-list-type: map
+                    existingObjects:
+                      description: Progress of copying the versions that were written before the rule was created.
+                      properties:
+                        completionTime:
+                          description: When the last existing version reached the peer.
+                          format: date-time
+                          type: string
+                        copied:
+                          default: 0
+                          description: Number of listed versions that have reached the peer.
+                          format: int64
+                          type: integer
+                        listed:
+                          default: 0
+                          description: Number of existing versions found so far.
+                          format: int64
+                          type: integer
+                      type: object
+                    lastReplicatedTime:
+                      description: When this peer last acknowledged a version.
+                      format: date-time
+                      type: string
+                    oldestPendingTime:
+                      description: >-
+                        Commit time of the oldest change that has not reached this peer. Unset if there
+                        is none.
+                      format: date-time
+                      type: string
+                    parkedVersions:
+                      description: >-
+                        Number of versions that failed repeatedly for this peer and are no longer
+                        retried.
+                      format: int64
+                      type: integer
+                    peer:
+                      description: Name of the Peer, unique in this list.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                  required:
+                  - peer
+                  type: object
+                maxItems: 8
+                type: array
+                x-kubernetes-list-map-keys:
+                - peer
+                x-kubernetes-list-type: map
+              measuredTime:
+                description: When the lag and backlog were measured.
+                format: date-time
+                type: string
+              observedGeneration:
+                description: The metadata.generation that this status describes.
+                format: int64
+                type: integer
+              oldestPendingTime:
+                description: >-
+                  Commit time of the oldest change that has not reached every peer. Unset if
+                  there is none.
+                format: date-time
+                type: string
+              parkedVersions:
+                description: >-
+                  Number of versions that failed repeatedly and are no longer retried. Fix the
+                  cause, then run `isthmus rule retry`.
+                format: int64
+                type: integer
+              peersReady:
+                description: >-
+                  Destinations within the recovery point objective out of all destinations, such
+                  as `1/2`.
+                type: string
+            type: object
+        required:
+        - spec
+        title: ReplicationRule
+        type: object
+    selectableFields:
+    - jsonPath: .spec.bucket
+    served: true
+    storage: true
+    subresources:
+      status: {}

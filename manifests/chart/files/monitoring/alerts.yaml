@@ -1,0 +1,359 @@
+# Alerts on the replication SLO and on its causes. Each has a runbook in docs/runbooks and tests in tests/monitoring.
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata: {name: isthmus, namespace: isthmus, labels: {release: kube-prometheus-stack}}
+spec:
+  groups:
+    - name: isthmus-objective
+      rules:
+        - alert: IsthmusBudgetBurnsFast
+          expr: >-
+            (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[1h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[1h])), 1e-9)) > 14.4 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[5m])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[5m])), 1e-9)) > 14.4 * 0.001 and sum(increase(isthmus_link_slo_versions_total[1h])) >= 100
+          labels: {severity: critical}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 14.4 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+        - alert: IsthmusBudgetBurns
+          expr: >-
+            (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[6h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[6h])), 1e-9)) > 6 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[30m])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[30m])), 1e-9)) > 6 * 0.001 and sum(increase(isthmus_link_slo_versions_total[6h])) >= 100
+          labels: {severity: critical}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 6 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+        - alert: IsthmusBudgetBurnsSlowly
+          expr: >-
+            (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[24h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[24h])), 1e-9)) > 3 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[2h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[2h])), 1e-9)) > 3 * 0.001 and sum(increase(isthmus_link_slo_versions_total[24h])) >= 100
+          labels: {severity: warning}
+          annotations: {summary: "Replication is slow: the 30-day error budget is burning at over 3 times the sustainable rate", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+        - alert: IsthmusBudgetWillNotLast
+          expr: >-
+            (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[3d])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[3d])), 1e-9)) > 1 * 0.001 and (sum(rate(isthmus_link_slo_versions_total{outcome="late"}[6h])) / clamp_min(sum(rate(isthmus_link_slo_versions_total[6h])), 1e-9)) > 1 * 0.001 and sum(increase(isthmus_link_slo_versions_total[3d])) >= 100
+          labels: {severity: warning}
+          annotations: {summary: "Replication is slow: at this rate the 30-day error budget will run out", runbook: docs/runbooks/IsthmusBudgetBurns.md}
+    - name: isthmus-causes
+      rules:
+        - alert: IsthmusLagAboveObjective
+          expr: >-
+            max by (site, rule, bucket, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds) > on (site, rule, bucket, peer) max by (site, rule, bucket, peer) (isthmus_link_rpo_seconds)
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds its recovery point objective", runbook: docs/runbooks/IsthmusLagHigh.md}
+        - alert: IsthmusLagHigh
+          expr: >-
+            time() - isthmus_link_oldest_pending_timestamp_seconds > 900 unless on (site, rule, bucket, peer) isthmus_link_rpo_seconds
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "Replication lag of rule {{ $labels.rule }} to {{ $labels.peer }} exceeds 15 minutes", runbook: docs/runbooks/IsthmusLagHigh.md}
+        - alert: IsthmusLinkStuck
+          expr: >-
+            time() - isthmus_link_oldest_pending_timestamp_seconds > 900 and on (site, bucket, peer) sum by (site, bucket, peer) (rate(isthmus_link_versions_total[5m])) == 0 and on (site, peer) isthmus_peer_up == 1
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Rule {{ $labels.rule }} is not replicating to {{ $labels.peer }}, although the peer is reachable", runbook: docs/runbooks/IsthmusLinkStuck.md}
+        - alert: IsthmusBacklogGrows
+          expr: >-
+            deriv(isthmus_link_backlog_versions[30m]) > 0 and isthmus_link_backlog_versions > 1000
+          for: 30m
+          labels: {severity: warning}
+          annotations: {summary: "The backlog of rule {{ $labels.rule }} to {{ $labels.peer }} has been growing for 30 minutes", runbook: docs/runbooks/IsthmusBacklogGrows.md}
+        - alert: IsthmusPeerDown
+          expr: >-
+            isthmus_peer_up == 0
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Peer {{ $labels.peer }} cannot be reached", runbook: docs/runbooks/IsthmusPeerDown.md}
+        - alert: IsthmusCertificateExpires
+          expr: >-
+            isthmus_certificate_expiry_timestamp_seconds - time()
+            < (isthmus_certificate_expiry_timestamp_seconds - isthmus_certificate_issued_timestamp_seconds) / 4
+            or isthmus_store_certificate_expiry_timestamp_seconds - time()
+            < (isthmus_store_certificate_expiry_timestamp_seconds - isthmus_store_certificate_issued_timestamp_seconds) / 4
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} was not renewed", runbook: docs/runbooks/IsthmusCertificateExpires.md}
+        - alert: IsthmusCertificateExpiresSoon
+          expr: >-
+            isthmus_certificate_expiry_timestamp_seconds - time()
+            < (isthmus_certificate_expiry_timestamp_seconds - isthmus_certificate_issued_timestamp_seconds) / 10
+            or isthmus_store_certificate_expiry_timestamp_seconds - time()
+            < (isthmus_store_certificate_expiry_timestamp_seconds - isthmus_store_certificate_issued_timestamp_seconds) / 10
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "The certificate of the {{ with $labels.listener }}{{ . }}{{ else }}peer{{ end }} listener of {{ $labels.site }} expires soon", runbook: docs/runbooks/IsthmusCertificateExpires.md}
+        - alert: IsthmusAuthorityExpires
+          expr: >-
+            isthmus_certificate_authority_expiry_timestamp_seconds - time()
+            < (isthmus_certificate_authority_expiry_timestamp_seconds - isthmus_certificate_authority_issued_timestamp_seconds) / 10
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "A CA that site {{ $labels.site }} trusts expires soon and has no replacement", runbook: docs/runbooks/IsthmusAuthorityExpires.md}
+        - alert: IsthmusParked
+          expr: >-
+            isthmus_link_parked_versions > 0
+          labels: {severity: warning}
+          annotations: {summary: "Versions of rule {{ $labels.rule }} to {{ $labels.peer }} are parked and need a manual retry; reason: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusParked.md}
+        - alert: IsthmusBrakeEngaged
+          expr: >-
+            isthmus_link_braked_versions > 0
+          labels: {severity: critical}
+          annotations: {summary: "The mass-delete brake is holding deletes of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusBrakeEngaged.md}
+        - alert: IsthmusClockAhead
+          expr: >-
+            isthmus_link_clock_ahead_versions > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "Versions of rule {{ $labels.rule }} are waiting because their timestamps are ahead of the clock at {{ $labels.peer }}", runbook: docs/runbooks/IsthmusClockAhead.md}
+        - alert: IsthmusClockOff
+          expr: >-
+            abs(isthmus_peer_clock_offset_seconds) > 0.5
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/runbooks/IsthmusClockOff.md}
+        - alert: IsthmusClockFarOff
+          expr: >-
+            abs(isthmus_peer_clock_offset_seconds) > 5
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "The clocks of {{ $labels.site }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart", runbook: docs/runbooks/IsthmusClockOff.md}
+        - alert: IsthmusPeerAwayLong
+          expr: >-
+            max by (site, peer) (time() - isthmus_link_oldest_pending_timestamp_seconds) > 20 * 86400
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Replication from {{ $labels.site }} to {{ $labels.peer }} is more than 20 days behind", runbook: docs/runbooks/IsthmusPeerAwayLong.md}
+        - alert: IsthmusDifferences
+          expr: >-
+            increase(isthmus_link_differences_total[1h]) > 0
+          labels: {severity: critical}
+          annotations: {summary: "Verification of rule {{ $labels.rule }} found missing or different versions at {{ $labels.peer }}", runbook: docs/runbooks/IsthmusDifferences.md}
+        - alert: IsthmusPurgeVoided
+          expr: >-
+            increase(isthmus_store_purges_voided_total[1h]) > 0
+          labels: {severity: warning}
+          annotations: {summary: "A permanent delete was overridden by a retention period or legal hold set concurrently at another site", runbook: docs/runbooks/IsthmusPurgeVoided.md}
+        - alert: IsthmusConditionalWriteConflict
+          expr: >-
+            sum by (site, bucket) (increase(isthmus_conflicts_total{kind="conditional_write"}[1h])) > 0
+          labels: {severity: critical}
+          annotations: {summary: "Conditional writes to one key of bucket {{ $labels.bucket }} succeeded at two sites, so a commit or lock may be lost; set conditionalWrites", runbook: docs/runbooks/IsthmusConditionalWriteConflict.md}
+        - alert: IsthmusNoDecidingSite
+          expr: >-
+            max by (site, rule, bucket) (isthmus_rule_conditional_writes_available) == 0
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Conditional writes of rule {{ $labels.rule }} get 503 at site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNoDecidingSite.md}
+        - alert: IsthmusSitesDiffer
+          expr: >-
+            max by (site, reason) (isthmus_site_degraded{reason=~"MemberNotReady|BucketConflict|BucketsPending|AccountsLate"}) > 0
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Buckets, settings or accounts of site {{ $labels.site }} differ from a peer's: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusSitesDiffer.md}
+        - alert: IsthmusNotSynchronous
+          expr: >-
+            max by (site, rule, bucket) (isthmus_rule_synchronous_available) == 0
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Rule {{ $labels.rule }} cannot replicate synchronously, so its writes fail or continue asynchronously", runbook: docs/runbooks/IsthmusNotSynchronous.md}
+        - alert: IsthmusSynchronousDegraded
+          expr: >-
+            max by (site, rule, bucket) (isthmus_rule_synchronous_degraded) == 1
+          labels: {severity: warning}
+          annotations: {summary: "Synchronous rule {{ $labels.rule }} has acknowledged writes that its peers do not have", runbook: docs/runbooks/IsthmusSynchronousDegraded.md}
+        - alert: IsthmusLinkWithoutOwner
+          expr: >-
+            sum by (site, rule, bucket, peer) (isthmus_link_owned) == 0
+            or label_replace(sum by (site, peer) (isthmus_peer_links_owned) < max by (site, peer) (isthmus_peer_links), "rule", "*", "", "")
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "No replicator owns the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusLinkWithoutOwner.md}
+        - alert: IsthmusLinkOwnedTwice
+          expr: >-
+            sum by (site, rule, bucket, peer) (isthmus_link_owned) > 1
+            or label_replace(sum by (site, peer) (isthmus_peer_links_owned) > max by (site, peer) (isthmus_peer_links), "rule", "*", "", "")
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "More than one replicator claims the link of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusLinkOwnedTwice.md}
+        - alert: IsthmusRulesRejected
+          expr: >-
+            isthmus_rules{state="rejected"} > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "{{ $value }} resources failed validation and were not applied", runbook: docs/runbooks/IsthmusRulesRejected.md}
+        - alert: IsthmusQuorumFailures
+          # Failures that end with the election of a new primary need no action.
+          expr: >-
+            sum by (site, set, kind) (rate(isthmus_store_quorum_failures_total[5m])) > 0
+            unless (sum by (site, set, kind) (rate(isthmus_store_quorum_failures_total[1m])) == 0
+            and on (site) changes(isthmus_store_term[6m]) > 0)
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Requests are failing because too few drives are available to {{ $labels.kind }}", runbook: docs/runbooks/IsthmusQuorumFailures.md}
+        - alert: IsthmusFeedIncomplete
+          expr: >-
+            max by (site, bucket) (isthmus_link_feed_state{state="incomplete"}) == 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "The change feed of bucket {{ $labels.bucket }} at site {{ $labels.site }} is unavailable", runbook: docs/runbooks/IsthmusFeedIncomplete.md}
+        - alert: IsthmusFeedExpired
+          expr: >-
+            max by (site, bucket, peer) (isthmus_link_feed_state{state="expired"}) == 1
+          labels: {severity: warning}
+          annotations: {summary: "The change feed cursor of bucket {{ $labels.bucket }} expired, so every key is being compared with {{ $labels.peer }}", runbook: docs/runbooks/IsthmusFeedExpired.md}
+        - alert: IsthmusScanFailing
+          expr: >-
+            max by (site, peer, bucket) (isthmus_external_scan_failing) == 1
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Site {{ $labels.site }} cannot scan the external bucket {{ $labels.bucket }}, so its lag is unknown", runbook: docs/runbooks/IsthmusScanFailing.md}
+        - alert: IsthmusEventsFailing
+          expr: >-
+            min by (site, peer, bucket) (isthmus_external_events_up) == 0
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "Site {{ $labels.site }} receives no events of the external bucket {{ $labels.bucket }}, so changes wait for a scan", runbook: docs/runbooks/IsthmusEventsFailing.md}
+        - alert: IsthmusDriveOffline
+          expr: >-
+            isthmus_store_drive_state{state="offline"} == 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Drive {{ $labels.drive }} is offline", runbook: docs/runbooks/IsthmusDriveOffline.md}
+        - alert: IsthmusRedundancyReduced
+          expr: >-
+            min by (site) (isthmus_store_tolerated_drive_failures) < max by (site) (isthmus_store_parity_drives)
+            unless max by (site) (isthmus_store_lost_versions) > 0
+          for: 30m
+          labels: {severity: warning}
+          annotations: {summary: "Redundancy at site {{ $labels.site }} is reduced; drives that may still fail: {{ $value }}", runbook: docs/runbooks/IsthmusRedundancyReduced.md}
+        - alert: IsthmusNoRedundancy
+          expr: >-
+            min by (site) (isthmus_store_tolerated_drive_failures) == 0 and max by (site) (isthmus_store_parity_drives) > 0
+            unless max by (site) (isthmus_store_lost_versions) > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "One more drive failure at site {{ $labels.site }} can lose data", runbook: docs/runbooks/IsthmusNoRedundancy.md}
+        - alert: IsthmusRedundancyUnknown
+          expr: >-
+            max by (site) (isthmus_store_parity_drives or isthmus_store_has_primary or isthmus_site_degraded{reason=~"RedundancyUnknown|StoreUnreachable"})
+            unless max by (site) (isthmus_store_tolerated_drive_failures or isthmus_external_scan_failing{peer=""})
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "It is unknown how many drives may fail at site {{ $labels.site }}", runbook: docs/runbooks/IsthmusRedundancyUnknown.md}
+        - alert: IsthmusVersionsLost
+          expr: >-
+            max by (site) (isthmus_store_lost_versions) > 0
+          labels: {severity: critical}
+          annotations: {summary: "The drives of site {{ $labels.site }} cannot reconstruct {{ $value }} versions", runbook: docs/runbooks/IsthmusVersionsLost.md}
+        - alert: IsthmusDriveSlow
+          expr: >-
+            max by (site, drive) (isthmus_store_drive_slow) == 1
+          for: 10m
+          labels: {severity: warning}
+          annotations: {summary: "Drive {{ $labels.drive }} at site {{ $labels.site }} is slow", runbook: docs/runbooks/IsthmusDriveSlow.md}
+        - alert: IsthmusDataDamaged
+          expr: >-
+            increase(isthmus_store_scrub_repairs_total{result="failed"}[1h]) > 0
+          labels: {severity: critical}
+          annotations: {summary: "Corrupt data at site {{ $labels.site }} cannot be repaired: too few intact shards remain", runbook: docs/runbooks/IsthmusDataDamaged.md}
+        - alert: IsthmusDriveFull
+          # The subquery joins a drive's history across changes of the primary. One pool may fill while others have room.
+          expr: >-
+            predict_linear((min by (namespace, job, site, drive) (isthmus_store_drive_free_bytes))[6h:1m], 4 * 3600) < 0
+            unless on (site) (count by (site) (min by (site, pool) (isthmus_store_pool_free_bytes)) > 1
+            and predict_linear((sum by (site) (min by (site, pool) (isthmus_store_pool_free_bytes)))[6h:1m], 4 * 3600) > 0)
+          labels: {severity: warning}
+          annotations: {summary: "Drive {{ $labels.drive }} is predicted to be full within 4 hours", runbook: docs/runbooks/IsthmusDriveFull.md}
+        - alert: IsthmusStoreFillingUp
+          expr: >-
+            min by (site) (isthmus_store_until_full_seconds) < 14 * 86400
+          for: 1h
+          labels: {severity: warning}
+          annotations: {summary: "The store of site {{ $labels.site }} will be full in {{ $value | humanizeDuration }} at the current rate", runbook: docs/runbooks/IsthmusStoreFillingUp.md}
+        - alert: IsthmusDrainStalled
+          expr: >-
+            max by (site, pool) (isthmus_store_drain_left_versions) >= max by (site, pool) (isthmus_store_drain_left_versions offset 1h)
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "The drain of pool {{ $labels.pool }} at site {{ $labels.site }} has made no progress for an hour", runbook: docs/runbooks/IsthmusDrainStalled.md}
+        - alert: IsthmusPoolMissing
+          expr: >-
+            max by (site) (isthmus_store_pool_missing) == 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "The store of site {{ $labels.site }} refuses all requests because a pool is missing", runbook: docs/runbooks/IsthmusPoolMissing.md}
+        - alert: IsthmusJournalFull
+          expr: >-
+            predict_linear(isthmus_journal_free_bytes[6h], 4 * 3600) < 0
+          labels: {severity: warning}
+          annotations: {summary: "The journal volume of site {{ $labels.site }} is predicted to be full within 4 hours", runbook: docs/runbooks/IsthmusJournalFull.md}
+        - alert: IsthmusApiServerUnwatched
+          expr: >-
+            isthmus_kube_up == 0
+          for: 10m
+          labels: {severity: info}
+          annotations: {summary: "Cannot watch the Kubernetes API server; replication continues, but resource changes are not applied", runbook: docs/runbooks/IsthmusApiServerUnwatched.md}
+        - alert: IsthmusNoLeader
+          expr: >-
+            max by (site) (isthmus_leader) == 0 and on (site) max by (site) (isthmus_kube_up) == 1
+          for: 2m
+          labels: {severity: warning}
+          annotations: {summary: "Site {{ $labels.site }} has no leader: resource status is not updated, and jobs and drills do not start", runbook: docs/runbooks/IsthmusNoLeader.md}
+        - alert: IsthmusTwoLeaders
+          expr: >-
+            sum by (site) (isthmus_leader) > 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "{{ $value }} replicators of site {{ $labels.site }} claim to be the leader", runbook: docs/runbooks/IsthmusTwoLeaders.md}
+        - alert: IsthmusDrillFailed
+          expr: >-
+            max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="fail"})
+            > max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="pass"})
+            or max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="fail"})
+            unless max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="pass"})
+          labels: {severity: warning}
+          annotations: {summary: "The last drill ({{ $labels.type }}) of {{ $labels.site }} with {{ $labels.peer }} failed", runbook: docs/runbooks/IsthmusDrillFailed.md}
+        - alert: IsthmusDrillOverdue
+          expr: >-
+            time() - max by (site, peer) (isthmus_drill_last_timestamp_seconds{result="pass"}) > 90 * 86400
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "Site {{ $labels.site }} has not passed a failover drill with {{ $labels.peer }} in 90 days", runbook: docs/runbooks/IsthmusDrillOverdue.md}
+        - alert: IsthmusDegraded
+          expr: >-
+            max by (site, reason) (isthmus_site_degraded) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "Site {{ $labels.site }} is degraded: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusDegraded.md}
+        - alert: IsthmusMetricsAbsent
+          expr: >-
+            absent(isthmus_rules)
+          for: 5m
+          labels: {severity: critical}
+          annotations: {summary: "Prometheus is not receiving metrics from any replicator", runbook: docs/runbooks/IsthmusMetricsAbsent.md}
+    - name: isthmus-nodes
+      rules:
+        - alert: IsthmusNoPrimary
+          # If all nodes are down, only the replicator is left to report it.
+          expr: >-
+            max by (site) (isthmus_store_has_primary) == 0
+            or max by (site) (isthmus_site_degraded{reason=~"NoPrimary|StoreUnreachable"}) > 0
+            and on (site) last_over_time(isthmus_store_has_primary[1d]) unless on (site) isthmus_store_has_primary
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "The store of site {{ $labels.site }} has no primary, so writes fail", runbook: docs/runbooks/IsthmusNoPrimary.md}
+        - alert: IsthmusNodeDown
+          # A node that is cut off from a working primary sees healthy members as down, so its reports are ignored.
+          expr: >-
+            max by (site, member) (isthmus_store_node_role{role=~"down|refused"} unless on (site, instance)
+            (isthmus_store_has_primary < on (site) group_left max by (site) (isthmus_store_has_primary))) == 1
+          for: 2m
+          labels: {severity: critical}
+          annotations: {summary: "Store node {{ $labels.member }} at site {{ $labels.site }} is down, or refused by the other nodes", runbook: docs/runbooks/IsthmusNodeDown.md}
+        - alert: IsthmusFrequentElections
+          # A rolling restart causes at most one election for each of the five candidates.
+          expr: >-
+            changes((max by (site) (isthmus_store_term) > 0)[30m:15s]) > 5
+          labels: {severity: warning}
+          annotations: {summary: "The store of site {{ $labels.site }} has elected a primary {{ $value }} times in 30 minutes", runbook: docs/runbooks/IsthmusFrequentElections.md}
+        - alert: IsthmusNodeMetricsAbsent
+          expr: >-
+            sum by (site) (max by (site, member) (isthmus_store_node_role{role=~"primary|follower"}))
+            > count by (site) (isthmus_store_has_primary)
+          for: 10m
+          labels: {severity: warning}
+          annotations: {summary: "Prometheus does not scrape every running store node of site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNodeMetricsAbsent.md}
