@@ -62,3 +62,6 @@ spec:
     - ports: [{port: 8443}, {port: 443}, {port: 6443}, {port: 9000}, {port: 7480}]
     # Peers that are exposed through a NodePort.
     - ports: [{port: 30000, endPort: 32767}]
+    # The agent of EKS Pod Identity, which issues the credentials for AWS S3.
+    - to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: "fd00:ec2::23/128"}}]
+      ports: [{port: 80}]

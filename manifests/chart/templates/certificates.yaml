@@ -34,7 +34,8 @@ spec:
   issuerRef: {kind: Issuer, name: isthmus-self-signed}
   duration: 87600h
   usages: [cert sign, crl sign]
-  privateKey: {algorithm: ECDSA, size: 256}
+  # By default, cert-manager would replace the key that peers trust whenever it reissues the certificate.
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
 ---
 apiVersion: cert-manager.io/v1
 kind: Issuer
@@ -65,6 +66,10 @@ spec:
   dnsNames:
     - isthmus-s3.{{ .Release.Namespace }}.svc
     - isthmus-s3.{{ .Release.Namespace }}.svc.cluster.local
+    {{- /* This name is for `kubectl port-forward`. Another issuer's policy may forbid it, which would end the renewals. */}}
+    {{- if not (or .Values.certManager.issuerRef (has "localhost" (.Values.s3.tls.extraNames | default list))) }}
+    - localhost
+    {{- end }}
     {{- range .Values.s3.tls.extraNames }}
     {{- if regexMatch "^[0-9.]+$|:" . }}
     {{- $addresses = append $addresses . }}

@@ -87,6 +87,9 @@ spec:
     # These are the ports of peers, the API server and S3 targets, and the NodePort range.
     - ports: [{port: 8443}, {port: 443}, {port: 6443}, {port: 9000}, {port: 7480}]
     - ports: [{port: 30000, endPort: 32767}]
+    # The agent of EKS Pod Identity, which issues the credentials for AWS S3.
+    - to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: "fd00:ec2::23/128"}}]
+      ports: [{port: 80}]
     {{- include "isthmus.items" $policy.replicatorExtraEgress | indent 4 }}
 {{- if .Values.ha.enabled }}
 ---

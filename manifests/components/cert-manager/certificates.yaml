@@ -43,4 +43,4 @@ spec:
   renewBefore: 8h
   usages: [digital signature, server auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  dnsNames: [isthmus-s3.isthmus.svc, isthmus-s3.isthmus.svc.cluster.local]
+  dnsNames: [isthmus-s3.isthmus.svc, isthmus-s3.isthmus.svc.cluster.local, localhost]

@@ -13,4 +13,5 @@ spec:
   issuerRef: {kind: Issuer, name: isthmus-self-signed}
   duration: 87600h
   usages: [cert sign, crl sign]
-  privateKey: {algorithm: ECDSA, size: 256}
+  # By default, cert-manager would replace the key that peers trust whenever it reissues the certificate.
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
