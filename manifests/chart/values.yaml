@@ -219,6 +219,9 @@ store:
 
 # The Job that creates missing Secrets is scheduled like the replicator.
 replicator:
+  # Lets an upgrade replace a pod that is not Ready. `helm install` and Flux do that anyway for a new site; set it with Argo CD
+  # or `helm template`. It cannot be unset. For an installed site, see docs/operations/kubernetes-maintenance.md.
+  replaceUnready: false
   # The volume of the SQLite journal, which ha does not use. It cannot change after installation.
   journal:
     size: 1Gi

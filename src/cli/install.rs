@@ -17,7 +17,7 @@ const PEER_PORT: u16 = 8443;
 /// Arguments of `isthmus install`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
-Example: isthmus install --site fra | kubectl apply --server-side -f -
+Example: isthmus install --site fra --replace-unready | kubectl apply --server-side -f -
 
 Everything is installed in the namespace isthmus, one site per cluster. To change an installation, run the command again \
 with different options.")]
@@ -38,6 +38,13 @@ pub struct Args {
     /// Install these optional components.
     #[arg(long, value_name = "COMPONENT", value_enum, value_delimiter = ',', num_args = 1..)]
     with: Vec<Component>,
+    /// Let later updates replace a replicator that is not Ready. Use it for every new site. To add or drop it later, first
+    /// run `kubectl -n isthmus delete statefulset isthmus-replicator --cascade=orphan`.
+    #[arg(long)]
+    replace_unready: bool,
+    /// Serve the Bucket and BucketAccess resources of other namespaces, which needs permissions in the whole cluster.
+    #[arg(long)]
+    teams: bool,
     /// Run the store on this many nodes: 1, or at least 4 to survive the loss of one. It cannot be changed later.
     #[arg(long, value_name = "COUNT", default_value_t = StoreLayout::default().nodes())]
     nodes: usize,
@@ -134,9 +141,12 @@ fn documents(args: &Args) -> anyhow::Result<String> {
         keys.add_token(text);
     }
     site.trust_domain = keys.trust_domain.clone();
-    let mut all = site.documents(&keys).map_err(anyhow::Error::msg)?;
+    let mut further = Vec::from_iter(args.teams.then_some("teams"));
+    // The Deployment of `ha` always replaces such pods.
+    further.extend((args.replace_unready && !args.with.contains(&Component::Ha)).then_some("replace-unready"));
+    let mut all = site.documents_with(&keys, &further)?;
     if let Some(tree) = &args.write {
-        write(tree, &site)?;
+        write(tree, &site, &further)?;
         all.retain(|document| document["kind"] == "Namespace" || document["kind"] == "Secret");
     }
     say_what_it_needs(&site, &keys, &dir);
@@ -144,10 +154,10 @@ fn documents(args: &Args) -> anyhow::Result<String> {
 }
 
 /// Writes the kustomize tree. An existing overlay is left unchanged, because the operator may have edited it.
-fn write(tree: &Path, site: &ClusterSite) -> anyhow::Result<()> {
+fn write(tree: &Path, site: &ClusterSite, further: &[&str]) -> anyhow::Result<()> {
     let own = tree.join(site.folder());
     let is_there = own.exists();
-    for (path, text) in site.tree() {
+    for (path, text) in site.tree_with(further) {
         let path = tree.join(path);
         if !(is_there && path.starts_with(&own)) {
             certificate::write(&path, &text, 0o644)?;

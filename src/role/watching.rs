@@ -65,6 +65,7 @@ impl Watching {
     ) -> Result<Watching, Failed> {
         let cluster = Cluster::connect(settings).await.map_err(|e| Configuration(e.into()))?;
         let rights = cluster::rights(&settings.lease);
+        let site_text = settings.site_file.as_ref().and_then(|file| std::fs::read(file).ok());
         let mut last_reason = String::new();
         loop {
             let checked = match (cluster.check(&rights).await, &settings.site_file) {
@@ -90,6 +91,10 @@ impl Watching {
         let (tell, _) = watch::channel(Snapshot::default());
         let (tell_objects, objects) = watch::channel(None);
         let stop = CancellationToken::new();
+        if let Some(file) = &settings.site_file {
+            let following = site_file::follow(cluster.clone(), file.clone(), site_text);
+            tokio::spawn(stop.clone().run_until_cancelled_owned(following));
+        }
         let outputs = Outputs { objects: tell_objects, rules: tell.clone() };
         let judged = Judge::restore(restored);
         tokio::spawn(worker::inherit(watch_kube::watch(

@@ -188,3 +188,24 @@ fn names_that_look_like_numbers_or_booleans_stay_text() {
         assert_eq!(store["template"]["metadata"]["annotations"]["note"], values["store"]["podAnnotations"]["note"]);
     }
 }
+
+#[test]
+#[ignore = "needs Helm"]
+fn only_a_replicator_that_is_known_to_be_new_gets_another_pod_management_policy() {
+    let chart = pools::chart_with("_installed.tpl", pools::LOOKUP);
+    let rendered = |values: &str| {
+        template_of(chart.path(), "storage", &["crds: {install: false}", values])
+            .map(|text| find(&parse(&text, "the chart"), "StatefulSet", "isthmus-replicator").clone())
+    };
+    let policy = || rendered("{}").expect("valid values")["spec"]["podManagementPolicy"].clone();
+    let mut set = rendered("{}").expect("valid values");
+    assert!(set["spec"]["podManagementPolicy"].is_null(), "without a cluster, the site may be an old one");
+    fs::write(chart.path().join("StatefulSet-"), r#"{"items": []}"#).expect("write the list");
+    assert_eq!(policy(), "Parallel");
+    for (installed, expected) in [("Parallel", json!("Parallel")), ("OrderedReady", Json::Null)] {
+        set["spec"]["podManagementPolicy"] = json!(installed);
+        fs::write(chart.path().join("StatefulSet-isthmus-replicator"), set.to_string()).expect("write the object");
+        assert_eq!(policy(), expected);
+    }
+    assert!(rendered("replicator: {replaceUnready: true}").is_err_and(|error| error.contains("--cascade=orphan")));
+}

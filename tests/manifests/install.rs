@@ -256,3 +256,23 @@ fn what_cannot_be_is_refused_with_what_to_write_and_leaves_no_file() {
     let output = install(dir.path(), "--site ams --keys isthmus-fra");
     assert!(String::from_utf8_lossy(&output.stderr).contains("--keys isthmus-fra-ams"), "{output:?}");
 }
+
+#[test]
+#[ignore = "needs kubectl"]
+fn further_components_are_printed_as_kustomize_renders_them() {
+    let dir = tempfile::tempdir().expect("make a directory");
+    let objects = |output: Output| {
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let mut all = parse(&String::from_utf8_lossy(&output.stdout), "the output");
+        all.retain(|object| object["kind"] != "Secret" && object["kind"] != "CustomResourceDefinition");
+        sorted(all)
+    };
+    let line = "--site fra --teams --replace-unready";
+    let ours = objects(install(dir.path(), line));
+    assert!(ours.iter().any(|object| object["kind"] == "ClusterRoleBinding"));
+    assert_eq!(ours.iter().filter(|object| object["spec"]["podManagementPolicy"] == "Parallel").count(), 2);
+    objects(install(dir.path(), &format!("{line} --write git")));
+    let theirs = objects(tool("kubectl").arg("kustomize").arg(dir.path().join("git/overlays/fra")).output().expect("run kubectl"));
+    ours.iter().zip(&theirs).for_each(|(ours, theirs)| assert_eq!(ours, theirs));
+    assert_eq!(ours.len(), theirs.len());
+}

@@ -34,6 +34,18 @@ spec:
   {{- else }}
   replicas: {{ if $hasStandby }}2{{ else }}1{{ end }}
   serviceName: isthmus-peers
+  {{- /*
+  Only Parallel replaces a pod that is not Ready. The field is immutable, so it is the default only if the StatefulSet is known to
+  be new. The list of all StatefulSets is an empty map if Helm cannot see the cluster, as under Argo CD.
+  */}}
+  {{- $installed := ((include "isthmus.installed" (list . "apps/v1" "StatefulSet" "isthmus-replicator") | fromJson).spec).podManagementPolicy }}
+  {{- if and .Values.replicator.replaceUnready (eq (toString $installed) "OrderedReady") }}
+    {{- fail (printf "replicator.replaceUnready needs a new StatefulSet. This keeps its pods and volumes: kubectl -n %s delete statefulset isthmus-replicator --cascade=orphan" .Release.Namespace) }}
+  {{- end }}
+  {{- $isNew := and (not $installed) .Release.IsInstall (include "isthmus.installed" (list . "apps/v1" "StatefulSet" "") | fromJson) }}
+  {{- if or .Values.replicator.replaceUnready $isNew (eq (toString $installed) "Parallel") }}
+  podManagementPolicy: Parallel
+  {{- end }}
   volumeClaimTemplates:
     {{- with .Values.replicator.journal }}
     {{- include "isthmus.claim" (list "journal" .size (.storageClass | default $.Values.drives.storageClass)) | nindent 4 }}

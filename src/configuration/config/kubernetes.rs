@@ -20,7 +20,7 @@ pub struct File {
     /// server, except for those that are mounted there, and `mounted` expects all to be mounted. Default: `watched`.
     #[serde(default)]
     secrets: SecretsFile,
-    /// File with a Site manifest. If the file exists, it is applied to the API server at every start. Default: none;
+    /// File with a Site manifest. If the file exists, it is applied to the API server at every start and when it changes. Default: none;
     /// you apply the Site.
     site_file: Option<PathBuf>,
 }

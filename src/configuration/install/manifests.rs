@@ -9,7 +9,7 @@ macro_rules! files {
 }
 
 /// Every file that a kustomization may read. `tests/manifests/install.rs` fails if one is missing here.
-const FILES: [(&str, &str); 39] = files! {
+const FILES: &[(&str, &str)] = &files! {
     "base/config/replicator.yaml"
     "base/kustomization.yaml"
     "base/namespace.yaml"
@@ -42,6 +42,7 @@ const FILES: [(&str, &str); 39] = files! {
     "components/postgres/cluster.yaml"
     "components/postgres/kustomization.yaml"
     "components/postgres/networkpolicy.yaml"
+    "components/replace-unready/kustomization.yaml"
     "components/samples/job.yaml"
     "components/samples/kustomization.yaml"
     "components/samples/rule.yaml"

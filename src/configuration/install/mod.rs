@@ -81,8 +81,13 @@ impl ClusterSite {
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
     pub fn documents(&self, keys: &Keys) -> Result<Vec<Json>, String> {
+        self.documents_with(keys, &[]).map_err(|e| e.to_string())
+    }
+
+    /// Returns all objects of an installation that also has these directories of `manifests/components`.
+    pub(crate) fn documents_with(&self, keys: &Keys, further: &[&str]) -> anyhow::Result<Vec<Json>> {
         let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
-        Ok(definitions.chain(self.rendered()?).chain(keys.secrets()).collect())
+        Ok(definitions.chain(self.rendered_with(further)?).chain(keys.secrets()).collect())
     }
 
     /// Renders the site's overlay as `kubectl kustomize` would, with the Namespace first.
@@ -90,13 +95,22 @@ impl ClusterSite {
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
     pub fn rendered(&self) -> Result<Vec<Json>, String> {
-        let mut all = kustomize::render(&self.files(), &self.folder()).map_err(|e| e.to_string())?;
+        self.rendered_with(&[]).map_err(|e| e.to_string())
+    }
+
+    fn rendered_with(&self, further: &[&str]) -> anyhow::Result<Vec<Json>> {
+        let mut all = kustomize::render(&self.files_with(further), &self.folder())?;
         all.sort_by_key(|document| document["kind"] != "Namespace");
         Ok(all)
     }
 
     /// Returns the files for a GitOps repository: the embedded manifests, this site's overlay and the CRDs. Secrets are left out.
     pub fn tree(&self) -> Files {
+        self.tree_with(&[])
+    }
+
+    /// Returns the files for a GitOps repository whose overlay also has these directories of `manifests/components`.
+    pub(crate) fn tree_with(&self, further: &[&str]) -> Files {
         let mut files = self.files();
         let definitions = crd::crds();
         let names: Vec<&String> = definitions.iter().map(|(file, _)| file).collect();
@@ -104,7 +118,7 @@ impl ClusterSite {
         files.insert("crds/kustomization.yaml".into(), yaml(&all));
         files.insert(
             format!("{}/kustomization.yaml", self.folder()),
-            yaml(&self.kustomization(&["../../crds", "../../base"])),
+            yaml(&self.kustomization(&["../../crds", "../../base"], further)),
         );
         files.extend(definitions.iter().map(|(file, definition)| (format!("crds/{file}"), crd::yaml(definition))));
         files
@@ -126,9 +140,13 @@ impl ClusterSite {
 
     /// Returns the embedded manifest files together with this site's kustomize overlay.
     pub fn files(&self) -> Files {
+        self.files_with(&[])
+    }
+
+    fn files_with(&self, further: &[&str]) -> Files {
         let mut files = manifests::files();
         let mut add = |name: &str, text: String| files.insert(format!("{}/{name}", self.folder()), text);
-        add("kustomization.yaml", yaml(&self.kustomization(&["../../base"])));
+        add("kustomization.yaml", yaml(&self.kustomization(&["../../base"], further)));
         add("config/store.yaml", self.store());
         add("config/site.yaml", self.site());
         let services: Vec<String> = self.layout().services().iter().map(yaml).collect();
@@ -138,12 +156,13 @@ impl ClusterSite {
         files
     }
 
-    fn kustomization(&self, resources: &[&str]) -> Json {
+    fn kustomization(&self, resources: &[&str], further: &[&str]) -> Json {
         let mut resources = resources.to_vec();
         resources.extend((self.layout().nodes() > 1).then_some("nodes.yaml"));
         let standby = (self.layout().nodes() > 1 && !self.components.contains(&Component::Ha)).then_some(&"standby");
         let directories = self.components.iter().flat_map(|component| component.folders()).chain(standby);
-        let components: Vec<String> = directories.map(|directory| format!("../../components/{directory}")).collect();
+        let path = |directory: &&str| format!("../../components/{directory}");
+        let components: Vec<String> = directories.map(path).chain(further.iter().map(path)).collect();
         json!({
             "apiVersion": "kustomize.config.k8s.io/v1beta1",
             "kind": "Kustomization",

@@ -12,6 +12,9 @@ const NODES: &str = "{crds: {install: false}, drives: {size: 1Ti}, nodes: 4, sto
 const ADDED: &str = "pools: {2: {drives: {count: 20, size: 2Ti}}, 10: {drives: {count: 2, size: 1Ti}, parity: 1}}";
 const ADDED_NODES: &str = "pools: {2: {nodes: 8, drives: {size: 2Ti}}, 10: {drives: {count: 1, size: 1Ti}, parity: 1}}";
 const RETIRED: &str = "pools: {1: {retired: true}}";
+/// Stands in for the API server, with a file named `KIND-NAME` in the chart for each object.
+pub(super) const LOOKUP: &str = r#"{{ define "isthmus.installed" }}
+    {{- (first .).Files.Get (printf "%s-%s" (index . 2) (last .)) | default "{}" }}{{ end }}"#;
 
 fn of_kind<'a>(objects: &'a [Json], kind: &'a str) -> impl Iterator<Item = &'a Json> {
     objects.iter().filter(move |object| object["kind"] == kind && object["metadata"]["name"] != "isthmus-replicator")
@@ -29,7 +32,7 @@ fn selects(selector: &Json, set: &Json) -> bool {
 }
 
 /// Copies the chart, and writes one template into the copy.
-fn chart_with(name: &str, template: &str) -> TempDir {
+pub(super) fn chart_with(name: &str, template: &str) -> TempDir {
     let dir = tempfile::tempdir().expect("create a directory");
     let copied = Command::new("cp").arg("-RL").arg(root().join("manifests/chart/.")).arg(dir.path()).status();
     assert!(copied.expect("run cp").success());
@@ -128,11 +131,8 @@ fn the_chart_allows_the_same_layouts_as_the_store() {
 #[test]
 #[ignore = "release: many renderings, and needs Helm"]
 fn an_upgrade_that_the_installed_store_cannot_follow_is_refused() {
-    // This stands in for the API server.
-    let lookup = r#"{{ define "isthmus.installed" }}
-        {{- (first .).Files.Get (printf "%s-%s" (index . 2) (last .)) | default "{}" }}{{ end }}"#;
     for (base, added) in [(ONE_POD, ADDED), (NODES, ADDED_NODES)] {
-        let chart = chart_with("_installed.tpl", lookup);
+        let chart = chart_with("_installed.tpl", LOOKUP);
         let upgrade = |values: &[&str]| template_of(chart.path(), "storage", &[&[base], values].concat());
         let apply = |values: &[&str]| {
             for object in parse(&upgrade(values).unwrap_or_else(|error| panic!("{values:?}: {error}")), "the chart") {

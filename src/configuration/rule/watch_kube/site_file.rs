@@ -4,10 +4,13 @@ use super::cluster::{Cluster, Error, chain};
 use crate::document;
 use crate::report::Kind;
 use kube::api::{Patch, PatchParams};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Owner of the fields that come from the file.
 const MANAGER: &str = "isthmus-site-file";
+/// How often the file is read. The kubelet takes up to a minute to update it.
+const READ_EVERY: Duration = Duration::from_secs(2);
 
 /// Applies the Site resource in `file`, if the file exists. Manual changes to the object are preserved.
 ///
@@ -38,6 +41,26 @@ pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
         }
         Err(kube::Error::Api(status)) if status.code < 500 => Err(wrong(status.message)),
         Err(e) => Err(Error::Away(chain(&e))),
+    }
+}
+
+/// Applies `file` whenever its content changes from `applied`. A wrong store endpoint keeps the pod from becoming Ready, and an
+/// OrderedReady StatefulSet never replaces such a pod, so the correction must reach the running process.
+pub(crate) async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<Vec<u8>>) {
+    let mut last_error = None;
+    loop {
+        tokio::time::sleep(READ_EVERY).await;
+        let content = std::fs::read(&file).ok();
+        if content == applied {
+            continue;
+        }
+        let error = apply(&cluster, &file).await.err().map(|error| error.to_string());
+        match &error {
+            None => applied = content,
+            Some(why) if error != last_error => tracing::warn!(error = %why, "Cannot apply the changed Site file; will retry."),
+            Some(_) => {}
+        }
+        last_error = error;
     }
 }
 
