@@ -13,7 +13,7 @@ mod documents;
 mod drill;
 mod drill_live;
 mod drives;
-mod events;
+pub mod events;
 pub mod fields;
 mod flood;
 mod full_disk;

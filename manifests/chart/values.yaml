@@ -57,7 +57,8 @@ admin:
 #   - {name: backup, policies: [readonly], accessKey: BACKUP01, existingSecret: backup-s3, existingSecretKey: secretAccessKey}
 users: []
 
-# Lets pods log in with their service account token, through AssumeRoleWithWebIdentity.
+# Lets pods log in with their service account token, through AssumeRoleWithWebIdentity. With teams.enabled, a BucketAccess can
+# also name a service account, so check the issuer even without subjects.
 webIdentity:
   #   - {subject: "system:serviceaccount:ml:mlflow", policies: [readwrite]}
   subjects: []

@@ -93,7 +93,7 @@ store:
       {{ snakecase $key }}: {{ toJson $value }}
       {{- end }}
     {{- end }}
-  {{- if .Values.webIdentity.subjects }}
+  {{- if include "isthmus.hasWebIdentity" . }}
   web_identities:
     - name: cluster
       issuer: {{ quote .Values.webIdentity.issuer }}
@@ -101,7 +101,7 @@ store:
       keys: https://kubernetes.default.svc/openid/v1/jwks
       ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
       token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
-      subjects: {{ toJson .Values.webIdentity.subjects }}
+      subjects: {{ .Values.webIdentity.subjects | default list | toJson }}
   {{- end }}
   {{- if include "isthmus.hasConsole" . }}
   console:

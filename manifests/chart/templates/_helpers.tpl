@@ -38,6 +38,11 @@ spiffe://{{ include "isthmus.trustDomain" . }}/site/{{ .Values.site }}
 {{ if dig "changes" "webhook" "" (.Values.externalStore | default dict) }}true{{ end }}
 {{- end }}
 
+{{/* Not empty if the store accepts the cluster's service account tokens. */}}
+{{- define "isthmus.hasWebIdentity" -}}
+{{ if or .Values.webIdentity.subjects (.Values.teams).enabled }}true{{ end }}
+{{- end }}
+
 {{/* Not empty if the store runs on several nodes. */}}
 {{- define "isthmus.hasNodes" -}}
 {{ if gt (int .Values.nodes) 1 }}true{{ end }}

@@ -48,7 +48,7 @@ spec:
   egress:
     - to: [{podSelector: {{ $store }}}]
       ports: [{port: 9002}]
-    {{- if .Values.webIdentity.subjects }}
+    {{- if include "isthmus.hasWebIdentity" . }}
     # The API server publishes the keys that sign service account tokens.
     - ports: [{port: 443}, {port: 6443}, {port: 8443}]
     {{- end }}

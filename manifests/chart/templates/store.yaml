@@ -30,7 +30,7 @@ spec:
   {{- end }}
   template:
     {{- include "isthmus.podTemplate" (list $ "store" $own) | nindent 4 }}
-      automountServiceAccountToken: {{ not (empty $.Values.webIdentity.subjects) }}
+      automountServiceAccountToken: {{ not (empty (include "isthmus.hasWebIdentity" $)) }}
       containers:
         - name: store
           {{- include "isthmus.container" $ | nindent 10 }}

@@ -284,8 +284,11 @@ fn put_into(json: &mut Json, namespace: &str) {
         json["metadata"]["name"] = json!(namespace);
         return;
     }
-    json["metadata"]["namespace"] = json!(namespace);
-    if json["kind"] == "RoleBinding" {
+    let kind = text(&json["kind"]);
+    if !kind.starts_with("ClusterRole") && !kind.starts_with("ValidatingAdmissionPolicy") {
+        json["metadata"]["namespace"] = json!(namespace);
+    }
+    if kind.ends_with("RoleBinding") {
         let subjects = json["subjects"].as_array_mut().into_iter().flatten();
         subjects.for_each(|subject| subject["namespace"] = json!(namespace));
     }
