@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const TESTS: [&str; 4] = ["budget.yaml", "causes.yaml", "nodes.yaml", "pools.yaml"];
+const TESTS: [&str; 5] = ["budget.yaml", "causes.yaml", "nodes.yaml", "pools.yaml", "teams.yaml"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_path_buf()

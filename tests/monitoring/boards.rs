@@ -67,7 +67,7 @@ fn written() -> Vec<Asked> {
 /// The same as Prometheus is asked: every bucket and peer.
 pub fn asked() -> Vec<Asked> {
     let chosen =
-        |expr: &str| expr.replace("$bucket", ".*").replace("$peer", ".*").replace("$__rate_interval", RATE_INTERVAL);
+        |expr: &str| expr.replace("$bucket", ".*").replace("$peer", ".*").replace("$team", ".*").replace("$__rate_interval", RATE_INTERVAL);
     written().into_iter().map(|asked| Asked { expr: chosen(&asked.expr), ..asked }).collect()
 }
 
@@ -177,12 +177,12 @@ fn every_panel_is_a_question_with_a_unit_thresholds_and_what_to_do() {
             assert!(list(&panel["targets"]).next().is_some(), "{place}: asks nothing");
             for target in list(&panel["targets"]) {
                 let expr = text(&target["expr"]);
-                for variable in ["bucket", "peer"].iter().filter(|v| expr.contains(&format!("${v}"))) {
+                for variable in ["bucket", "peer", "team"].iter().filter(|v| expr.contains(&format!("${v}"))) {
                     assert!(variables.contains(&(*variable).to_owned()), "{place}: nobody chooses {variable}");
                 }
             }
         }
-        for chosen in variables.iter().filter(|v| ["bucket", "peer"].contains(&v.as_str())) {
+        for chosen in variables.iter().filter(|v| ["bucket", "peer", "team"].contains(&v.as_str())) {
             assert!(json["panels"].to_string().contains(&format!("${chosen}")), "{board}: {chosen} changes nothing");
         }
     }

@@ -25,9 +25,9 @@ VARIABLES = {"$bucket": ".*", "$peer": ".*", "$__rate_interval": "1m"}
 REBUILD_PROGRESS = "isthmus_store_drive_healed_ratio"
 PARTITION = {"duration": "20s", "direction": "Both"}
 # The panels that show this text instead of data need a store on several nodes.
-NO_NODES = "No data: no store has several nodes, or nothing is scraped"
-# The queries and legends that need a SiteReplication, a FailoverGroup or a failed drill, which these scenarios lack.
-NOT_CAUSED = re.compile("isthmus_member_|isthmus_failover_|⚠")
+NO_NODES = "No data: nothing is scraped, or no store has several nodes"
+# The queries and legends that need a SiteReplication, FailoverGroup, Bucket or failed drill, which these scenarios lack.
+NOT_CAUSED = re.compile("isthmus_member_|isthmus_failover_|isthmus_team_|⚠")
 
 
 def dashboard_queries(of_nodes: bool) -> Iterator[str]:

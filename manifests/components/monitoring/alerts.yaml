@@ -357,3 +357,23 @@ spec:
           for: 10m
           labels: {severity: warning}
           annotations: {summary: "Prometheus does not scrape every running store node of site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNodeMetricsAbsent.md}
+    - name: isthmus-teams
+      rules:
+        - alert: IsthmusTeamNotReady
+          expr: max by (site, team) (isthmus_team_resources_not_ready) > 0
+          for: 30m
+          labels: {severity: warning}
+          annotations: {summary: "A Bucket or BucketAccess of {{ $labels.team }} at site {{ $labels.site }} is not Ready", runbook: docs/runbooks/IsthmusTeams.md}
+        - alert: IsthmusTeamNotReplicated
+          expr: max by (site, team, class) (isthmus_team_unreplicated_buckets) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "A bucket of {{ $labels.team }} at site {{ $labels.site }} does not replicate as its class requires", runbook: docs/runbooks/IsthmusTeams.md}
+        - alert: IsthmusTeamQuotaFilling
+          # Without a limit for the namespace, some buckets may have no quota, and the two sums cannot be compared.
+          expr: >-
+            max by (site, team, class) (isthmus_team_used_bytes) > 0.9 * max by (site, team, class) (isthmus_team_allocated_bytes)
+            and on (site, team, class) isthmus_team_quota_bytes
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "The buckets of {{ $labels.team }} at site {{ $labels.site }} have used over 90% of their quotas", runbook: docs/runbooks/IsthmusTeams.md}

@@ -46,7 +46,7 @@ pub fn json(board: &Board) -> Json {
             "type": "dashboards", "title": "isthmus", "tags": ["isthmus"], "asDropdown": true, "keepTime": true,
             "icon": "dashboard", "tooltip": "", "includeVars": false, "targetBlank": false,
         }],
-        "templating": {"list": variables(board.choices)},
+        "templating": {"list": variables(board)},
         "panels": panels,
     })
 }
@@ -80,23 +80,21 @@ fn datasource() -> Json {
     json!({"type": "prometheus", "uid": "${datasource}"})
 }
 
-fn variables(choices: &[Choice]) -> Vec<Json> {
+fn variables(board: &Board) -> Vec<Json> {
     let source = json!({"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"});
     let pages = "https://example.org/isthmus/docs";
     let runbooks = json!({
         "name": "docs", "label": "Documentation URL", "type": "textbox", "query": pages,
         "current": {"text": pages, "value": pages},
     });
-    let chosen = choices.iter().map(|choice| {
-        let (name, label) = match choice {
-            Choice::Bucket => ("bucket", "Bucket"),
-            Choice::Peer => ("peer", "Peer"),
-        };
-        // Metrics that exist for every peer, and for every bucket that has a link.
-        let of = match choice {
-            Choice::Bucket => "isthmus_link_state",
-            Choice::Peer => "isthmus_peer_up",
-        };
+    // These metrics exist for every bucket that has a link, for every peer, and for every team.
+    let choices = board.choices.iter().map(|choice| match choice {
+        Choice::Bucket => ("bucket", "Bucket", "isthmus_link_state"),
+        Choice::Peer => ("peer", "Peer", "isthmus_peer_up"),
+    });
+    let has_team = board.panels.iter().flat_map(|panel| &panel.queries).any(|query| query.expr.contains("$team"));
+    let team = has_team.then_some(("team", "Team", "isthmus_team_resources_not_ready"));
+    let chosen = choices.chain(team).map(|(name, label, of)| {
         let query = format!("label_values({of}, {name})");
         json!({
             "name": name, "label": label, "type": "query", "datasource": datasource(),
@@ -201,7 +199,7 @@ fn defaults(panel: &Panel) -> Json {
 
 /// Grafana shows the same text for every empty result, so it must also be true if nothing is scraped.
 fn no_data(panel: &Panel) -> String {
-    panel.absent.map_or("No data".into(), |why| format!("No data: {why}, or nothing is scraped"))
+    panel.absent.map_or("No data".into(), |why| format!("No data: nothing is scraped, or {why}"))
 }
 
 fn steps(panel: &Panel) -> Vec<Json> {

@@ -162,9 +162,8 @@ fn peers() -> Vec<Panel> {
             "Run `isthmus status` at that site for the next step. The value is the number of affected drives, \
              peers, links or versions.",
         )
-        .asks("{{site}}: {{reason}}", "max by (site, reason) (isthmus_site_degraded)")
-        .bad_from(1.0)
-        .absent("no site reports a problem"),
+        .asks("{{site}}: {{reason}}", r#"max by (site, reason) (isthmus_site_degraded) or on (site) label_replace(count by (site) (isthmus_rules) * 0, "reason", "none", "", "")"#)
+        .bad_from(1.0),
         Panel::new(
             Chart::States,
             "Which peers are reachable?",
@@ -219,11 +218,9 @@ fn peers() -> Vec<Panel> {
              `inbound` in its Peer resource at this site.",
         )
         .asks(
-            "{{peer}}: {{reason}}",
-            "sum by (peer, reason) (rate(isthmus_peer_frames_refused_total[$__rate_interval]))",
+"{{peer}} {{reason}}", super::or_none("sum by (peer, reason) (rate(isthmus_peer_frames_refused_total[$__rate_interval]))", "reason", "isthmus_rules"),
         )
-        .asks("listener: {{reason}}", "sum by (reason) (rate(isthmus_peer_listener_refused_total[$__rate_interval]))")
-        .bad_from(0.1)
-        .absent("no request was rejected"),
+        .asks("listener: {{reason}}", super::or_none("sum by (reason) (rate(isthmus_peer_listener_refused_total[$__rate_interval]))", "reason", "isthmus_rules"))
+        .bad_from(0.1),
     ]
 }

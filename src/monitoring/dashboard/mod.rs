@@ -12,10 +12,11 @@ mod pools;
 mod sites;
 mod slo;
 mod store;
+mod teams;
 
 /// Returns all dashboards, from overview to detail.
 pub fn boards() -> Vec<Board> {
-    vec![mesh::board(), link::board(), drill::board(), store::board(), slo::board()]
+    vec![mesh::board(), link::board(), drill::board(), store::board(), slo::board(), teams::board()]
 }
 
 /// Selector for metrics of the buckets selected on a dashboard.
@@ -198,6 +199,12 @@ impl Panel {
 /// Limits a query with one series per link to the 20 highest values at each time.
 fn worst(expr: &str) -> String {
     format!("topk(20, {expr})")
+}
+
+/// Gives a query for problems the result 0, with `label` set to `none`, if it is empty although the metric `scraped` exists.
+/// An empty panel then never stands for health.
+fn or_none(problems: &str, label: &str, scraped: &str) -> String {
+    format!(r#"{problems} or on () label_replace(count({scraped}) * 0, "{label}", "none", "", "")"#)
 }
 
 /// Query for quantile `q` of a histogram, by these labels. Series without observations are left out, because their

@@ -64,8 +64,7 @@ fn standing() -> Vec<Panel> {
             "operations/troubleshooting.md",
             "Each alert has a runbook in docs/runbooks that explains its impact, diagnosis and fix.",
         )
-        .asks("count", r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#)
-        .absent("there is no alert"),
+        .asks("count", super::or_none(r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#, "alertname", "isthmus_build_info")),
     ]
 }
 
