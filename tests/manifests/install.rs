@@ -272,7 +272,9 @@ fn further_components_are_printed_as_kustomize_renders_them() {
     assert!(ours.iter().any(|object| object["kind"] == "ClusterRoleBinding"));
     assert_eq!(ours.iter().filter(|object| object["spec"]["podManagementPolicy"] == "Parallel").count(), 2);
     objects(install(dir.path(), &format!("{line} --write git")));
-    let theirs = objects(tool("kubectl").arg("kustomize").arg(dir.path().join("git/overlays/fra")).output().expect("run kubectl"));
+    let theirs = objects(
+        tool("kubectl").arg("kustomize").arg(dir.path().join("git/overlays/fra")).output().expect("run kubectl"),
+    );
     ours.iter().zip(&theirs).for_each(|(ours, theirs)| assert_eq!(ours, theirs));
     assert_eq!(ours.len(), theirs.len());
 }

@@ -66,8 +66,12 @@ fn written() -> Vec<Asked> {
 
 /// The same as Prometheus is asked: every bucket and peer.
 pub fn asked() -> Vec<Asked> {
-    let chosen =
-        |expr: &str| expr.replace("$bucket", ".*").replace("$peer", ".*").replace("$team", ".*").replace("$__rate_interval", RATE_INTERVAL);
+    let chosen = |expr: &str| {
+        expr.replace("$bucket", ".*")
+            .replace("$peer", ".*")
+            .replace("$team", ".*")
+            .replace("$__rate_interval", RATE_INTERVAL)
+    };
     written().into_iter().map(|asked| Asked { expr: chosen(&asked.expr), ..asked }).collect()
 }
 

@@ -93,7 +93,9 @@ node_image() {
 
 workload_images() {
   local root=$WORK/root
-  add_programs "$root" /usr/bin/python3 '/usr/lib/python3.13/lib-dynload/*.so'
+  # The further libraries are for the wheels that MLflow needs.
+  add_programs "$root" /usr/bin/python3 '/usr/lib/python3.13/lib-dynload/*.so' '/lib/*/lib'{gcc_s,pthread,rt,dl}'.so.*'
+  mkdir -m 1777 "$root/tmp"
   add_trees "$root" usr/lib/python3.13
   pack "$root" "$WORK/python.tar" localhost/python:e2e
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from scenarios import ALL, SELECTIONS
 
+from . import mlflow
 from .expect import Failure
 from .images import PREVIOUS_RELEASE, Build, compile_binary, compile_previous_release
 from .mesh import FOUR_NODE_SITES, Mesh
@@ -44,6 +45,8 @@ def main(phase: str, options: argparse.Namespace) -> int:
             Build("current").update(options.binary or compile_binary(REPOSITORY))
         if any(scenario.name == "upgrade" for scenario in scenarios):
             Build("previous").update(options.previous_binary or compile_previous_release())
+        if any(scenario.name == "team-buckets" for scenario in scenarios):
+            mlflow.download()
         return 0
     count = options.clusters or (2 if options.names == ["smoke"] else 3)
     report = Report(enforce_goals=not options.busy_host)

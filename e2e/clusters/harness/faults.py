@@ -38,6 +38,19 @@ def node_killed(site: Site, node: str) -> Iterator[None]:
         site.kube.wait_condition(f"node/{node}", "Ready")
 
 
+@contextmanager
+def cluster_lost(site: Site, peers: list[Site]) -> Iterator[None]:
+    """Freezes and disconnects all nodes of a cluster. Killed nodes could return with each other's addresses."""
+    with partitioned(site, peers):
+        run("docker", "pause", *site.cluster.nodes)
+        try:
+            yield
+        finally:
+            run("docker", "unpause", *site.cluster.nodes)
+    for node in site.cluster.nodes:
+        site.kube.wait_condition(f"node/{node}", "Ready")
+
+
 def crash(site: Site, pod: Json) -> None:
     """Ends a pod's process with SIGKILL, and waits until the kubelet has restarted it."""
     name = pod["metadata"]["name"]

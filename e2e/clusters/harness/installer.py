@@ -39,6 +39,7 @@ def helm_values(site: Site, join_token: str) -> Json:
         "peers": {"host": node_address(site.cluster.control_plane), "port": PEER_NODE_PORT},
         "join": {"token": join_token},
         "ha": {"enabled": True, "existingSecret": "isthmus-journal"} if site.options.ha else {},
+        "teams": {"enabled": site.options.teams},
         **site.options.helm_values,
     }
 
@@ -52,6 +53,7 @@ def manifests(site: Site, join_token: str) -> str:
         *("--keys", site.directory / "keys"),
         *(layout if site.options.nodes > 1 else ()),
         *(("--with", "ha") if site.options.ha else ()),
+        *(("--teams",) if site.options.teams else ()),
         *(("--join", join_token) if join_token else ()),
     )
 
@@ -95,4 +97,9 @@ def purge(site: Site) -> None:
         if resources := kube.names(",".join(name.split("/")[1] for name in crds)):
             kube.kubectl("patch", *resources, "--type", "merge", "-p", '{"metadata": {"finalizers": null}}')
         kube.delete(*crds)
-    kube.delete("namespace", kube.name, "database", "monitoring")
+    kube.delete("namespace", kube.name, "database", "monitoring", "team-ml")
+    shared = kube.names(
+        "clusterroles,clusterrolebindings,validatingadmissionpolicies,validatingadmissionpolicybindings"
+    )
+    if ours := [name for name in shared if "/isthmus-" in name]:
+        kube.delete(*ours)

@@ -31,6 +31,7 @@ class Options:
     installer: Literal["helm", "install"] = "install"
     build: Literal["current", "previous"] = "current"
     ha: bool = False
+    teams: bool = False
     on_minio: bool = False
     nodes: int = 1
     drives: int = 4

@@ -6,6 +6,7 @@ from . import (
     access,
     admin,
     conversion,
+    corrections,
     disruptions,
     endpoint,
     external,
@@ -18,6 +19,7 @@ from . import (
     outages,
     pools,
     site_replication,
+    teams,
     volumes,
 )
 
@@ -31,6 +33,7 @@ ALL = [
     Scenario(network.link_measurement),
     Scenario(guarantees.guarantees),
     Scenario(lifecycle.helm_upgrade),
+    Scenario(corrections.corrected_upgrade),
     Scenario(disruptions.store_startup),
     Scenario(disruptions.pod_deletion),
     Scenario(disruptions.rollout),
@@ -48,6 +51,7 @@ ALL = [
     Scenario(lifecycle.uninstall, uninstalls=True, allows_ha=True),
     Scenario(volumes.node_replacement),
     Scenario(external.migration),
+    Scenario(teams.team_buckets),
     Scenario(site_replication.site_replication, uninstalls=True),
     Scenario(external.external_store, installs=True),
     Scenario(endpoint.one_endpoint, installs=True),

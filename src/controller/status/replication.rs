@@ -2,9 +2,9 @@
 //! report. This module is pure: the caller passes in the time.
 //!
 //! The `Ready` condition summarizes the other conditions and takes the reason of the first one that fails.
-use super::{kstatus, reason};
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
+use super::{kstatus, reason};
 use crate::report::LinkState;
 use crate::report::cause::{Causes, PeerCause};
 use crate::report::link::BUCKET_RECREATED;

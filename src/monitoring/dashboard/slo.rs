@@ -64,7 +64,14 @@ fn standing() -> Vec<Panel> {
             "operations/troubleshooting.md",
             "Each alert has a runbook in docs/runbooks that explains its impact, diagnosis and fix.",
         )
-        .asks("count", super::or_none(r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#, "alertname", "isthmus_build_info")),
+        .asks(
+            "count",
+            super::or_none(
+                r#"sum by (alertname, severity, alertstate) (ALERTS{alertname=~"Isthmus.+"})"#,
+                "alertname",
+                "isthmus_build_info",
+            ),
+        ),
     ]
 }
 

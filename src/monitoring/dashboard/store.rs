@@ -160,7 +160,10 @@ fn requests() -> Vec<Panel> {
             "For 403, check credentials, policies and Object Lock. Many 404s can mean that clients read objects \
              before they have replicated. For 503, check the drives and nodes.",
         )
-        .asks("{{operation}} {{code}}", super::or_none(&format!("sum by (operation, code) ({})", rate("{code=~\"[45]..\"}")), "code", &rate("")))
+        .asks(
+            "{{operation}} {{code}}",
+            super::or_none(&format!("sum by (operation, code) ({})", rate("{code=~\"[45]..\"}")), "code", &rate("")),
+        )
         .absent("no requests"),
         Panel::new(
             Chart::Lines,

@@ -23,7 +23,9 @@ fn panel(chart: Chart, title: &'static str, unit: Unit, todo: &'static str) -> P
 }
 
 fn summary() -> Vec<Panel> {
-    let total = |title, unit, of: &str, todo| panel(Chart::Number, title, unit, todo).asks("{{site}}", format!("sum by (site) ({of})"));
+    let total = |title, unit, of: &str, todo| {
+        panel(Chart::Number, title, unit, todo).asks("{{site}}", format!("sum by (site) ({of})"))
+    };
     vec![
         total(
             "How many of the teams' resources are not Ready?",
@@ -39,7 +41,12 @@ fn summary() -> Vec<Panel> {
             "They have a conflict or an unknown lag, or miss their RPO. See their condition Replicated.",
         )
         .bad_from(1.0),
-        total("How much do the teams store?", Unit::Bytes, &gauge("used_bytes"), "Old versions and retained buckets count too."),
+        total(
+            "How much do the teams store?",
+            Unit::Bytes,
+            &gauge("used_bytes"),
+            "Old versions and retained buckets count too.",
+        ),
         total(
             "How much is allocated to the teams?",
             Unit::Bytes,

@@ -58,7 +58,8 @@ async fn the_kubernetes_keys_decide_what_is_requested_from_the_api_server() {
     assert_eq!(api.get("Site", "fra")["spec"]["maxConcurrentTransfers"], 7);
     assert!(!paths.has(&["/secrets"]), "mounted Secrets are not requested");
     write(fra, "applied.yaml", &resource("Site", "fra", json!({"maxConcurrentTransfers": 9})).to_string());
-    until("the changed file is applied", fra, async || api.get("Site", "fra")["spec"]["maxConcurrentTransfers"] == 9).await;
+    until("the changed file is applied", fra, async || api.get("Site", "fra")["spec"]["maxConcurrentTransfers"] == 9)
+        .await;
 
     fra.kill().await;
     patch(fra, "site.yaml", json!({"kubernetes": {"secrets": "watched"}}));

@@ -57,7 +57,9 @@ pub(crate) async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<
         let error = apply(&cluster, &file).await.err().map(|error| error.to_string());
         match &error {
             None => applied = content,
-            Some(why) if error != last_error => tracing::warn!(error = %why, "Cannot apply the changed Site file; will retry."),
+            Some(why) if error != last_error => {
+                tracing::warn!(error = %why, "Cannot apply the changed Site file; will retry.")
+            }
             Some(_) => {}
         }
         last_error = error;

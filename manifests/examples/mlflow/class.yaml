@@ -1,0 +1,12 @@
+# The platform team applies this at the site fra. At ams, the peer is fra.
+apiVersion: replication.isthmus.dev/v1alpha1
+kind: BucketClass
+metadata: {name: replicated, namespace: isthmus}
+spec:
+  siteRef: {name: local}
+  namespaces: ["team-*"]
+  quota: {perNamespace: 1Ti, perBucketDefault: 100Gi}
+  historyWindow: 30d
+  peers: [{name: ams}]
+  sharedNamespaces: true
+  rpo: 1m
