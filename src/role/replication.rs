@@ -24,6 +24,7 @@ use crate::replicator::send::claim::{Claims, Terms};
 use crate::replicator::shared_accounts::SharedAccounts;
 use crate::replicator::site_sync::SiteSync;
 use crate::replicator::store_users::UserStates;
+use crate::replicator::team_keys::TeamKeys;
 use crate::replicator::{Replicator, accepted_documents, admin, migration, store_users};
 use crate::report::OtherCertificates;
 use crate::rule::SiteDoc;
@@ -331,6 +332,8 @@ impl Bound {
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(site_sync.run())));
         let sharing = SharedAccounts::serving(accounts.clone(), replicator.members.clone(), replicator.channel.clone());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(sharing.run(rules.clone()))));
+        let team_keys = TeamKeys::serving(accounts.clone(), replicator.channel.clone());
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(team_keys.clone().run())));
         if let Some(end) = store_end {
             replicator.store_ended_at(end);
         }

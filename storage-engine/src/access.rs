@@ -11,12 +11,14 @@ mod applicability;
 mod condition;
 mod pattern;
 mod policy;
+mod team_scope;
 mod users;
 
 pub use acl::{Acl, ListKind, Ownership, Permission};
 pub(crate) use condition::CLAIM;
 pub use condition::{EXISTING_TAG, KNOWN as CONDITION_KEYS, REQUESTED_TAG, is_known as is_condition_key};
 pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN};
+pub(crate) use team_scope::TeamScope;
 pub(crate) use users::Definition;
 pub use users::{Declared, DeclaredUser, NamedPolicy, User, Users, canned_actions, canned_policies};
 

@@ -10,7 +10,7 @@
 //! `source` keeps apart from local ones. `namesakes` finds the user names that mean somebody else at another site.
 //!
 //! Among `members`, any site can change any account. Their `ledger` is a CRDT, which `reconcile` keeps in step with the table.
-//! A `mark` identifies a user in the bucket settings that they share.
+//! A `mark` identifies a user in the bucket settings that they share. The accounts of teams are derived from `grants`.
 //!
 //! `assume` issues temporary credentials (`session`), also for web identities (`issuer`, `jwt`). `history` and `recreated`
 //! keep a new user from inheriting the buckets and grants of a deleted user of the same name. `principal` finds the user on
@@ -26,6 +26,8 @@ mod describe;
 mod entry;
 mod follow;
 mod fresh;
+#[doc(hidden)]
+pub mod grants;
 mod history;
 mod import;
 mod issuer;
@@ -124,6 +126,7 @@ pub struct Accounts {
     changing: tokio::sync::Mutex<()>,
     sharing: sharing::State,
     members: members::State,
+    grants: grants::State,
     /// Signals each new roster.
     changed: tokio::sync::watch::Sender<()>,
 }
@@ -169,6 +172,7 @@ impl Accounts {
             changing: tokio::sync::Mutex::default(),
             sharing: sharing::State::default(),
             members: members::State::default(),
+            grants: grants::State::default(),
             changed: tokio::sync::watch::Sender::new(()),
         }
     }

@@ -57,6 +57,7 @@ pub(crate) mod site_sync;
 pub mod store_users;
 mod suspensions;
 mod tasks;
+pub(crate) mod team_keys;
 mod transport;
 mod verifications;
 

@@ -178,6 +178,9 @@ pub fn named(text: &str) -> Vec<&'static str> {
         "*" => "*",
         other => other.strip_prefix("s3:").unwrap_or_default(),
     };
+    if !pattern.contains(['*', '?']) {
+        return ALL.into_iter().filter(|name| name.eq_ignore_ascii_case(pattern)).collect();
+    }
     let Ok(pattern) = super::pattern::Pattern::parse(pattern, false) else { return Vec::new() };
     ALL.into_iter().filter(|name| pattern.matches(&name.to_ascii_lowercase(), &super::Nothing)).collect()
 }

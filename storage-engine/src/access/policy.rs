@@ -6,7 +6,7 @@ mod warnings;
 
 use super::condition::{CLAIM, Condition};
 use super::pattern::Pattern;
-use super::{AccessRequest, Facts, Nothing, action};
+use super::{AccessRequest, Facts, Nothing, TeamScope, action};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -34,6 +34,8 @@ pub enum Owner<'a> {
 pub struct Policy {
     statements: Vec<Statement>,
     reads_tags: bool,
+    /// Set if the store has derived the policy from a BucketAccess.
+    pub(crate) team_scope: Option<TeamScope>,
 }
 
 /// Whether a statement allows or denies the requests that it matches.
@@ -110,7 +112,7 @@ impl Policy {
         };
         let statements = statements.into_iter().enumerate().map(read).collect::<Result<Vec<_>, String>>()?;
         let reads_tags = statements.iter().any(|statement| statement.conditions.iter().any(Condition::reads_tags));
-        Ok(Policy { statements, reads_tags })
+        Ok(Policy { statements, reads_tags, team_scope: None })
     }
 
     /// Returns the statements that match this request.

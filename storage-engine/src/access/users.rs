@@ -1,7 +1,7 @@
 //! The users of a store with their policies.
 use super::policy::{Effect, Owner, Policy};
 use super::{AccessRequest, Verdict, action};
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,6 +94,8 @@ pub struct Users {
     by_key: RedBlackTreeMapSync<String, Arc<User>>,
     by_name: RedBlackTreeMapSync<String, Arc<User>>,
     policies: RedBlackTreeMapSync<String, Arc<NamedPolicy>>,
+    /// Pairs of a web identity and the name of a policy that a BucketAccess gives it.
+    bound: RedBlackTreeSetSync<(String, String)>,
 }
 
 impl Users {
@@ -164,7 +166,20 @@ impl Users {
 
     /// Sets or removes a policy, without changing the users who have it.
     pub(crate) fn set_policy(&mut self, name: &str, policy: Option<Arc<NamedPolicy>>) {
+        let pair = |it: &Arc<NamedPolicy>| Some((it.policy.team_scope.as_ref()?.web_user.clone()?, name.to_owned()));
+        if let Some(old) = self.policies.get(name).and_then(pair) {
+            self.bound.remove_mut(&old);
+        }
+        if let Some(new) = policy.as_ref().and_then(pair) {
+            self.bound.insert_mut(new);
+        }
         set(&mut self.policies, name, policy);
+    }
+
+    /// Returns the names of the policies that BucketAccess resources give a web identity.
+    pub(crate) fn bound_policies(&self, web_user: &str) -> Vec<String> {
+        let pairs = self.bound.range((web_user.to_owned(), String::new())..);
+        pairs.take_while(|(user, _)| user == web_user).map(|(_, policy)| policy.clone()).collect()
     }
 
     pub(crate) fn policy(&self, name: &str) -> Option<&Arc<NamedPolicy>> {

@@ -214,15 +214,16 @@ impl Roster {
         }
     }
 
-    /// Builds the user for a web identity subject, with its configured policies and those claimed in the token. Returns
+    /// Builds the user for a web identity subject, with its configured, bound and claimed policies. Returns
     /// `None` if the issuer or one of the policies no longer exists, or if the subject has no policy.
     pub fn web_user(&self, issuer: &str, subject: &str, claimed: &[String]) -> Option<User> {
         let issuer = self.web_identities.iter().find(|known| known.name == issuer)?;
         let mut policies: Vec<String> = claimed.to_vec();
         policies.extend(issuer.policies_of(subject).cloned());
-        let policies = self.users.policies(&policies)?;
         // Names of users have no colon before a slash, so nobody can take theirs.
         let name = format!("{}:{subject}", issuer.name);
+        policies.extend(self.users.bound_policies(&name));
+        let policies = self.users.policies(&policies)?;
         (!policies.is_empty()).then(|| User { name, policies, ..User::default() })
     }
 }

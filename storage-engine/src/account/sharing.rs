@@ -13,7 +13,7 @@ pub use super::namesakes::{Namesakes, UserDigests};
 use super::reconcile::membership::with_homes;
 pub use super::recreated::grantees_of_policy;
 use super::table::Table;
-use super::{AccountRequest, Accounts, ManagedAccounts, members};
+use super::{AccountRequest, Accounts, ManagedAccounts, grants, members};
 use crate::entropy;
 use crate::object::Error;
 use crate::sync::Mutex;
@@ -56,6 +56,8 @@ pub enum Request {
     Separate { peer: String, namesakes: Namesakes },
     /// Concerns the accounts that any member of a site replication may change.
     Members(members::Request),
+    /// Concerns the keys of teams.
+    Grants(grants::Request),
 }
 
 /// The response to a [`Request`].
@@ -75,6 +77,7 @@ pub enum Response {
     /// The users whose namesakes were not known before.
     Separated(Vec<String>),
     Members(members::Response),
+    Grants(grants::Response),
 }
 
 #[derive(Default)]
@@ -113,6 +116,7 @@ impl Accounts {
         let now = Instant::now();
         let response = match request {
             Request::Members(request) => return Box::pin(members::answer(self, request)).await.map(Response::Members),
+            Request::Grants(request) => return Box::pin(grants::answer(self, request)).await.map(Response::Grants),
             Request::Expect { takes, gives } => {
                 copies.lock().await.retain(|peer, _| takes.contains(peer));
                 offers.lock().retain(|peer, _| gives.contains(peer));

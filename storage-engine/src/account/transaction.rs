@@ -10,7 +10,7 @@ use super::recreated::Moment;
 use super::table::{Draft, Table};
 use super::{
     ACCOUNTS_CAPACITY_BYTES, AccountList, AccountRequest, Accounts, Declaration, GivenKey, Holder, KeyRestriction,
-    ManagedAccounts, ManagedPolicy, NewKey, Roster, Secret, dice, list, scope,
+    ManagedAccounts, ManagedPolicy, NewKey, Roster, Secret, dice, grants, list, scope,
 };
 use crate::access::{Owner, Policy};
 use crate::object::Error;
@@ -112,6 +112,9 @@ impl Transaction<'_> {
     /// [`Error::Invalid`].
     pub fn apply(&mut self, request: AccountRequest) -> Result<Option<NewKey>, Error> {
         use AccountRequest::{AddKey, Adopt, Follow, FollowOnly, Replace};
+        if grants::revoke(&mut self.draft, &self.declared, &request, self.now.millis) {
+            return Ok(None);
+        }
         match &request {
             AddKey { user, key } if self.declared.has_user(user) => return self.add_key(user, key.clone()).map(Some),
             Follow { peer, .. } if Membership::of(&self.draft.table).is_some_and(|it| it.arrived.contains(peer)) => {
@@ -238,11 +241,11 @@ impl Transaction<'_> {
         Ok(name)
     }
 
-    /// Returns about how many accounts must be reconciled with the ledger.
+    /// Returns about how many accounts must be validated, or reconciled with the ledger.
     pub(super) fn shared_changes(&self) -> usize {
         let Draft { table, changed, .. } = &self.draft;
         match Membership::of(table) {
-            None => 0,
+            None => changed.len(),
             Some(_) if table.ledger.is_empty() => table.iter().count(),
             Some(_) => changed.len() + self.shared.records.len() + table.ledger.problems.size(),
         }

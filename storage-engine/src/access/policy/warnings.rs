@@ -22,6 +22,9 @@ impl Policy {
     /// Returns one message for each likely mistake in the policy. It names the statement, the part that has no effect, and
     /// the fix.
     pub fn warnings(&self) -> Vec<String> {
+        if self.team_scope.is_some() {
+            return Vec::new();
+        }
         let all = self.statements.iter().flat_map(|statement| {
             let found = (self.missing_version_twins(statement))
                 .chain(self.bucket_actions_on_objects(statement))

@@ -2,6 +2,7 @@
 use super::{Key, Roster};
 use crate::access::{self, AccessRequest, NamedPolicy, Owner, Policy, Terms, User, canned_actions};
 use crate::account::entry::{Entry, Id, Kind};
+use crate::account::grants;
 use crate::account::history::NameHistory;
 use crate::account::managed::{ManagedKey, ManagedUser};
 use crate::account::session::{Mint, SharedMints};
@@ -75,7 +76,9 @@ impl Roster {
                 return if left_out.is_empty() { Ok(()) } else { Err(anyhow!(left_out.join("; "))) };
             }
             Some(Entry::Policy(held)) => {
-                let policy = Policy::parse(&held.document, Owner::Users).map_err(|why| anyhow!("the {id}: {why}"))?;
+                let mut policy =
+                    Policy::parse(&held.document, Owner::Users).map_err(|why| anyhow!("the {id}: {why}"))?;
+                policy.team_scope = grants::scope_of(held).map_err(|why| anyhow!("the {id}: {why}"))?;
                 self.users.set_policy(name, Some(Arc::new(NamedPolicy { name: name.clone(), policy })));
             }
             Some(Entry::Group(group)) => {

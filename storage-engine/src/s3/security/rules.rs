@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 /// The access settings of a bucket: policy, owner, object ownership, ACL and public access block.
 pub struct BucketRules {
+    name: String,
     pub policy: HeldPolicy,
     /// The user who created the bucket, if recorded.
     pub owner: Option<String>,
@@ -57,8 +58,18 @@ impl BucketRules {
     /// read.
     ///
     /// # Errors
-    /// 403 for everyone but administrators while the stored policy is invalid, because it may contain a Deny.
+    /// 403 for everyone but administrators while the stored policy is invalid, because it may contain a Deny. Also 403 if
+    /// the user's BucketAccess means another bucket of this name.
     pub fn terms<'a>(&'a self, user: Option<&User>, object: Option<&'a Acl>) -> S3Result<Terms<'a>> {
+        if let Some(user) = user.filter(|user| !user.is_unrestricted) {
+            let mut scopes = user.policies.iter().filter_map(|named| named.policy.team_scope.as_ref());
+            if scopes.any(|scope| scope.means_another(&self.name, self.team.as_ref())) {
+                return Err(s3_error!(
+                    AccessDenied,
+                    "Access denied: at this site, the bucket does not belong to your team."
+                ));
+            }
+        }
         let is_restricted = self.block.restrict_public_buckets == Some(true);
         let policy = match &self.policy {
             // The ACLs must not count either: without the policy's Deny statements they could grant more than with them.
@@ -130,6 +141,7 @@ impl KnownRules {
         };
         self.log_warnings(bucket.id, name, &policy);
         let rules = Arc::new(BucketRules {
+            name: name.to_owned(),
             policy,
             owner,
             recreated: roster.recreated.clone(),
