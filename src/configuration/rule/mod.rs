@@ -381,6 +381,11 @@ impl RuleSet {
         site().or_else(|| self.foreign.get(name).cloned().map(FarDoc::S3))
     }
 
+    /// Whether the Peer of this name has `suspend` set. Unlike [`RuleSet::far`], it does not copy the Peer's grants.
+    pub(crate) fn is_peer_suspended(&self, name: &str) -> bool {
+        self.peers.get(name).is_some_and(|it| it.suspend) || self.foreign.get(name).is_some_and(|it| it.suspend)
+    }
+
     /// Names of all Peers.
     pub fn peer_names(&self) -> impl Iterator<Item = &String> {
         self.peers.keys().chain(self.foreign.keys())
