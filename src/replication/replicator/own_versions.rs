@@ -31,6 +31,7 @@ use std::time::Duration;
 use storage_engine::version::{Origin, VersionKind};
 use storage_engine::wire::Fields;
 use storage_engine::worker::{self, Worker};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// How often it checks whether there is something to fetch.
@@ -44,14 +45,17 @@ const DELETION: u64 = 1;
 /// Versions per page; one digest tells whether a page is complete.
 const PAGE_ITEMS: usize = 2_048;
 /// Buckets fetched, and versions of one bucket fetched, at once.
-const BUCKETS_AT_ONCE: usize = 2;
+const BUCKETS_AT_ONCE: usize = 8;
 const VERSIONS_AT_ONCE: usize = 32;
+/// Versions of all buckets that are fetched at once.
+const FETCHES_MAX: usize = 64;
 /// How long a peer may take to answer any read.
 const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What is needed to fetch versions over one link.
 struct Fetcher<'a> {
     refill: &'a Refill,
+    turns: &'a Semaphore,
     store: Arc<dyn Store>,
     connection: Arc<Connection>,
     own: Origin,
@@ -85,9 +89,12 @@ impl OwnVersions {
                 None => {
                     (failed, done_since) = Default::default();
                     let due = self.recreated_links();
+                    let turns = Semaphore::new(FETCHES_MAX);
                     if due.is_empty() {
                         worker.wait("no data loss detected");
-                    } else if let Some((_, (_, why))) = worker.pass(self.fetch_bucket(due, DELETION)).await.first() {
+                    } else if let Some((_, (_, why))) =
+                        worker.pass(self.fetch_bucket(due, DELETION, &turns)).await.first()
+                    {
                         worker.wait(why);
                     }
                 }
@@ -114,7 +121,8 @@ impl OwnVersions {
             self.refill.set_waiting(fetches.chain(failed.values().map(|(_, why)| why.clone())).collect());
         }
         worker::progress(format_args!("{} buckets to fetch", due.len()));
-        let fetching = stream::iter(due.into_values()).map(|links| self.fetch_bucket(links, loss));
+        let turns = Semaphore::new(FETCHES_MAX);
+        let fetching = stream::iter(due.into_values()).map(|links| self.fetch_bucket(links, loss, &turns));
         let fetched: Vec<_> = Box::pin(fetching.buffer_unordered(BUCKETS_AT_ONCE).collect()).await;
         failed.extend(fetched.into_iter().flatten());
         let mut waits_for: Vec<String> = failed.values().map(|(_, why)| why.clone()).collect();
@@ -137,10 +145,15 @@ impl OwnVersions {
     }
 
     /// Fetches over the links of one bucket. Returns those that failed, when, and why.
-    async fn fetch_bucket(&self, links: Vec<ActiveLink>, loss: u64) -> Vec<(LinkName, (Instant, String))> {
+    async fn fetch_bucket(
+        &self,
+        links: Vec<ActiveLink>,
+        loss: u64,
+        turns: &Semaphore,
+    ) -> Vec<(LinkName, (Instant, String))> {
         let mut failed = Vec::new();
         for ActiveLink { name, view, watch } in links {
-            match self.fetch_over(&view, watch).await {
+            match self.fetch_over(&view, watch, turns).await {
                 Ok(()) => self.refill.set_fetched(&link_key(&name), loss).await,
                 Err(why) => failed.push((name, (Instant::now(), why.to_string()))),
             }
@@ -194,7 +207,7 @@ impl OwnVersions {
     ///
     /// # Errors
     /// A sentence for people. What was fetched stays.
-    async fn fetch_over(&self, view: &LinkView, link: LinkWatch) -> anyhow::Result<()> {
+    async fn fetch_over(&self, view: &LinkView, link: LinkWatch, turns: &Semaphore) -> anyhow::Result<()> {
         let FarDoc::Site(peer) = &view.peer else { return Ok(()) };
         let (bucket, name) = (view.rule.bucket.clone(), &peer.name);
         // An archive sends nothing back, so the resync must not wait for it.
@@ -223,6 +236,7 @@ impl OwnVersions {
         let sides = Sides { projection, ..comparison.sides() };
         let fetcher = Fetcher {
             refill: &self.refill,
+            turns,
             store: self.store.clone(),
             connection,
             peer: returning(peer, &self.site_id),
@@ -278,6 +292,7 @@ impl Fetcher<'_> {
 
     /// Fetches one version. Succeeds also if there is nothing to fetch any more.
     async fn one(&self, (key, id): VersionPlace) -> Result<(), FetchError> {
+        let _turn = self.turns.acquire().await;
         let (bucket, unknown) = (self.peer_bucket.clone(), Fields::default());
         let read =
             ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: READ_BYTES_MAX, returns: true, unknown };

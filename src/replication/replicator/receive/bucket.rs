@@ -41,7 +41,9 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
     }
     if !is_canary(&ask.bucket) {
         receive.refill.hear(site, &ask.bucket, &ask.stores).await;
-        receive.refill.hear_link(site, &ask.link, ask.stores.compared_after);
+        // A shared bucket that is restored here gets a new link, and the resync must not wait for the former one.
+        let link = if is_derived(&ask.link) { &ask.bucket } else { &ask.link };
+        receive.refill.hear_link(site, link, ask.stores.compared_after);
     }
     let note = |problem| {
         if !is_canary(&ask.bucket) {
