@@ -346,6 +346,10 @@ fn text(cost: &Cost, format: Format) -> String {
     let bytes = cost.bytes.map_or("unknown".into(), output::bytes);
     let state = if cost.is_peer_up { "" } else { ", which is down" };
     let deleted: Option<u64> = cost.links.iter().map(|l| l.deleted_at_peer).sum();
+    let (noun, are, were, they, them) = match cost.versions {
+        Some(1) => ("VERSION", "is", "was", "It", "it"),
+        _ => ("VERSIONS", "are", "were", "They", "them"),
+    };
     let verdict = match cost.versions {
         Some(0) if deleted.is_none() => format!(
             "NOTHING  would be lost now: every write that the rules select was delivered to {}{state}; deletes made \
@@ -354,20 +358,23 @@ fn text(cost: &Cost, format: Format) -> String {
         ),
         Some(0) => format!("NOTHING  would be lost now: every write that the rules select is at {}{state}", cost.peer),
         Some(n) if cost.unsent_versions > 0 => format!(
-            "{n} VERSIONS  ({bytes}) are not at {}{state}, and no rule of this site sends {}. Clients would miss them \
+            "{n} {noun}  ({bytes}) {are} not at {}{state}, and no rule of this site sends {}. Clients would miss {them} \
              even after a planned failover",
             cost.peer,
-            if n == cost.unsent_versions { "them".into() } else { format!("{} of them", cost.unsent_versions) }
+            if n == cost.unsent_versions { them.into() } else { format!("{} of them", cost.unsent_versions) }
         ),
         None if cost.links.iter().all(|l| l.versions.is_some()) => {
             format!("UNKNOWN  the rules have no backlog for {}{state}, but what they leave out is not known", cost.peer)
         }
         Some(n) if cost.links.iter().all(|l| l.versions == Some(0)) => {
-            format!("{n} VERSIONS  were permanently deleted at {}{state}. They are lost if this site fails", cost.peer)
+            format!(
+                "{n} {noun}  {were} permanently deleted at {}{state}. {they} {are} lost if this site fails",
+                cost.peer
+            )
         }
         Some(n) => format!(
-            "{n} VERSIONS  ({bytes}) are not at {}{state}; the oldest has waited {seconds}. They are lost if this \
-             site fails now; a planned failover replicates them first",
+            "{n} {noun}  ({bytes}) {are} not at {}{state}; the oldest has waited {seconds}. {they} {are} lost if this \
+             site fails now; a planned failover replicates {them} first",
             cost.peer
         ),
         None => {

@@ -57,7 +57,7 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
     fra.until_prints("status", &["DEGRADED", never, "HISTORY"]).await;
     assert_contains(&fra.run("rule verify media-to-waw", 1).await, &["DIFFERENT", "of-ams", never]);
     fra.run("rule verify media-to-ams", 0).await;
-    let plan = fra.until_prints("failover plan waw", &["1 VERSIONS", never]).await;
+    let plan = fra.until_prints("failover plan waw", &["1 VERSION  (", never]).await;
     assert!(!plan.contains("READY"), "{plan}");
     let metrics = process::http::send(format!("127.0.0.1:{}", fra.admin_port), "GET /metrics", "").await.unwrap();
     assert_contains(&metrics.text(), &[r#"unrelayed_versions{site="fra",peer="waw"} 1"#, r#"reason="NotRelayed""#]);
@@ -75,7 +75,7 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
     ams.until_status("waw is down", |report| report.peers.iter().any(|peer| !peer.is_up)).await;
     ams.put("media", "late").await;
     fra.until_has("media", "late").await;
-    fra.until_prints("failover plan waw", &["1 VERSIONS", "waw still lacks 1 version"]).await;
+    fra.until_prints("failover plan waw", &["1 VERSION  (", "waw still lacks 1 version"]).await;
     assert!(!fra.until_succeeds("status").await.contains("NOT SENT"));
 
     // The versions of a former peer are found too.

@@ -242,7 +242,7 @@ async fn offer(source: &Half<'_>, destination: &str) -> Result<(), Error> {
     source.check_active()?;
     source.check_not_reserved().await?;
     let mut settings =
-        joining.settings(bucket).await?.ok_or_else(|| Error::NotFound(format!("there is no bucket {bucket}")))?;
+        joining.settings(bucket).await?.ok_or_else(|| Error::NotFound(format!("bucket {bucket} not found")))?;
     settings.texts.clear();
     let there = joining.half(&peer.name, destination)?;
     let terms = Terms { send: true, ..Terms::default() };

@@ -52,7 +52,7 @@ impl Joining {
         let kept =
             std::fs::read(self.invitation(site)).ok().and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
         let pending = kept.filter(|invitation| invitation.used_by.is_none());
-        let pending = pending.ok_or_else(|| Error::NotFound(format!("there is no pending invitation for {site}")))?;
+        let pending = pending.ok_or_else(|| Error::NotFound(format!("pending invitation for {site} not found")))?;
         self.keep(site, &Invitation { replication: Some(request), ..pending })
     }
 
@@ -156,7 +156,7 @@ impl Joining {
         let kept = tokio::fs::read(self.invitation(&site)).await.ok();
         let kept = kept.and_then(|kept| serde_json::from_slice::<Invitation>(&kept).ok());
         let mut invitation =
-            kept.ok_or_else(|| Error::NotFound(format!("there is no pending invitation for {site}; {again}")))?;
+            kept.ok_or_else(|| Error::NotFound(format!("pending invitation for {site} not found; {again}")))?;
         if !is_proven(&invitation.secret, CALLER, &visitor.channel, proven) {
             return Err(Error::Denied(format!("the token was replaced by a newer one for {site}; {again}")));
         }

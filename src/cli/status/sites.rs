@@ -87,7 +87,7 @@ pub(super) fn details(view: &SitesReport, format: Format) -> String {
     let blocks = [
         long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
         received.map(|line| printable(&line) + "\n").collect(),
-        protection(&view.protection, format),
+        protection(view, format),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
 }
@@ -96,7 +96,11 @@ fn role_lines(group: &GroupReport) -> Vec<String> {
     [group.summary()].into_iter().chain(group.notes.clone()).collect()
 }
 
-fn protection(report: &ProtectionReport, format: Format) -> String {
+fn protection(view: &SitesReport, format: Format) -> String {
+    let report = &view.protection;
+    let sites = view.sites.iter().filter(|site| site.health != Health::External);
+    let peers = Vec::from_iter(sites.filter_map(|site| site.peer.as_deref()));
+    let peer = if peers.len() == 1 { peers[0] } else { "PEER" };
     let list = |names: &[String]| if format == Format::Wide { names.join(", ") } else { some_of(names, ", ") };
     let [in_conflict, unprotected] = [true, false].map(|wanted| {
         Vec::from_iter(report.unprotected.iter().filter(|it| it.is_in_conflict == wanted).map(|it| it.label()))
@@ -105,7 +109,7 @@ fn protection(report: &ProtectionReport, format: Format) -> String {
         .then(|| format!("a conflict stops the replication of {}: see CONFLICT in isthmus status", list(&in_conflict)));
     let unprotected = (!unprotected.is_empty()).then(|| {
         format!(
-            "no rule replicates {}: isthmus replicate BUCKET --with PEER, or --all for every bucket",
+            "no rule replicates {}: isthmus replicate BUCKET --with {peer}, or --all for every bucket",
             list(&unprotected)
         )
     });

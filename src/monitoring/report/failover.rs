@@ -10,6 +10,8 @@ use storage_engine::object::site_roles::{EndedSwitch, Group, Plan};
 /// The name of the group that commands use unless they are given another.
 pub(crate) const DEFAULT_GROUP: &str = "site";
 pub(crate) const DEFAULT_TIMEOUT_MILLIS: u64 = 30_000;
+/// How long the return of a lost site is pointed out, unless the roles change first.
+const RETURN_NOTED_MILLIS: u64 = 24 * 3_600_000;
 
 /// A request for a planned switch. A site can be named by its ID or by its Peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +124,7 @@ pub(crate) struct LateWrite {
 
 impl GroupReport {
     /// Describes a group from this site's state, and from the last states of the peers that answer.
-    pub fn new(name: &str, own: &Group, role: Role, others: &[&Group]) -> Self {
+    pub fn new(name: &str, own: &Group, role: Role, others: &[&Group], now: u64) -> Self {
         let all = || others.iter().copied().chain([own]);
         let term = &own.term;
         let has_settled = |site: &String| all().any(|it| it.site == *site && it.term == *term && it.is_settled);
@@ -160,11 +162,11 @@ impl GroupReport {
             outages: outages.collect(),
             ..GroupReport::default()
         };
-        report.explain(own);
+        report.explain(own, now);
         report
     }
 
-    fn explain(&mut self, own: &Group) {
+    fn explain(&mut self, own: &Group, now: u64) {
         let coordinator = own.switch.iter().filter(|switch| switch.is_fenced).map(|switch| &switch.coordinator);
         let awaited = Vec::from_iter(own.unheard.iter().chain(coordinator));
         if self.role == Role::Unconfirmed && !awaited.is_empty() {
@@ -185,6 +187,7 @@ impl GroupReport {
             let since = missing_since.map_or("an unknown time".into(), utc);
             match returned_at {
                 None => self.problems.push(format!("what {site} wrote since {since} may be missing until it returns")),
+                Some(at) if *at < own.term.at || now.saturating_sub(*at) >= RETURN_NOTED_MILLIS => {}
                 Some(_) => self
                     .notes
                     .push(format!("{site} has returned after a forced failover; see `isthmus failover late-writes`")),

@@ -3,10 +3,11 @@ use super::entry::{Setting, SharedBucket};
 use super::notice::{Notice, Obstacle};
 use super::request::{Binding, BucketState};
 
-/// Returns the state of bucket `name` towards `peer` with its explanation, or `None` if there is nothing to report.
+/// Returns the state of bucket `name` at `own_site` towards `peer` with its explanation, or `None` if there is nothing to report.
 /// `rival` is any peer that would send another bucket of this name.
 pub fn state(
     name: &str,
+    own_site: &str,
     peer: &str,
     ours: &Notice,
     theirs: Option<&Notice>,
@@ -50,7 +51,7 @@ pub fn state(
         if agreed.sends && theirs.obstacle != Some(Obstacle::HoldsData) {
             return unconfirmed("the deletion");
         }
-        let option = if ours.bucket.is_some() { "--merge-with PEER" } else { "--keep" };
+        let option = if ours.bucket.is_some() { format!("--merge-with {own_site}") } else { "--keep".into() };
         let remedy = format!("at {peer}, empty and remove it, or run `{resolve} {option}`");
         return Some((Conflict, format!("{peer} has kept its copy of a deleted bucket of this name; {remedy}")));
     }
@@ -74,7 +75,7 @@ pub fn state(
             let command = if agreed.receives {
                 format!("`{resolve} --merge-with {peer}`")
             } else {
-                format!("`{resolve} --merge-with PEER` at {peer}")
+                format!("`{resolve} --merge-with {own_site}` at {peer}")
             };
             let remedy = format!("exclude or remove one of them, or merge their objects with {command}");
             Some((Conflict, format!("{peer} has another bucket of this name, and they differ in {cause}; {remedy}")))

@@ -26,6 +26,10 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
         declare(site, peer, json!({"include": ["orders*"]}), switch);
     }
     fra.until_prints("failover status", &["spec.switch was undone", "deadline passed"]).await;
+    // The ID of a switch is the time at which it began. The default deadline would have come 30 s later.
+    let undone = until_role(fra, "active").await["ended"][0].take();
+    let lasted_millis = undone["at"].as_u64().unwrap() - undone["id"].as_u64().unwrap();
+    assert!((900..29_000).contains(&lasted_millis), "{undone}");
     let buckets = json!({"include": ["orders*"], "exclude": ["orders-local"]});
     for (site, peer) in [(fra, ams), (ams, fra)] {
         declare(site, peer, buckets.clone(), Some(json!({"to": "fra", "fromTerm": 0})));
@@ -60,6 +64,7 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
     assert_eq!(found, json!([["late", true], ["rewritten", false]]), "{late:#}");
     assert!(late["outages"][0]["missing_since"].as_u64() <= writes[0]["written_at"].as_u64(), "{late:#}");
 
+    ams.until_prints("failover status", &["fra has returned"]).await;
     declare(fra, ams, json!({"include": ["logs"]}), Some(json!({"to": "fra", "fromTerm": 1})));
     fra.until_prints("status", &["spec.buckets can change only"]).await;
     fra.remove_resource("FailoverGroup", "site");
@@ -67,6 +72,7 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
     assert!(!try_put(&once(fra), "refused").await);
     declare(fra, ams, buckets, Some(json!({"to": "*", "fromTerm": 2})));
     until_group(fra, |group| group["role"] == "active" && group["term"] == 3).await;
+    until_group(ams, |group| group["term"] == 3 && !group["notes"].to_string().contains("has returned")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

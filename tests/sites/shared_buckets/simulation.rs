@@ -319,7 +319,7 @@ impl Simulation {
         let mut conflicts = Vec::new();
         for ((site, peer), name) in self.pairs().into_iter().flat_map(|pair| [(pair, 0), (pair, 1)]) {
             let [here, there] = [site, peer].map(|site| self.notice(site, name));
-            let state = self.view(site, peer, name).and_then(|it| standing::state("", "", it.0, Some(it.1), None));
+            let state = self.view(site, peer, name).and_then(|it| standing::state("", "", "", it.0, Some(it.1), None));
             let has_archive = [Some(site), Some(peer)].contains(&self.archive);
             match state {
                 Some((BucketState::Conflict, _)) if has_archive => {}

@@ -193,6 +193,10 @@ fn flows(report: &SiteReport, set: &RuleSet, members: &SiteReplicationReport) ->
             let allowed = if member.there.is_some() { member.agreed() } else { member.here };
             (flow.has_settings, flow.settings_lag_seconds) = (allowed.settings, member.settings_lag_seconds);
             (flow.has_accounts, flow.accounts_lag_seconds) = (allowed.accounts, member.accounts_lag_seconds);
+            // A bucket in conflict has no link that measures it.
+            if !member.conflicts.is_empty() {
+                (flow.lag_seconds, flow.backlog_versions, flow.backlog_bytes) = (None, None, None);
+            }
             if member.state != MemberState::Ready || !member.conflicts.is_empty() {
                 flow.state = FlowState::Stalled;
             } else if flow.state == FlowState::Current && !member.pending.is_empty() {

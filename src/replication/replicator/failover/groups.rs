@@ -205,7 +205,8 @@ impl Groups {
         let mut reports = Vec::new();
         for (name, (own, role)) in known.own.iter().filter(|(_, it)| it.0.is_in_use()) {
             let heard = || known.peers.iter().filter(|((group, _), _)| group == name);
-            let mut report = GroupReport::new(name, own, *role, &Vec::from_iter(heard().flat_map(|(_, state)| state)));
+            let others = Vec::from_iter(heard().flat_map(|(_, state)| state));
+            let mut report = GroupReport::new(name, own, *role, &others, self.clock.now_millis());
             for ((_, site), state) in heard() {
                 let has_roles = own.has_roles() || state.as_ref().is_some_and(Group::has_roles);
                 let list = if has_roles { &mut report.problems } else { &mut report.notes };

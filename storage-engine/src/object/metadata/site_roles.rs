@@ -9,6 +9,7 @@ mod state;
 pub use machine::{Event, Plan, Refusal};
 pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
 
+use super::bucket::name::DRILL_PREFIX;
 use super::feed::Feed;
 use super::system::SystemObjects;
 use super::system::document::DocumentContent;
@@ -29,8 +30,6 @@ pub const OPERATION: &str = "FailoverRoles";
 const PREFIX: &str = "site-roles/";
 /// The field of the system object that holds the state, as JSON.
 const FIELD: &str = "group";
-/// The name prefix of a drill's bucket. A group with the name of such a bucket takes it out of all other groups.
-const DRILL_PREFIX: &str = "isthmus-drill-";
 /// The most groups in use. Every write is compared with each of them.
 const GROUPS_MAX: usize = 64;
 /// The largest state of one group. It bounds what a peer can make this site save.
@@ -126,7 +125,7 @@ impl FailoverRoles {
         Ok(self.known_role(bucket.unwrap_or("*")).0)
     }
 
-    /// Returns the role for a bucket, and when its term began.
+    /// Returns the role for a bucket, and when its term began. A group that is named after a drill's bucket overrides all others.
     fn known_role(&self, bucket: &str) -> (Role, u64) {
         let now = self.sets.clock.now_millis();
         let saved = self.saved.borrow();

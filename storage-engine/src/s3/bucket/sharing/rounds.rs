@@ -269,7 +269,7 @@ impl Rounds {
         let followed = case.follow(&self.handler).await;
         let now_millis = self.handler.objects.now_millis();
         match followed {
-            Ok(()) => self.state.lock().publish(&case, now_millis),
+            Ok(()) => self.state.lock().publish(&case, self.handler.objects.origin().as_str(), now_millis),
             Err(error) => self.state.lock().fail(&case.local.name, &error, now_millis),
         }
     }

@@ -77,7 +77,7 @@ impl State {
     }
 
     /// Updates the notices, bindings and status of a name that has been brought up to date.
-    pub fn publish(&mut self, case: &Case, now_millis: u64) {
+    pub fn publish(&mut self, case: &Case, own_site: &str, now_millis: u64) {
         let name = &case.local.name;
         self.failed.remove(name);
         let rival = case.rival();
@@ -88,7 +88,8 @@ impl State {
             peer.exchange.publish(name, notice, peer.bindings.contains_key(name));
             let Some(ours) = peer.exchange.ours(name) else { continue };
             let theirs = found.theirs.as_deref();
-            let state = standing::state(name, &found.name, ours, theirs, rival).filter(|_| !is_absent_and_skipped);
+            let state =
+                standing::state(name, own_site, &found.name, ours, theirs, rival).filter(|_| !is_absent_and_skipped);
             let earlier = peer.bindings.remove(name);
             let kept = || standing::kept_binding(earlier.as_ref()?, ours, state.as_ref()?.0);
             let binding = theirs.and_then(|theirs| standing::binding(ours, theirs)).or_else(kept);
