@@ -29,6 +29,7 @@ use crate::replicator::{Replicator, accepted_documents, admin, migration, store_
 use crate::report::OtherCertificates;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
+use crate::rule::site_replication;
 use crate::rule::watch_directory::{self, LoadedFolder, Snapshot};
 use crate::store::commands::CommandQueue;
 use crate::store::external::{ExternalStore, Purpose};
@@ -157,6 +158,15 @@ impl Replication {
         if let Err(error) = failover::restore(store, consents).await {
             tracing::warn!(%error, "Cannot apply the failover groups; will retry.");
         }
+    }
+
+    /// Whether a SiteReplication lets peers send their buckets to this site.
+    pub(super) fn receives_from_members(&self) -> bool {
+        let members = match &self.source {
+            Source::Folder(loaded) => site_replication::members(&loaded.snapshot, &self.site.name),
+            Source::Kubernetes(watching) => site_replication::members(&watching.tell.borrow(), &self.site.name),
+        };
+        members.iter().any(|member| member.receives)
     }
 
     /// Whether the journal records that this site has had a store before.

@@ -17,6 +17,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use storage_engine::clock::{Clock, SystemClock};
+use storage_engine::drive::mounts;
 use storage_engine::node::StoreNode;
 use storage_engine::version::Origin;
 use tokio_util::sync::CancellationToken;
@@ -60,7 +61,10 @@ async fn serve(
     let replication = opened?;
     replication.site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
     let origin = Origin::new(&replication.site.site_id);
-    settings.store.had_store = !new_store && replication.knows_store().await?;
+    // The journal reveals the loss at once, so a member on replaced disks never passes for complete.
+    let may_resync = replication.receives_from_members()
+        && settings.store.all_drives().iter().all(|drive| mounts::is_whole_disk(drive));
+    settings.store.had_store = !new_store && !may_resync && replication.knows_store().await?;
     let node = StoreNode::open(&settings.store, clock.clone(), origin).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));

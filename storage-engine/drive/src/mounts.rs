@@ -32,6 +32,20 @@ pub fn is_mounted(dir: &Path) -> bool {
     here != above || dir.canonicalize().is_ok_and(|dir| has_mount(&fs::read(MOUNTS).unwrap_or_default(), &dir))
 }
 
+/// Whether the whole file system of a block device is mounted at a directory. Such a directory is empty only if the disk is.
+/// A bind mount of a subdirectory proves nothing, because a disk may be missing at its source.
+#[doc(hidden)]
+pub fn is_whole_disk(dir: &Path) -> bool {
+    // The directory itself is not touched, because its disk may hang.
+    std::path::absolute(dir).is_ok_and(|dir| has_disk(&fs::read(MOUNTS).unwrap_or_default(), &dir))
+}
+
+/// Whether the top mount at `dir` is a whole file system. Those without one block device, such as tmpfs, have major number 0.
+fn has_disk(mountinfo: &[u8], dir: &Path) -> bool {
+    let top = parse_mounts(mountinfo).into_iter().rfind(|mount| mount.point == dir);
+    top.is_some_and(|mount| mount.root == Path::new("/") && !mount.device.starts_with(b"0:"))
+}
+
 /// One line of the kernel's mount table.
 struct Mount<'t> {
     id: &'t [u8],
@@ -42,6 +56,15 @@ struct Mount<'t> {
     point: PathBuf,
 }
 
+fn parse_mounts(mountinfo: &[u8]) -> Vec<Mount<'_>> {
+    let mounts = mountinfo.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let (id, parent_id, device) = (fields.next()?, fields.next()?, fields.next()?);
+        Some(Mount { id, parent_id, device, root: unescaped(fields.next()?), point: unescaped(fields.next()?) })
+    });
+    mounts.collect()
+}
+
 /// Whether the kernel's mount table has a mount at `dir`.
 ///
 /// A directory that is bound onto itself does not count: systemd does that for `ReadWritePaths=`, also when the disk
@@ -50,12 +73,7 @@ struct Mount<'t> {
 /// # Source
 /// proc_pid_mountinfo(5).
 fn has_mount(mountinfo: &[u8], dir: &Path) -> bool {
-    let mounts = mountinfo.split(|byte| *byte == b'\n').filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let (id, parent_id, device) = (fields.next()?, fields.next()?, fields.next()?);
-        Some(Mount { id, parent_id, device, root: unescaped(fields.next()?), point: unescaped(fields.next()?) })
-    });
-    let mounts: Vec<Mount> = mounts.collect();
+    let mounts = parse_mounts(mountinfo);
     mounts.iter().filter(|mount| mount.point == dir).any(|mount| {
         mounts.iter().find(|parent| parent.id == mount.parent_id).is_some_and(|parent| {
             let covered = dir.strip_prefix(&parent.point).map(|below| parent.root.join(below));
@@ -130,7 +148,9 @@ mod tests {
             [("/mnt/disk 0", true), ("/mnt/d1", true), ("/mnt/missing", false), ("/mnt/d1/sub", false), ("/mnt", false)]
         {
             assert_eq!(has_mount(mountinfo, Path::new(dir)), expected, "{dir}");
+            assert_eq!(has_disk(mountinfo, Path::new(dir)), dir == "/mnt/d1", "{dir}");
         }
+        assert!(!has_disk(b"26 20 0:31 / /mnt/d1 rw - tmpfs tmpfs rw", Path::new("/mnt/d1")));
     }
 
     #[test]
