@@ -99,6 +99,8 @@ async fn assert_fenced(endpoint: &str, upload: &str) {
         .await;
     });
     futures::future::join_all(refusals).await;
+    let resendable = http::send(endpoint, "DELETE /orders/kept\nX-Standby-Status: 425", "").await.unwrap();
+    assert_eq!(resendable.status, 425, "{}", resendable.text());
     assert_eq!(http::send(endpoint, "GET /orders/kept", "").await.unwrap().status, 200);
     assert_eq!(http::send(endpoint, "GET /orders/new", "").await.unwrap().status, 403, "a missing key");
 }

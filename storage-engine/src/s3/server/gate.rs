@@ -143,8 +143,9 @@ impl RequestGate {
         let mut response = match admitted {
             Ok(()) if is_admin => Box::pin(self.answer_admin(parts, body, &operation)).await?,
             Ok(()) if is_form(&parts.method, &parts.headers) => {
+                let is_resendable = standby::is_resendable(&parts.headers);
                 let upload = Box::pin(async { self.forms.upload(parts, &path, body).await.or_else(refused) });
-                Box::pin(standby::guarded(&self.objects, &bucket_of(&path), upload)).await?
+                Box::pin(standby::guarded(&self.objects, &bucket_of(&path), is_resendable, upload)).await?
             }
             Ok(()) => {
                 if carries_document(&parts.method, &parts.uri) {
@@ -153,8 +154,9 @@ impl RequestGate {
                 let body = withhold(&mut parts, &path, body);
                 let body = copy_while_read(&mut parts, &path, body);
                 if is_guarded {
+                    let is_resendable = standby::is_resendable(&parts.headers);
                     let call = Box::pin(self.codec.call(Request::from_parts(parts, body)));
-                    Box::pin(standby::guarded(&self.objects, &bucket_of(&path), call)).await?
+                    Box::pin(standby::guarded(&self.objects, &bucket_of(&path), is_resendable, call)).await?
                 } else {
                     self.codec.call(Request::from_parts(parts, body)).await?
                 }

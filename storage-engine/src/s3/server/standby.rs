@@ -2,14 +2,21 @@
 use crate::object::Objects;
 use crate::object::site_roles::FailoverRoles;
 use crate::s3::error;
-use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderValue, RETRY_AFTER};
+use hyper::{HeaderMap, StatusCode};
 use s3s::{HttpError, HttpResponse};
+
+/// Whether a balancer will resend the request to another site after status 425. It cannot do so after every 503, because a
+/// throttled client would then move all others. The header lacks the prefix `x-isthmus-`, which every release refuses.
+pub(super) fn is_resendable(headers: &HeaderMap) -> bool {
+    headers.get("x-standby-status").is_some_and(|value| value == "425")
+}
 
 /// Runs `request` if this site is active for the bucket, or becomes so within seconds.
 pub(super) async fn guarded(
     objects: &Objects,
     bucket: &str,
+    is_resendable: bool,
     request: impl Future<Output = Result<HttpResponse, HttpError>>,
 ) -> Result<HttpResponse, HttpError> {
     // A request for temporary credentials has no bucket.
@@ -30,6 +37,10 @@ pub(super) async fn guarded(
         // Only a new connection makes the client ask DNS or its balancer again.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        // The balancer follows the role of the whole site, not that of a smaller group.
+        if is_resendable && !roles.is_active("*") {
+            *response.status_mut() = StatusCode::TOO_EARLY;
+        }
     }
     Ok(response)
 }
