@@ -75,6 +75,18 @@ impl Sites {
         sites
     }
 
+    /// Like [`Sites::replicated`], with the build that `ISTHMUS_MEASURED_BINARY` names, if it is set.
+    pub async fn measured(count: usize) -> Sites {
+        let mut sites = Sites::write(&vec![Layout::OneProcess; count]).await;
+        if let Some(binary) = std::env::var_os("ISTHMUS_MEASURED_BINARY") {
+            sites.all.iter_mut().for_each(|site| site.processes[0].program = binary.clone().into());
+        }
+        sites.connect_all().await;
+        join_all(sites.all.iter().map(Site::start)).await;
+        sites.replicate_all().await;
+        sites
+    }
+
     pub fn first<const N: usize>(&self) -> [&Site; N] {
         std::array::from_fn(|index| &self.all[index])
     }
@@ -143,6 +155,12 @@ impl Sites {
     /// Changes the line over which `from` connects to `to`. A site on several nodes can be reached past it.
     pub fn set_line(&self, from: &Site, to: &Site, state: LineState) {
         self.wires.lock().unwrap()[&(from.name, to.name)].set(state);
+    }
+
+    /// Makes `from` connect to another port of `to`, as a Service does once a replicator is gone.
+    pub fn redirect(&self, from: &Site, to: &Site, port: u16) {
+        let proxy = self.wires.lock().unwrap()[&(from.name, to.name)].addr.to_string();
+        from.edit(&format!("rules/peer-{}.yaml", to.name), &proxy, &format!("127.0.0.1:{port}"));
     }
 
     pub fn partition(&self, one: &Site, other: &Site) {

@@ -2,7 +2,7 @@
 use super::following::metric;
 use super::{Layout, Site, Sites};
 use crate::local::cores;
-use crate::process::{Process, files, http};
+use crate::process::{Process, files, free_ports, http};
 use crate::wait;
 use futures::future::join_all;
 use serde_json::json;
@@ -107,23 +107,32 @@ async fn a_site_on_four_nodes_shares_new_buckets_whichever_node_is_down() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "release: several replicators, and needs PostgreSQL"]
-async fn two_replicators_share_the_derived_links() {
-    let database = postgres::Server::start(&[]).await.expect("start PostgreSQL");
+/// Starts two sites that share everything. The first has a second replicator, which is returned with its peer port.
+pub(super) async fn with_two_replicators(database: &postgres::Server) -> (Sites, Process, u16) {
     let sites = Sites::write(&[Layout::SeparateRoles, Layout::OneProcess]).await;
     let [fra, ams] = sites.first();
     let journal = json!({"postgres": {"url_file": database.url_file(), "tls": "off"}});
     fra.edit("replicator.yaml", "journal.sqlite", &journal.to_string());
     let (rules, refs, any) = (fra.dir.join("rules"), fra.dir.join("refs"), "127.0.0.1:0");
+    let [port] = free_ports();
+    let peer = format!("127.0.0.1:{port}");
     let settings =
-        json!({"journal": journal, "rules_dir": rules, "refs_dir": refs, "peer_listen": any, "admin_listen": any});
+        json!({"journal": journal, "rules_dir": rules, "refs_dir": refs, "peer_listen": peer, "admin_listen": any});
     let file = fra.dir.join("second/replicator.yaml");
     files::write(&file, settings.to_string());
     sites.connect_all().await;
     tokio::join!(fra.start(), ams.start());
     let second = Process::start("replicator", file);
     sites.replicate_all().await;
+    (sites, second, port)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: several replicators, and needs PostgreSQL"]
+async fn two_replicators_share_the_derived_links() {
+    let database = postgres::Server::start(&[]).await.expect("start PostgreSQL");
+    let (sites, second, _) = with_two_replicators(&database).await;
+    let [fra, ams] = sites.first();
     let teams = ["team-a", "team-b", "team-c", "team-d"];
     for team in teams {
         add_team(fra, team).await;
@@ -176,14 +185,8 @@ async fn many_idle_buckets_need_no_resources_and_hardly_any_series_or_traffic() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement"]
 async fn time_until_a_new_team_can_work_at_distant_sites() {
-    let mut sites = Sites::write(&[Layout::OneProcess; 3]).await;
-    if let Some(binary) = std::env::var_os("ISTHMUS_MEASURED_BINARY") {
-        sites.all.iter_mut().for_each(|site| site.processes[0].program = binary.clone().into());
-    }
+    let sites = Sites::measured(3).await;
     sites.delay(Duration::from_millis(100));
-    sites.connect_all().await;
-    join_all(sites.all.iter().map(Site::start)).await;
-    sites.replicate_all().await;
     let mut times = Vec::new();
     for number in 0..15 {
         let (team, began) = (format!("team-{number}"), Instant::now());

@@ -1,6 +1,7 @@
 //! Tests of the buckets and settings that sites share: in a simulation, between stores in this process, and at real sites.
 mod clients;
 mod conflicts;
+mod power_cuts;
 mod settings;
 mod simulation;
 mod stores;

@@ -1,6 +1,7 @@
 //! Planned switches: under load, with obstacles, with kills, and with many buckets.
 use super::{BUCKET, group, once, pair, try_put, until_group, until_role};
 use crate::process::{self, http};
+use crate::sites::outages::with_two_replicators;
 use crate::sites::{Layout, Site, Sites};
 use crate::wait;
 use anyhow::ensure;
@@ -8,6 +9,7 @@ use futures::StreamExt;
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
+use test_support::postgres;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -115,7 +117,7 @@ async fn a_switch_is_undone_at_its_deadline_and_a_slow_upload_does_not_slip_past
     })
     .await;
 
-    let mut upload = begin(fra, "PUT /orders/slow").await;
+    let mut upload = begin(fra, "PUT /orders/slow", 4).await;
     fra.run("failover switch ams", 0).await;
     upload.write_all(b"data").await.unwrap();
     let mut response = String::new();
@@ -128,10 +130,11 @@ async fn a_switch_is_undone_at_its_deadline_and_a_slow_upload_does_not_slip_past
     fra.put("scratch", "outside-the-group").await;
 }
 
-/// Begins a request on a connection that it wants to keep, and waits until the site asks for its body of four bytes.
-async fn begin(site: &Site, line: &str) -> TcpStream {
+/// Begins a request on a connection that it wants to keep, and waits until the site asks for its body.
+async fn begin(site: &Site, line: &str, body_bytes: usize) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", site.s3_port)).await.unwrap();
-    let head = format!("{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\n");
+    let head =
+        format!("{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {body_bytes}\r\nExpect: 100-continue\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut answer = [0; 25];
     stream.read_exact(&mut answer).await.unwrap();
@@ -163,7 +166,7 @@ async fn one_site_ends_up_active_after_opposite_moves_and_kills() {
 
     // A request in flight keeps the switch in its fence, which the store then lifts without its replicator.
     fra.run("failover switch fra", 0).await;
-    let stalled = begin(fra, "PUT /orders/one?tagging").await;
+    let stalled = begin(fra, "PUT /orders/one?tagging", 4).await;
     start(fra, "to=ams&timeout_millis=8000").await;
     until_group(fra, |group| group["role"] == "leaving").await;
     fra.processes[0].kill().await;
@@ -186,12 +189,52 @@ async fn one_site_ends_up_active_after_opposite_moves_and_kills() {
     switch_under_load([fra, ams], 20).await;
 }
 
-/// Set `BUCKETS` for another number than 1,000.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: several replicators, and needs PostgreSQL"]
+async fn another_replicator_finishes_the_switch_of_one_that_is_killed() {
+    let database = postgres::Server::start(&[]).await.expect("start PostgreSQL");
+    let (sites, second, second_port) = with_two_replicators(&database).await;
+    let [fra, ams] = sites.first();
+    let buckets = [BUCKET, "team-a", "team-b", "team-c"];
+    for bucket in buckets {
+        fra.create_bucket(bucket).await;
+    }
+    super::allow_anybody(fra).await;
+    for replicator in [&fra.processes[0], &second] {
+        replicator.until_status("it runs a link", |it| it.links.iter().any(|link| link.is_pushed_here())).await;
+    }
+    tokio::join!(fra.run("failover allow", 0), ams.run("failover allow", 0));
+    sites.delay(Duration::from_millis(100));
+    switch_under_load([fra, ams], 2).await;
+
+    // The request in flight holds the switch in its fence, and then writes to a bucket whose link may have lost its owner.
+    for bucket in buckets {
+        fra.put(bucket, "last").await;
+    }
+    let tags = "<Tagging><TagSet><Tag><Key>late</Key><Value>yes</Value></Tag></TagSet></Tagging>";
+    let mut stalled = begin(fra, "PUT /orders/last?tagging", tags.len()).await;
+    start(fra, "to=ams&timeout_millis=120000").await;
+    until_group(fra, |group| group["role"] == "leaving").await;
+    fra.processes[0].kill().await;
+    sites.redirect(ams, fra, second_port);
+    stalled.write_all(tags.as_bytes()).await.unwrap();
+    until_role(ams, "active").await;
+    assert_eq!(ams.s3.get_object_tagging().bucket(BUCKET).key("last").send().await.unwrap().tag_set.len(), 1);
+    for bucket in buckets {
+        assert!(ams.has(bucket, "last").await, "{bucket}");
+    }
+    assert!(!try_put(&once(fra), "refused").await && try_put(&once(ams), "accepted").await);
+    fra.start().await;
+    ams.until_succeeds("failover switch fra").await;
+    assert!(fra.has(BUCKET, "accepted").await);
+}
+
+/// Set `BUCKETS` for another number than 1,000, and `ISTHMUS_MEASURED_BINARY` to measure another build.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement"]
 async fn a_switch_of_many_buckets_beside_one() {
     let many = std::env::var("BUCKETS").map_or(1_000, |text| text.parse().expect("a number"));
-    let sites = Sites::replicated(2).await;
+    let sites = Sites::measured(2).await;
     let [fra, ams] = sites.first();
     fra.create_bucket(BUCKET).await;
     for buckets in [1, many] {

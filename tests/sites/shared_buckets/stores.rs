@@ -6,6 +6,8 @@ use std::sync::Arc;
 use storage_engine::account::{AccountRequest, GivenKey, Secret};
 use storage_engine::clock::{Clock, ManualClock};
 use storage_engine::config::Settings;
+use storage_engine::drive::Drive;
+use storage_engine::drive::memory::MemoryDrive;
 use storage_engine::node::StoreNode;
 use storage_engine::object::{DocumentKind, Error, NewObject, Objects, Versioning};
 use storage_engine::shared_buckets::{Binding, BucketState, Message, PeerStatus, Request, Response, Scope};
@@ -18,10 +20,12 @@ const START_MILLIS: u64 = 1_800_000_000_000;
 pub struct Store {
     pub name: &'static str,
     pub objects: Objects,
-    node: StoreNode,
+    pub node: StoreNode,
     clock: Arc<ManualClock>,
     settings: Settings,
     dir: tempfile::TempDir,
+    /// The drive, if it is simulated.
+    drive: Option<Arc<MemoryDrive>>,
 }
 
 /// Returns the scope that shares everything in both directions.
@@ -69,9 +73,31 @@ impl Store {
 
     async fn start(name: &'static str, clock: Arc<ManualClock>, settings: Settings, dir: tempfile::TempDir) -> Store {
         let node = Box::pin(StoreNode::open(&settings, clock.clone(), Origin::new(name))).await.unwrap();
-        let store = Store { name, objects: node.objects(), node, clock, settings, dir };
+        let store = Store { name, objects: node.objects(), node, clock, settings, dir, drive: None };
         store.share(everything()).await;
         store
+    }
+
+    /// Opens a store whose power can be cut.
+    pub async fn simulated(name: &'static str) -> Store {
+        Store::start_on(name, Arc::new(ManualClock::at(START_MILLIS)), Arc::new(MemoryDrive::new(0))).await
+    }
+
+    async fn start_on(name: &'static str, clock: Arc<ManualClock>, drive: Arc<MemoryDrive>) -> Store {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = Settings::new(vec![dir.path().join("drive")], ([127, 0, 0, 1], 0).into());
+        let drives = vec![drive.clone() as Arc<dyn Drive>];
+        let node = StoreNode::over(drives, 0, &settings, Default::default(), clock.clone(), Origin::new(name));
+        let store = Store { name, objects: node.objects(), node, clock, settings, dir, drive: Some(drive) };
+        store.share(everything()).await;
+        store
+    }
+
+    /// Starts the store again with only what its drive had synced.
+    pub async fn cut_power(&mut self) {
+        let drive = Arc::new(self.drive.as_ref().expect("a simulated drive").crash());
+        self.advance(1_000);
+        *self = Box::pin(Store::start_on(self.name, self.clock.clone(), drive)).await;
     }
 
     pub async fn restart(self) -> Store {
