@@ -51,6 +51,15 @@ SCENARIOS = {
     "bad": Scenario("Objects of 64 KiB on a bad link", links=(Link(600, 2, 2),), size=64 * KIB, watches_peers=True),
     "loopback": Scenario("4 MiB objects without the link", links=(None,), count=500, warm_up=1),
     "resync": Scenario("A site that has lost its drives", ("resync", "resync-own", "rclone")),
+    "site": Scenario(
+        "Site replication and planned switches",
+        ("whole-site", "new-disk"),
+        (Link(100, 50, 1), Link(600, 2, 2)),
+        size=16 * KIB,
+        count=50,
+        seconds=120,
+        warm_up=0,
+    ),
     "migration": Scenario("Copying a bucket from MinIO", ("migration", "import", "rclone-pull")),
     "target": Scenario("An external S3 target", ("target", "rclone")),
 }

@@ -4,12 +4,15 @@ import json
 import os
 import re
 import shutil
+import time
 from abc import ABC, abstractmethod
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 from failures.store import SECRET_KEY
-from harness.expect import wait
+from harness.expect import Failure, expect, wait
+from harness.process import run
 
 from .client import BUCKET, metric, request
 from .host import Host
@@ -17,6 +20,9 @@ from .network import Network
 from .objects import Objects
 
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+TAGS = b"<Tagging><TagSet><Tag><Key>owner</Key><Value>ann</Value></Tag></TagSet></Tagging>"
+# The harness has a /run of its own.
+DISK = Path("/run/disk")
 
 
 def set_environment() -> None:
@@ -43,6 +49,16 @@ def wait_for_s3(host: Host) -> None:
 def create_bucket(host: Host) -> None:
     request(host, "PUT", f"/{BUCKET}")
     request(host, "PUT", f"/{BUCKET}?versioning=", [VERSIONING])
+
+
+def accepts(host: Host, path: str) -> bool:
+    """Writes an object that holds its path. Returns False if the site's role forbids that."""
+    try:
+        request(host, "PUT", path, [path.encode()])
+    except Failure as error:
+        expect("nothing was written" in str(error), str(error))
+        return False
+    return True
 
 
 def start_minio(host: Host) -> None:
@@ -93,8 +109,8 @@ class System(ABC):
         self.source.kill()
         return self.objects.verify(self.destination)
 
-    def start_site(self, host: Host) -> None:
-        host.spawn(self.binary, "site", host.data, "--name", host.name, "--address", host.address)
+    def start_site(self, host: Host, *options: str | Path) -> None:
+        host.spawn(self.binary, "site", host.data, "--name", host.name, "--address", host.address, *options)
         wait_for_s3(host)
 
     def command(self, host: Host, *arguments: str) -> str:
@@ -168,6 +184,89 @@ class ResyncOwn(Resync):
 
     def writer_and_reader(self) -> tuple[Host, Host]:
         return self.destination, self.source
+
+
+class WholeSite(Backfill):
+    """Two sites begin to share everything. Afterwards they switch their roles while a client writes."""
+
+    SWITCHES = 4
+
+    def start(self) -> None:
+        for host, peer in (self.network.hosts, self.network.hosts[::-1]):
+            self.command(host, "replicate", "--all", "--with", peer.name, "--no-wait")
+        wait("the bucket is shared", partial(request, self.destination, "GET", f"/{BUCKET}?versioning="), 60, 0.1)
+
+    def verify(self) -> int:
+        old, new = self.network.hosts
+        for host in (old, new):
+            self.command(host, "failover", "allow")
+        for number in range(self.SWITCHES):
+            self.switch(old, new, f"team-{number}")
+            old, new = new, old
+        return super().verify()
+
+    def switch(self, old: Host, new: Host, team: str) -> None:
+        """Checks that the new active site has a user, a bucket, a setting and every write from just before."""
+        self.command(old, "user", "add", team)
+        request(old, "PUT", f"/{team}")
+        request(old, "PUT", f"/{team}?tagging=", [TAGS])
+        written: list[str] = []
+        started = time.monotonic()
+        with ThreadPoolExecutor(1) as pool:
+            switching = pool.submit(self.command, old, "failover", "switch", "--peer", new.name)
+            while not switching.done() and accepts(old, path := f"/{team}/{len(written)}"):
+                written.append(path)
+                time.sleep(0.05)
+            switching.result()
+        print(f"  switched to the {new.name} in {time.monotonic() - started:.1f} s, beside {len(written)} writes")
+        expect(all(request(new, "GET", path) == path for path in written), "an object has the wrong content")
+        expect("<Key>owner</Key>" in request(new, "GET", f"/{team}?tagging="), "the bucket lacks its tags")
+        self.command(new, "user", "show", team)
+        expect(accepts(new, f"/{team}/new") and not accepts(old, f"/{team}/old"), "the roles have not changed")
+
+
+class NewDisk(WholeSite):
+    """A member gets everything back on a blank disk, without any command. Afterwards the sites switch their roles."""
+
+    def start_site(self, host: Host, *options: str | Path) -> None:
+        if host is self.destination:
+            self.mount_blank_disk()
+            options += ("--drives", DISK)
+        super().start_site(host, *options)
+
+    def mount_blank_disk(self) -> None:
+        DISK.mkdir(exist_ok=True)
+        image = self.destination.data.with_suffix(".img")
+        run("mkfs.ext4", "-q", "-E", "nodiscard,lazy_journal_init=1", image, "16G")
+        run("mount", "-o", "loop,noinit_itable", image, DISK)
+        image.unlink()
+
+    def prepare(self, count: int) -> None:
+        self.network.route(bypass=True)
+        super().prepare(count)
+        super().start()
+        wait("both sites have the objects", lambda: self.arrived() == count, interval=0.5)
+        self.destination.kill()
+        run("umount", DISK)
+        try:
+            refusal = self.destination.run("timeout", "20", self.binary, "site", self.destination.data)
+        except Failure as error:
+            refusal = str(error)
+        expect("--new-store" in refusal, f"the site did not refuse to start without its disk: {refusal}")
+        self.mount_blank_disk()
+        self.objects.forget_arrivals()
+        self.network.route(bypass=False)
+
+    def start(self) -> None:
+        self.destination.spawn(self.binary, "site", self.destination.data)
+        wait("the bucket is back", partial(request, self.destination, "GET", f"/{BUCKET}?versioning="), 60, 0.1)
+
+    def verify(self) -> int:
+        wait("the resync has ended", partial(self.command, self.destination, "status"))
+        verified = super().verify()
+        self.destination.kill()
+        run("umount", DISK)
+        return verified
 
 
 class Minio(System):
@@ -281,6 +380,8 @@ OURS: dict[str, type[System]] = {
     "backfill": Backfill,
     "resync": Resync,
     "resync-own": ResyncOwn,
+    "whole-site": WholeSite,
+    "new-disk": NewDisk,
     "target": Target,
     "target-minio": MinioTarget,
     "import": Import,
