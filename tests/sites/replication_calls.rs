@@ -83,17 +83,18 @@ async fn mc_shows_the_sites_and_calls_only_what_is_confirmed_in_sync() {
     add_user(fra, "viewer", json!([{"Effect": "Allow", "Action": "admin:ServerInfo"}])).await;
     mc.expect(&[
         ("ilm rule add s/photos --expire-days 9", 0, ""),
+        ("ilm rule add s/photos --prefix tmp/ --noncurrent-expire-days 3", 0, ""),
         ("admin replicate status s --user viewer", 1, "isthmus peer verify"),
     ])
     .await;
     mc.until("admin replicate info s", &["SiteReplication enabled", "fra", "ams"]).await;
     let status = "admin replicate status s";
-    mc.until(status, &["1/1 Buckets", "1/1 Users", "1/1 Policies", "1/1 ILM", "Replicated:    1 objects", "online"])
+    mc.until(status, &["1/1 Buckets", "1/1 Users", "1/1 Policies", "2/2 ILM", "Replicated:    1 objects", "online"])
         .await;
 
     ams.kill().await;
     fra.put("photos", "b").await;
-    mc.until(status, &["0/1 Buckets", "0/1 Users", "0/1 ILM", "viewer", "✗", "offline", " 1 objects, (1 B) (avg"])
+    mc.until(status, &["0/1 Buckets", "0/1 Users", "0/2 ILM", "viewer", "✗", "offline", " 1 objects, (1 B) (avg"])
         .await;
     let (_, shown) = mc.with_keys(&format!("viewer:{SECRET_KEY}")).run(status).await;
     assert!(shown.contains("0/1 Users") && !shown.contains("viewer"), "{shown}");

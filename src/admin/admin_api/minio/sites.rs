@@ -11,6 +11,7 @@ use hyper::Method;
 use hyper::header::HOST;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use storage_engine::lifecycle::{Lifecycle, LifecycleRule};
 use storage_engine::object::DocumentKind;
 
 /// Lists the sites. A peer's endpoint is that of its replicator, because sites do not know each other's S3 endpoints.
@@ -94,6 +95,10 @@ fn confirmed_buckets<'a>(report: &SiteReport, member: &'a MemberReport) -> BTree
     confirmed
 }
 
+fn expires_versions(rule: &LifecycleRule) -> bool {
+    rule.expires.is_some() || rule.removes_markers || rule.noncurrent.is_some()
+}
+
 async fn add_buckets(
     status: &mut Value,
     request: &Request,
@@ -116,12 +121,14 @@ async fn add_buckets(
         if request.parameter("ilm-expiry-rules") != Some("true") || !local.contains(name) {
             continue;
         }
-        let lifecycle = objects.bucket_document(name, DocumentKind::Lifecycle).await?.unwrap_or_default();
-        for (number, _) in lifecycle.split("<Rule>").enumerate().filter(|(_, rule)| rule.contains("Expiration>")) {
+        let Some(document) = objects.bucket_document(name, DocumentKind::Lifecycle).await? else { continue };
+        let lifecycle = Lifecycle::parse(&document).map_err(|why| MinioError::unknown(format!("bucket {name}: {why}")))?;
+        for (number, rule) in (1u32..).zip(&lifecycle.rules).filter(|(_, rule)| expires_versions(rule)) {
+            let id = if rule.id.is_empty() { number.to_string() } else { rule.id.clone() };
             let has_settings = |index: usize| is_confirmed(index) && members[index].agreed().settings;
             let found =
                 differences(&report.site, members, ["HasILMExpiryRules", "ILMExpiryRuleMismatch"], has_settings);
-            expiry.extend(found.map(|found| (format!("{name}/{number}"), found)));
+            expiry.extend(found.map(|found| (format!("{name}/{id}"), found)));
             expiry_count += 1;
         }
     }
