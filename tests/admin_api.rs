@@ -8,6 +8,7 @@ mod commands;
 mod console_forms;
 mod imports;
 mod limits;
+mod own_keys;
 mod raw;
 mod relay;
 mod requests;

@@ -27,8 +27,9 @@ use hyper::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use storage_engine::account::{AccountAnswer, AccountList};
+use storage_engine::account::{AccountAnswer, AccountList, ListedKey, Secret};
 use storage_engine::api::PoolList;
 use storage_engine::object::LifecycleAnswer;
 use storage_engine::object::locations::Locations;
@@ -79,6 +80,9 @@ operations! {
     GET_LOCATIONS: GET "/locations" => Locations;
     LIST_ACCOUNTS: GET "/accounts" => AccountList;
     CHANGE_ACCOUNTS: POST "/accounts" => AccountAnswer;
+    LIST_KEYS: GET "/keys" => UserKeys;
+    ADD_KEY: POST "/keys" => AccountAnswer;
+    CHANGE_KEY: POST "/keys/settings" => AccountAnswer;
     CHECK_ACCESS: POST "/access-check" => Decision;
     GET_QUOTA: GET "/quota" => BucketQuota;
     SET_QUOTA: PUT "/quota" => BucketQuota;
@@ -153,4 +157,42 @@ pub struct BucketQuota {
     pub objects: Option<u64>,
     /// Where the quota is declared, if it can only be changed there. It is ignored in requests.
     pub declared_in: Option<String>,
+}
+
+/// The settings of a new access key, or the changes to one. An absent field stays as it is.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct KeySettings {
+    /// A label for people. It need not be unique.
+    pub name: Option<String>,
+    /// What the key is for.
+    pub description: Option<String>,
+    /// A policy document that must allow each request, in addition to the user's policies.
+    pub policy: Option<Value>,
+    /// Whether the key gets all of its user's permissions again.
+    pub remove_policy: bool,
+    /// When the key expires, in Unix milliseconds.
+    pub ends_millis: Option<u64>,
+    /// Whether the key no longer expires.
+    pub remove_expiry: bool,
+    /// The secret key. A new key gets a random one by default.
+    pub secret_key: Option<Secret>,
+}
+
+/// The access keys of one user, without their secrets.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct UserKeys {
+    pub user: String,
+    /// Where the user is defined, unless it was created with a command.
+    pub declared_in: Option<String>,
+    pub keys: Vec<ListedKey>,
+    /// The documents of the keys' policies, by name.
+    pub policies: BTreeMap<String, Value>,
+    /// Whether the caller may create keys for this user.
+    pub may_create: bool,
+    /// Whether the caller may change keys of this user. Single keys can still be protected.
+    pub may_change: bool,
+    /// Whether the caller may remove keys of this user. Single keys can still be protected.
+    pub may_remove: bool,
 }

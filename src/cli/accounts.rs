@@ -1,6 +1,7 @@
 //! `isthmus user`, `group`, `policy` and `key`: manage the accounts of a running store.
 //!
 //! The store keeps these accounts; the commands never write a configuration file. Configured accounts are read-only here.
+pub(super) mod keys;
 mod print;
 
 use super::RequestArgs;
@@ -357,11 +358,14 @@ async fn change_to(request: &RequestArgs, change: anyhow::Result<AccountRequest>
         }
     };
     super::explain_access::print_warnings(&crate::admin_api::warnings::of_request(&change));
-    let answer = match ask(request, &change).await {
-        Ok(answer) => answer,
-        Err(code) => return code,
-    };
-    match (request.output, &answer.key) {
+    match ask(request, &change).await {
+        Ok(answer) => print_answer(request.output, &answer, done),
+        Err(code) => code,
+    }
+}
+
+fn print_answer(format: Format, answer: &AccountAnswer, done: &str) -> u8 {
+    match (format, &answer.key) {
         (format @ (Format::Json | Format::Yaml), Some(key)) => output::data(format, key),
         (_, Some(key)) => {
             say!("DONE  {done}\n\naccess key  {}\nsecret key  {}\n", key.access_key, key.secret_key.0);

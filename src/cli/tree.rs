@@ -45,9 +45,9 @@ pub(super) enum Command {
     /// Manage policies for users and groups, and check what they allow.
     #[command(subcommand)]
     Policy(PolicyCommand),
-    /// Create, rotate and remove access keys.
+    /// Create, change, rotate and remove access keys.
     #[command(subcommand)]
-    Key(accounts::KeyVerb),
+    Key(accounts::keys::KeyCommand),
     /// Save the endpoints and keys of sites, and choose the default site.
     #[command(subcommand)]
     Profile(ProfileCommand),
@@ -154,7 +154,7 @@ impl Command {
             Self::Group(verb) => accounts::group(&verb).await,
             Self::Policy(PolicyCommand::Manage(verb)) => accounts::policy(&verb).await,
             Self::Policy(PolicyCommand::Check(args)) => explain_access::run(&args).await,
-            Self::Key(verb) => accounts::key(&verb).await,
+            Self::Key(command) => code(command.run().await),
             Self::Profile(ProfileCommand::Manage(verb)) => profile::run(&verb),
             Self::Profile(ProfileCommand::Use { name, .. }) => code(profile::choose(name.as_deref())),
             Self::Install(args) => install::run(&args),

@@ -45,6 +45,7 @@ mod reconcile;
 mod recreated;
 mod roster;
 mod scope;
+mod self_service;
 mod session;
 #[doc(hidden)]
 pub mod sharing;

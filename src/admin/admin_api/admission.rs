@@ -1,8 +1,8 @@
 //! Decides from the caller's actions how much of a request body is read and parsed.
 use super::route::{Handler, Route};
-use super::{ApiError, ErrorCode, accounts};
+use super::{ApiError, ErrorCode, accounts, self_service};
 use bytes::Bytes;
-use storage_engine::s3::admin::{AdminBody, Caller, IMPORT_BYTES_MAX, JsonLimit};
+use storage_engine::s3::admin::{AdminBody, AdminCall, Caller, IMPORT_BYTES_MAX, JsonLimit};
 
 /// The largest request body, except for an import of accounts.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -18,13 +18,21 @@ pub struct Admission {
     actions: Vec<&'static str>,
     limit: JsonLimit,
     bytes_max: usize,
+    /// Whether the caller lacks the action, but may use the route for its own keys.
+    is_self_service: bool,
 }
 
 impl Admission {
-    pub fn of(route: &Route) -> Admission {
+    pub fn of(call: &AdminCall, route: &Route) -> Admission {
         let limit = if matches!(route.handler, Handler::Migrate) { JsonLimit::Import } else { JsonLimit::Document };
-        let bytes_max = if route.request.is_some() { BODY_BYTES_MAX } else { DENIED_BODY_BYTES_MAX };
-        Admission { operation: route.operation, actions: route.actions.to_vec(), limit, bytes_max }
+        let is_self_service = matches!(route.handler, Handler::ListKeys | Handler::AddKey | Handler::ChangeKey)
+            && route.actions.iter().all(|action| !call.caller.may(action) && self_service::admit(call, action).is_ok());
+        let bytes_max = match route.request {
+            Some(_) if is_self_service => self_service::BODY_BYTES_MAX,
+            Some(_) => BODY_BYTES_MAX,
+            None => DENIED_BODY_BYTES_MAX,
+        };
+        Admission { operation: route.operation, actions: route.actions.to_vec(), limit, bytes_max, is_self_service }
     }
 
     /// Reads the body, and checks that parsing it stays within the memory that was reserved.
@@ -49,7 +57,7 @@ impl Admission {
     }
 
     fn admits(&self, caller: &Caller) -> bool {
-        self.actions.iter().any(|action| caller.may(action))
+        self.is_self_service || self.actions.iter().any(|action| caller.may(action))
     }
 
     /// Applies the kind of an account request, which is the first string of its body.

@@ -9,7 +9,7 @@ use storage_engine::s3::admin::AdminCall;
 /// Why the caller may not make a request.
 #[derive(Debug, thiserror::Error)]
 #[error("Access denied: {0}.")]
-pub struct Denied(&'static str);
+pub struct Denied(pub &'static str);
 
 /// Checks that the caller may create or change a key of `owner` that expires at `ends_millis`.
 pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>) -> Result<(), Denied> {

@@ -18,15 +18,20 @@ mod sites;
 mod unsupported;
 mod users;
 
+use super::self_service;
 use bytes::Bytes;
 use error::MinioError;
-use hyper::Response;
+use hyper::{Response, StatusCode};
 use request::{Answer, Request};
 use storage_engine::account::ACCOUNTS_BYTES_MAX;
 use storage_engine::s3::admin::{AdminBody, AdminCall};
+use tokio::sync::Semaphore;
 
 /// The query parameters that name what a request is about. None of them holds a secret.
 const TARGET_PARAMETERS: [&str; 6] = ["accessKey", "name", "group", "user", "users", "bucket"];
+
+/// The self-service requests that run at once. They must not fill the queue for key derivations, which administrators need.
+static SELF_SERVICE: Semaphore = Semaphore::const_new(8);
 
 /// Authorizes and answers a request below `/minio/`, or one for a bucket's `replication-metrics`.
 pub async fn answer(call: AdminCall, body: AdminBody) -> Response<Bytes> {
@@ -49,10 +54,26 @@ async fn dispatch(call: AdminCall, body: AdminBody) -> Answer {
 }
 
 async fn authorized(route: &routes::Route, request: &mut Request, body: AdminBody) -> Answer {
+    if let routes::Needs::OrOwn(action) = route.needs
+        && !request.call.caller.may(action)
+    {
+        let answer = for_own_keys(route, action, request, body).await;
+        super::keys::record(&request.call, action, answer.as_ref().err().and_then(MinioError::denial));
+        return answer;
+    }
     // The body can select the action, but it is not read for a caller who has none of them.
     if route.needs.candidates().iter().any(|action| request.call.caller.may(action)) {
         request.body = body.read(ACCOUNTS_BYTES_MAX).await.map_err(MinioError::invalid)?;
     }
     request.call.caller.require(&[route.needs.action(request)]).map_err(MinioError::denied)?;
+    (route.handler)(request).await
+}
+
+async fn for_own_keys(route: &routes::Route, action: &'static str, request: &mut Request, body: AdminBody) -> Answer {
+    super::keys::authorize(&request.call, action, Some(&request.call.caller.user.name))?;
+    request.body = body.read(self_service::BODY_BYTES_MAX).await.map_err(MinioError::invalid)?;
+    let _turn = SELF_SERVICE.try_acquire().map_err(|_| {
+        MinioError::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many requests for keys are waiting; retry later")
+    })?;
     (route.handler)(request).await
 }

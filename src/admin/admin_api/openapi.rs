@@ -48,6 +48,9 @@ fn document() -> Value {
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let mut description = match route.handler {
         Handler::ListAccounts | Handler::ChangeAccounts => format!("Needs some of {}.", route.actions.join(", ")),
+        Handler::ListKeys | Handler::AddKey | Handler::ChangeKey => {
+            format!("Needs {}, except for one's own keys.", route.actions.join(" and "))
+        }
         _ => format!("Needs {}.", route.actions.join(" and ")),
     };
     if route.hide_keys.is_some() {

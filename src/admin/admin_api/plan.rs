@@ -1,5 +1,6 @@
 //! Works out from a request what it needs, how the audit log names it, and what there is to do. Pure.
 use super::input::{JoinRequest, Query, UnknownFields, encode, parse_body};
+use super::key_requests::{KeyRequest, change_of};
 use super::route::{Handler, Intent, Route};
 use super::{ApiError, accounts};
 use crate::admin_routes::BucketQuota;
@@ -32,6 +33,7 @@ pub enum Work {
     Pools(PoolRequest),
     ListAccounts,
     ChangeAccounts(AccountRequest),
+    Keys(KeyRequest),
     CheckAccess { user: Option<String>, question: AccessQuestion },
     GetQuota { bucket: String },
     SetQuota { bucket: String, quota: BucketQuota },
@@ -110,6 +112,15 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             let request = parse_body(&body, unknown)?;
             intent = accounts::intent(&request);
             Work::ChangeAccounts(request)
+        }
+        Handler::ListKeys => Work::Keys(KeyRequest::List { user: query.get("user").map(String::from) }),
+        Handler::AddKey => {
+            let [user, access_key] = ["user", "access_key"].map(|name| query.get(name).map(String::from));
+            Work::Keys(KeyRequest::Add { user, access_key, change: change_of(parse_body(&body, unknown)?)? })
+        }
+        Handler::ChangeKey => {
+            let access_key = query.get("access_key").unwrap_or_default().to_owned();
+            Work::Keys(KeyRequest::Change { access_key, change: change_of(parse_body(&body, unknown)?)? })
         }
         Handler::CheckAccess => {
             Work::CheckAccess { user: query.get("user").map(String::from), question: parse_body(&body, unknown)? }

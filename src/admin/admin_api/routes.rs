@@ -1,7 +1,7 @@
 //! The permissions and parameters of each operation. An operation is reachable over the network only if it is listed here.
 use super::accounts;
 use super::input::JoinRequest;
-use super::operations::{self as api, BucketQuota, Operation};
+use super::operations::{self as api, BucketQuota, KeySettings, Operation};
 use super::redact::INSPECT_OBJECTS;
 use super::route::{Handler, Route};
 use super::warnings::AnswerWithWarnings;
@@ -48,6 +48,19 @@ fn store() -> Vec<Route> {
             .about("Change, export or import users, groups, policies and keys.")
             .answering::<AnswerWithWarnings>()
             .body::<AccountRequest>(Handler::ChangeAccounts),
+        Route::new(api::LIST_KEYS, "ListKeys", &[accounts::LIST_KEYS])
+            .about("List the access keys of one user.")
+            .optional::<String>("user", "The user. Default: the caller.")
+            .handler(Handler::ListKeys),
+        Route::new(api::ADD_KEY, "AddKey", &[accounts::CREATE_KEY])
+            .about("Create an access key, and return its secret key.")
+            .optional::<String>("user", "The user. Default: the caller.")
+            .optional::<String>("access_key", "The access key. Default: a random one.")
+            .body::<KeySettings>(Handler::AddKey),
+        Route::new(api::CHANGE_KEY, "ChangeKey", &[accounts::UPDATE_KEY])
+            .about("Change the secret, name, policy or expiry time of an access key.")
+            .required::<String>("access_key", "The access key.")
+            .body::<KeySettings>(Handler::ChangeKey),
         Route::new(api::CHECK_ACCESS, "CheckAccess", &["admin:CheckAccess"])
             .about("Check whether a user may perform an action.")
             .optional::<String>("user", "The user. Default: an anonymous client.")

@@ -1,6 +1,7 @@
 //! Answers one request of the admin API: finds its route, works out what it needs, authorizes it, and only then runs it.
 use super::admission::Admission;
 use super::input::{Query, UnknownFields};
+use super::key_requests::KeyRequest;
 use super::plan::{Plan, Work, plan};
 use super::redact::INSPECT_OBJECTS;
 use super::route::Route;
@@ -19,7 +20,7 @@ use storage_engine::shared_buckets;
 pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError> {
     let caller = &call.caller;
     let route = find_route(call)?;
-    let mut admission = Admission::of(route);
+    let mut admission = Admission::of(call, route);
     let body = admission.read(caller, route, body).await;
     let plan = body.and_then(|body| parse(call, route, body)).map_err(|error| admission.refuse(caller, error))?;
     authorize(call, &plan).await?;
@@ -58,6 +59,11 @@ fn parse(call: &AdminCall, route: &Route, body: Bytes) -> Result<Plan, ApiError>
     if matches!(plan.work, Work::ListAccounts) {
         plan.intent.actions = vec![accounts::action_to_list(&call.caller)];
     }
+    if let Work::ChangeAccounts(request) = &plan.work
+        && let Some(own) = KeyRequest::of(request).filter(|own| !call.caller.may(own.action()))
+    {
+        plan.work = Work::Keys(own);
+    }
     Ok(plan)
 }
 
@@ -66,6 +72,10 @@ async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {
     caller.name_operation(intent.operation);
     if !intent.target.is_empty() {
         caller.name_target(intent.target.chars().take(TARGET_CHARS_MAX).collect());
+    }
+    // The decision depends on who owns the key, so it is made together with the change.
+    if matches!(plan.work, Work::Keys(_)) {
+        return Ok(());
     }
     // Only a caller with the admin actions may learn whether the bucket or the user exists.
     if intent.actions.iter().all(|action| caller.may(action))
@@ -100,6 +110,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         Work::Pools(request) => to_json(&call.objects.administer_pools(request).await?),
         Work::ListAccounts => to_json(&accounts::list(call).await?),
         Work::ChangeAccounts(request) => to_json(&super::warnings::change_accounts(call, request).await?),
+        Work::Keys(request) => Box::pin(request.answer(call)).await,
         Work::CheckAccess { user, question } => {
             to_json(&accounts::check_access(call, user.as_deref(), &question).await?)
         }

@@ -41,11 +41,12 @@ impl OwnedKey<'_> {
     fn row(&self) -> Vec<String> {
         let ends = self.key.ends_millis.map_or("never".into(), utc);
         let limit = self.key.policy.as_ref().map(|policy| format!(", limited by {policy}")).unwrap_or_default();
-        vec![self.key.access_key.clone(), self.user.to_owned(), state(self.key.disabled) + &limit, ends]
+        let name = self.key.name.as_deref().map_or("-".into(), crate::words::printable);
+        vec![self.key.access_key.clone(), self.user.to_owned(), state(self.key.disabled) + &limit, ends, name]
     }
 }
 
-const KEY_HEAD: [&str; 4] = ["ACCESS KEY", "USER", "STATE", "EXPIRES"];
+const KEY_HEAD: [&str; 5] = ["ACCESS KEY", "USER", "STATE", "EXPIRES", "NAME"];
 
 fn keys_of(user: &ListedUser) -> impl Iterator<Item = OwnedKey<'_>> {
     user.keys.iter().map(|key| OwnedKey { user: &user.name, key })

@@ -280,8 +280,8 @@ impl ManagedAccounts {
                 let ends = now_millis.saturating_add(overlap_millis);
                 let held = self.user(&user)?;
                 held.keys.retain(|old| old.ends_millis.is_none_or(|ends| now_millis < ends));
-                // The new key is unrestricted, so it does not replace a restricted one.
-                for old in held.keys.iter_mut().filter(|old| old.restriction.is_none()) {
+                // The new key is unrestricted, so it does not replace one that an administrator has restricted.
+                for old in held.keys.iter_mut().filter(|old| old.ends_with_rotation()) {
                     old.ends_millis = Some(old.ends_millis.map_or(ends, |before| before.min(ends)));
                 }
                 return self.add_key(user, key, dice, now_millis).map(Some);

@@ -1,4 +1,5 @@
 //! Errors with the codes that MinIO's clients act on.
+use crate::admin_api::keys::KeyError;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
@@ -48,6 +49,11 @@ impl MinioError {
         MinioError::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
     }
 
+    /// Returns the message, if the request was denied.
+    pub fn denial(&self) -> Option<&str> {
+        (self.status == StatusCode::FORBIDDEN).then_some(self.message.as_str())
+    }
+
     pub fn into_response(self) -> Response<Bytes> {
         // `isthmus migrate` reads `Server`, so that it does not take this store for MinIO.
         let body = json!({"Code": self.code, "Message": self.message, "Server": "isthmus"});
@@ -55,6 +61,16 @@ impl MinioError {
         *response.status_mut() = self.status;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response
+    }
+}
+
+impl From<KeyError> for MinioError {
+    fn from(error: KeyError) -> MinioError {
+        match error {
+            KeyError::LacksAction { .. } | KeyError::Denied(_) => MinioError::denied(error),
+            KeyError::NotFound(kind, name) => MinioError::missing("XMinioInvalidIAMCredentials", kind, &name),
+            KeyError::Store(error) => error.into(),
+        }
     }
 }
 

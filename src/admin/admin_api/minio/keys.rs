@@ -2,13 +2,14 @@
 use super::error::MinioError;
 use super::lookup;
 use super::request::{Answer, Request, empty, is_disabled, timestamp};
-use crate::admin_api::escalation;
+use crate::admin_api::accounts::{CREATE_KEY, LIST_KEYS, REMOVE_KEY, UPDATE_KEY};
+use crate::admin_api::keys;
 use crate::migration::policy::exchange;
 use hyper::StatusCode;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use storage_engine::account::{AccountRequest, GivenKey, KeyChange, ListedKey, ListedUser, Secret};
+use storage_engine::account::{AccountList, KeyChange, ListedKey, ListedUser, Secret};
 
 /// The body that creates a key or, with the prefix `new`, changes one. An empty field is not set.
 #[derive(Default, Deserialize)]
@@ -67,25 +68,44 @@ fn parse_expiry(text: &str) -> Result<Option<u64>, MinioError> {
     Ok(u64::try_from(time.as_millisecond()).ok().filter(|millis| *millis > 0))
 }
 
+/// Returns the user that a request names, by default the caller. MinIO's clients name a user by its access key.
+fn user_name<'a>(request: &'a Request, named: Option<&'a str>) -> &'a str {
+    let caller = &request.call.caller;
+    named.filter(|name| !name.is_empty() && *name != caller.access_key).unwrap_or(&caller.user.name)
+}
+
+/// Lists a service account with its user, if the caller has an action for it.
+async fn about_key(request: &Request, action: &'static str, access_key: &str) -> Result<AccountList, MinioError> {
+    let accounts = request.accounts_about(&[access_key]).await?;
+    if !request.call.caller.may(action) {
+        keys::find(&request.call, action, &accounts, access_key)?;
+    }
+    lookup::service_key(&accounts, access_key)?;
+    Ok(accounts)
+}
+
+/// Lists at least these users with all of their keys, if the caller may see them.
+async fn about_users(request: &Request, names: &[&str]) -> Result<AccountList, MinioError> {
+    let call = &request.call;
+    if call.caller.may(LIST_KEYS) {
+        return request.accounts().await;
+    }
+    names.iter().try_for_each(|name| keys::authorize(call, LIST_KEYS, Some(*name)))?;
+    Ok(call.accounts.list_keys_of(&call.caller.user.name).await?)
+}
+
 pub async fn add(request: &Request) -> Answer {
     let fields: KeyFields = request.decrypted().await?;
     let (change, as_sent) = fields.change()?;
     let ends_millis = change.ends_millis.flatten();
-    let name = given(&fields.target_user).unwrap_or_else(|| request.call.caller.user.name.clone());
-    let key = GivenKey { access_key: given(&fields.access_key), secret_key: change.secret_key.clone(), ends_millis };
-    let added = request.change(vec![&name, key.access_key.as_deref().unwrap_or_default()], |steps, accounts| {
-        let owner = lookup::user(accounts, &name)?;
-        escalation::check_key(&request.call, owner, ends_millis).map_err(MinioError::denied)?;
-        if accounts.users.iter().any(|user| Some(&user.name) == key.access_key.as_ref()) {
-            return Err(MinioError::invalid("the access key is the name of a user; choose another"));
-        }
-        let key = steps.add_key(&owner.name, key.clone())?;
-        steps.change_key(&key.access_key, change.clone())?;
-        if let Some(original) = &as_sent {
-            steps.set_key_policy_as_sent(&key.access_key, original)?;
-        }
-        Ok(key)
-    });
+    let name = user_name(request, fields.target_user.as_deref());
+    let added = async {
+        keys::authorize(&request.call, CREATE_KEY, Some(name))?;
+        let accounts = request.accounts_about(&[name]).await?;
+        let owner = &lookup::user(&accounts, name)?.name;
+        let access_key = given(&fields.access_key);
+        Ok::<_, MinioError>(keys::add(&request.call, owner, access_key.as_deref(), &change, as_sent.as_ref()).await?)
+    };
     let key = added.await.inspect_err(|_| request.name_target(&format!("user {name}")))?;
     request.name_target(&format!("user {}: {}", key.user, key.access_key));
     let expiration = timestamp(ends_millis.unwrap_or(0));
@@ -96,44 +116,21 @@ pub async fn add(request: &Request) -> Answer {
 pub async fn update(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
     let (change, as_sent) = request.decrypted::<KeyFields>().await?.change()?;
-    let only_disables = change == KeyChange { disabled: Some(true), ..KeyChange::default() };
-    let updated = request.change(vec![access_key], |steps, accounts| {
-        let (owner, key) = lookup::service_key(accounts, access_key)?;
-        if only_disables {
-            escalation::check_revocation(&request.call, owner, access_key).map_err(MinioError::denied)?;
-        } else {
-            escalation::check_key(&request.call, owner, change.ends_millis.unwrap_or(key.ends_millis))
-                .map_err(MinioError::denied)?;
-        }
-        if let Some(place) = owner.declared_in.as_ref().filter(|_| !key.is_added) {
-            return Err(MinioError::invalid(format!(
-                "the access key {access_key} is declared in {place}; change it there"
-            )));
-        }
-        steps.change_key(access_key, change.clone())?;
-        if let Some(original) = &as_sent {
-            steps.set_key_policy_as_sent(access_key, original)?;
-        }
-        Ok(())
-    });
-    updated.await?;
+    about_key(request, UPDATE_KEY, access_key).await?;
+    keys::change(&request.call, access_key, &change, as_sent.as_ref()).await?;
     empty(StatusCode::NO_CONTENT)
 }
 
 pub async fn remove(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    let removed = request.change(vec![access_key], |steps, accounts| {
-        let (owner, _) = lookup::service_key(accounts, access_key)?;
-        escalation::check_revocation(&request.call, owner, access_key).map_err(MinioError::denied)?;
-        Ok(steps.apply(AccountRequest::RemoveKey { access_key: access_key.to_owned() })?)
-    });
-    removed.await?;
+    about_key(request, REMOVE_KEY, access_key).await?;
+    keys::remove(&request.call, access_key).await?;
     empty(StatusCode::NO_CONTENT)
 }
 
 pub async fn info(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    let accounts = request.accounts_about(&[access_key]).await?;
+    let accounts = about_key(request, LIST_KEYS, access_key).await?;
     let (owner, key) = lookup::service_key(&accounts, access_key)?;
     let policy = match &key.policy {
         Some(name) => lookup::document(&request.call.accounts, &accounts, name).unwrap_or_default(),
@@ -149,8 +146,9 @@ pub async fn info(request: &Request) -> Answer {
 
 /// Lists the keys of one user, by default those of the caller.
 pub async fn list(request: &Request) -> Answer {
-    let accounts = request.accounts().await?;
-    let owner = lookup::user(&accounts, request.parameter("user").unwrap_or(&request.call.caller.user.name))?;
+    let name = user_name(request, request.parameter("user"));
+    let accounts = about_users(request, &[name]).await?;
+    let owner = lookup::user(&accounts, name)?;
     request.encrypted(json!({"accounts": describe_all(owner)})).await
 }
 
@@ -162,9 +160,13 @@ pub async fn list_by_user(request: &Request) -> Answer {
             "temporary credentials are not stored, so only users and their keys can be listed",
         ));
     }
-    let accounts = request.accounts().await?;
-    let mut names = request.parameters("users");
+    let mut names = Vec::from_iter(request.parameters("users").into_iter().map(|name| user_name(request, Some(name))));
+    let accounts = about_users(request, &names).await?;
     if request.parameter("all") == Some("true") {
+        if !request.call.caller.may(LIST_KEYS) {
+            // After exactly this message, `mc` asks for the caller's own keys.
+            return Err(MinioError::denied("Access Denied."));
+        }
         names = accounts.users.iter().map(|user| user.name.as_str()).collect();
     } else if names.is_empty() {
         names.push(&request.call.caller.user.name);

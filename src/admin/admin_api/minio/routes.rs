@@ -1,7 +1,7 @@
 //! The supported operations, each with its admin action and its handler.
 use super::request::{Answer, Request};
 use super::{buckets, groups, keys, policies, replication, server, sites, users};
-use Needs::{ByRemoval, ByStatus, One};
+use Needs::{ByRemoval, ByStatus, One, OrOwn};
 use futures::future::BoxFuture;
 use hyper::{Method, Uri};
 
@@ -18,6 +18,8 @@ pub struct Route {
 /// The admin action that a route requires.
 pub enum Needs {
     One(&'static str),
+    /// An action that users do not need for their own keys. The handler checks whose key it is.
+    OrOwn(&'static str),
     /// The actions for enabling and for disabling.
     ByStatus([&'static str; 2]),
     /// The actions for adding and for removing group members.
@@ -28,7 +30,7 @@ impl Needs {
     /// Returns every action that a request may turn out to need.
     pub fn candidates(&self) -> &[&'static str] {
         match self {
-            One(action) => std::slice::from_ref(action),
+            One(action) | OrOwn(action) => std::slice::from_ref(action),
             ByStatus(actions) | ByRemoval(actions) => actions,
         }
     }
@@ -38,7 +40,7 @@ impl Needs {
         match self {
             ByStatus([_, disable]) if request.disables().unwrap_or(false) => disable,
             ByRemoval([_, remove]) if groups::is_removal(request) => remove,
-            One(action) | ByStatus([action, _]) | ByRemoval([action, _]) => action,
+            One(action) | OrOwn(action) | ByStatus([action, _]) | ByRemoval([action, _]) => action,
         }
     }
 }
@@ -69,7 +71,7 @@ static ROUTES: &[Route] = &[
     route!("GET list-remote-targets", "MinioListTargets", One("admin:GetBucketTarget"), replication::targets),
     route!("GET site-replication/info", "MinioSiteReplicationInfo", One("admin:ServerInfo"), sites::info),
     route!("GET site-replication/status", "MinioSiteReplicationStatus", One("admin:ServerInfo"), sites::status),
-    route!("PUT add-user", "MinioAddUser", One("admin:CreateUser"), users::add),
+    route!("PUT add-user", "MinioAddUser", OrOwn("admin:CreateUser"), users::add),
     route!("GET list-users", "MinioListUsers", One("admin:ListUsers"), users::list),
     route!("GET user-info", "MinioGetUser", One("admin:GetUser"), users::info),
     route!("PUT set-user-status", "MinioSetUserStatus", ByStatus(["admin:EnableUser", "admin:DisableUser"]), users::set_status),
@@ -86,13 +88,13 @@ static ROUTES: &[Route] = &[
     route!("POST idp/builtin/policy/detach", "MinioDetachPolicy", One("admin:AttachUserOrGroupPolicy"), policies::detach),
     route!("PUT set-user-or-group-policy", "MinioSetPolicy", One("admin:AttachUserOrGroupPolicy"), policies::set),
     route!("GET idp/builtin/policy-entities", "MinioPolicyEntities", One("admin:ListUserPolicies"), policies::entities),
-    route!("PUT add-service-account", "MinioAddKey", One("admin:CreateServiceAccount"), keys::add),
-    route!("POST update-service-account", "MinioUpdateKey", One("admin:UpdateServiceAccount"), keys::update),
-    route!("GET list-service-accounts", "MinioListKeys", One("admin:ListServiceAccounts"), keys::list),
-    route!("GET list-access-keys-bulk", "MinioListKeys", One("admin:ListServiceAccounts"), keys::list_by_user),
-    route!("GET info-service-account", "MinioGetKey", One("admin:ListServiceAccounts"), keys::info),
-    route!("GET info-access-key", "MinioGetKey", One("admin:ListServiceAccounts"), keys::info),
-    route!("DELETE delete-service-account", "MinioRemoveKey", One("admin:RemoveServiceAccount"), keys::remove),
+    route!("PUT add-service-account", "MinioAddKey", OrOwn("admin:CreateServiceAccount"), keys::add),
+    route!("POST update-service-account", "MinioUpdateKey", OrOwn("admin:UpdateServiceAccount"), keys::update),
+    route!("GET list-service-accounts", "MinioListKeys", OrOwn("admin:ListServiceAccounts"), keys::list),
+    route!("GET list-access-keys-bulk", "MinioListKeys", OrOwn("admin:ListServiceAccounts"), keys::list_by_user),
+    route!("GET info-service-account", "MinioGetKey", OrOwn("admin:ListServiceAccounts"), keys::info),
+    route!("GET info-access-key", "MinioGetKey", OrOwn("admin:ListServiceAccounts"), keys::info),
+    route!("DELETE delete-service-account", "MinioRemoveKey", OrOwn("admin:RemoveServiceAccount"), keys::remove),
 ];
 
 /// Returns the route of a request, or `None` if it is not supported.

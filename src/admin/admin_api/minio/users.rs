@@ -2,7 +2,8 @@
 use super::error::MinioError;
 use super::lookup;
 use super::request::{Answer, Request, empty, is_disabled, plain, status};
-use crate::admin_api::escalation;
+use crate::admin_api::accounts::CREATE_USER;
+use crate::admin_api::{escalation, keys};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -17,14 +18,26 @@ struct NewUser {
     policy: String,
 }
 
-/// Creates a user, or replaces the secret key and the status of an existing one.
+/// Creates a user, or replaces the secret key and the status of an existing one. Users can replace their own secret key.
 pub async fn add(request: &Request) -> Answer {
     let name = request.target("accessKey")?;
+    let caller = &request.call.caller;
+    if !caller.may(CREATE_USER) && name != caller.access_key {
+        return Err(MinioError::denied(format!(
+            "Access denied: {} may not do {CREATE_USER}. To change your own secret key, name the access key {}.",
+            caller.user.name, caller.access_key
+        )));
+    }
     let new: NewUser = request.decrypted().await?;
     if !new.policy.is_empty() {
         return Err(MinioError::invalid("a new user cannot have a policy; use `mc admin policy attach` afterwards"));
     }
     let disabled = is_disabled(&new.status)?;
+    if !caller.may(CREATE_USER) {
+        let change = KeyChange { secret_key: Some(new.secret_key), disabled: Some(disabled), ..KeyChange::default() };
+        keys::change(&request.call, name, &change, None).await?;
+        return empty(StatusCode::OK);
+    }
     let change = request.change(vec![name], |steps, accounts| {
         let user = name.to_owned();
         let secret_key = Some(new.secret_key.clone());

@@ -78,6 +78,20 @@ impl Caller {
         decide_admin(Some(&self.user), &self.facts, action).allowed
     }
 
+    /// Whether a statement explicitly denies an admin action. Nothing is recorded.
+    #[doc(hidden)]
+    pub fn is_denied(&self, action: &str) -> bool {
+        let resource = access::resource("", None);
+        let request = AccessRequest { user: Some(&self.user), action, resource, facts: &self.facts };
+        matches!(access::decide(&request, Terms::default()), access::Verdict::Denied { .. })
+    }
+
+    /// Records a decision that no policy made in the audit log, in the place of [`require`](Self::require).
+    #[doc(hidden)]
+    pub fn record_verdict(&self, verdict: &str) {
+        _ = self.labels.verdict.set(verdict.to_owned());
+    }
+
     /// Requires all of these admin actions, and records the decision in the audit log. Call it once per request.
     ///
     /// # Errors
