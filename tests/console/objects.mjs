@@ -145,6 +145,13 @@ await run({
     await admin.inspect("settings");
     const expiration = async () => (await fetch(`${admin.site.s3}/plain/one`)).headers.get("x-amz-expiration");
     assert.match(await expiration(), /monthly/);
+    await admin.sees("The quota applies only at");
+    await admin.click("Edit rule");
+    await admin.fill({ Name: "weekly", "Days until objects": "7" });
+    await admin.inspect("lifecycle-edit");
+    await admin.confirm("Save rule");
+    await admin.sees("Objects expire after 7 days.");
+    assert.match(await expiration(), /weekly/);
     await admin.confirm("Remove rule");
     assert.equal(await expiration(), null);
     await admin.follow("plain");
@@ -192,6 +199,7 @@ await run({
     await admin.inspect("user-form");
     await admin.click("Create user");
     aliceKeys = [await admin.copied("Access key"), await admin.copied("Secret key")];
+    assert.equal(aliceKeys[0], "alice");
     await admin.follow("Done");
     await admin.inspect("users");
     await admin.follow("alice");
@@ -210,7 +218,7 @@ await run({
   async "a restricted user sees and does only what the policies allow"() {
     await admin.createBucket("private");
     alice = await (await Visitor.of(admin.site)).logIn(...aliceKeys);
-    assert.deepEqual(await alice.page.locator("#pages a, .entry").allTextContents(), ["Buckets", "media"]);
+    assert.deepEqual(await alice.page.locator("#pages a, .entry").allTextContents(), ["Buckets", "My keys", "media"]);
     assert.equal(await alice.control("New bucket").count(), 0);
     await alice.follow("media");
     assert.equal(await alice.control("Upload files").count(), 0);
@@ -236,6 +244,39 @@ await run({
     }
     assert.equal((await alice.send("GET", "/download", { bucket, key: "kept" })).status(), 403);
     assert.equal((await alice.send("PUT", "/upload", { bucket, key: "kept" }, { data: "x" })).status(), 403);
+  },
+
+  async "a user manages their own keys and secret"() {
+    const only = (Action) => JSON.stringify({ Statement: { Effect: "Allow", Action, Resource: "*" } });
+    await alice.follow("My keys");
+    await alice.click("New key");
+    await alice.fill({ Name: "backup", Days: "30", Policy: only("s3:ListBucket") });
+    await alice.click("Create key");
+    const app = await (await Visitor.of(admin.site)).logIn(await alice.copied("Access key"), await alice.copied("Secret key"));
+    const reads = async () => (await app.send("GET", "/download", { bucket, key: "run/many/100.txt" })).status();
+    await app.follow("My keys");
+    await app.sees("A key with its own policy cannot manage keys.");
+    assert.equal(await reads(), 403);
+    await alice.follow("Done");
+    await alice.inspect("keys");
+    await alice.click("Edit");
+    await alice.fill({ Policy: only("s3:GetObject") });
+    await alice.follow("Save key");
+    await alice.click("Edit");
+    await alice.fill({ Name: "nightly" });
+    await alice.follow("Save key");
+    assert.match(await alice.row("nightly").innerText(), /Limited by its policy[^]*20\d\d/);
+    assert.equal(await reads(), 200);
+    await alice.follow("Disable");
+    assert.notEqual(await reads(), 200);
+    await alice.confirm("Delete");
+    assert.equal(await alice.row("nightly").count(), 0);
+    await alice.click("Change my secret key");
+    await alice.fill({ Current: aliceKeys[1], "New secret": "a secret of her own", Repeat: "a secret of her own" });
+    await alice.follow("Change secret key");
+    await alice.sees("Your secret key was changed.");
+    await alice.logIn("alice", "a secret of her own");
+    await alice.sees("My keys");
   },
 
   async "disabling a user ends the login"() {

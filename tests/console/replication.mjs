@@ -44,6 +44,7 @@ await run({
     assert.equal(resource(fra, /kind: ReplicationRule/), undefined);
     await fra.inspect("rule-form");
     await fra.click("Create rule");
+    await fra.sees("This site sends photos to ams, and receives its writes.");
     await fra.follow("Open the bucket");
     await fra.follow("cat.txt");
     await fra.sees("ams: has it");
@@ -76,8 +77,10 @@ await run({
     await fra.click("Run a drill");
     await fra.fill({ Duration: "1" });
     await fra.click("Start");
-    await fra.sees("The drill was refused");
-    ams.site.edit(resource(ams, /kind: Peer/), (text) => text.replace("    offers:", "    drills: Enabled\n    offers:"));
+    await fra.sees(/The drill was refused.*choose Allow drills/);
+    await ams.follow("Sites");
+    await ams.confirm("Allow drills");
+    await ams.sees("Forbid drills");
     const form = { peer: "ams", type: "site-loss", seconds: "1" };
     await fra.go(await until("a drill", async () => (await fra.send("POST", "/drills/run", null, { form })).headers().location));
     // Whether the objectives are met depends on the machine's load.
@@ -125,16 +128,39 @@ await run({
     await until("the restored version", async () => (await ams.read(bucket, "cat.txt")) === "from fra");
   },
 
+  async "editing a rule keeps what the form does not show, and another person's change"() {
+    const file = resource(fra, /kind: ReplicationRule/);
+    await fra.follow("Rules");
+    await fra.click("Edit");
+    await fra.fill({ "Replicate delete markers": false });
+    await fra.follow("Save rule");
+    fra.site.edit(file, (text) => `${text}  brake: {minVersions: 2, percent: 1}\n`);
+    await until("the edited rule", async () => (await (await fra.go("/rules")).text()).includes("minVersions"));
+    const yaml = async () => fra.page.locator("#yaml-1 pre").textContent();
+    const before = await yaml();
+    await fra.click("Edit");
+    await fra.fill({ "Lag objective": "soon" });
+    await fra.click("Save rule");
+    await fra.sees("recoveryPointObjective");
+    const form = { name: await fra.page.locator("td strong").textContent(), bandwidth_limit: "50Mi", old_delete_markers: "false" };
+    assert.equal((await fra.send("POST", "/rules/edit", null, { form })).status(), 204);
+    await fra.fill({ "Lag objective": "7m", "Key prefix": "a b&c/" });
+    await fra.follow("Save rule");
+    for (const line of [...before.split("\n"), "7m", "50Mi", "a b&c/", "deleteMarkers: Disabled"]) assert.ok((await yaml()).includes(line), line);
+    await fra.click("Edit");
+    await fra.fill({ "Lag objective": "", "Key prefix": "", Bandwidth: "", "Replicate delete markers": true });
+    await fra.follow("Save rule");
+    assert.doesNotMatch(await yaml(), /7m|50Mi|prefix|deleteMarkers: Disabled/);
+  },
+
   async "a rule in Git is shown as such and is not changed"() {
     const file = resource(fra, /kind: ReplicationRule/);
-    fra.site.edit(file, (text) => `${text}  brake: {minVersions: 2, percent: 1}\n`);
     for (const command of [["init", "-q"], ["add", "rules"]]) execFileSync("git", command, { cwd: fra.site.file(".") });
-    await until("the edited rule", async () => (await (await fra.go("/rules")).text()).includes("minVersions"));
-    await fra.sees("Managed by Git");
+    await until("the rule's manager", async () => (await (await fra.go("/rules")).text()).includes("Managed by Git"));
     await fra.sees("Active-active");
     await fra.sees("Delete markers");
     await fra.inspect("rules");
-    assert.equal(await fra.control("Delete").count(), 0);
+    assert.equal(await fra.control("Delete").or(fra.control("Edit")).count(), 0);
     const name = await fra.page.locator("td strong").textContent();
     assert.equal((await fra.send("POST", "/rules/delete", { name })).status(), 409);
     assert.ok(fs.existsSync(fra.site.file(file)));
@@ -180,6 +206,7 @@ await run({
     await fra.sees("Unreachable");
     await fra.sees("is degraded");
     await fra.row(/ams to fra\s*1\s*Unknown/).waitFor();
+    assert.doesNotMatch(await fra.page.locator("main").innerText(), /isthmus peer|os error/);
     await fra.inspect("overview");
     await fra.follow("See what needs attention");
     await fra.sees("has a problem with ams");

@@ -73,7 +73,11 @@ async fn for_own_keys(route: &routes::Route, action: &'static str, request: &mut
     super::keys::authorize(&request.call, action, Some(&request.call.caller.user.name))?;
     request.body = body.read(self_service::BODY_BYTES_MAX).await.map_err(MinioError::invalid)?;
     let _turn = SELF_SERVICE.try_acquire().map_err(|_| {
-        MinioError::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many requests for keys are waiting; retry later")
+        MinioError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "SlowDown",
+            "too many requests for keys are waiting; retry later",
+        )
     })?;
     (route.handler)(request).await
 }

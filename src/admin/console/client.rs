@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
-use storage_engine::percent::encode_path;
+use storage_engine::percent::{encode_component, encode_path};
 use storage_engine::s3::LocalConnector;
 
 /// An IP address, so that the store never takes the host for a bucket.
@@ -72,6 +72,13 @@ impl Client<'_> {
     /// Calls an admin operation that takes no body.
     pub async fn call<T: DeserializeOwned>(&self, operation: Operation<T>, query: Pairs<'_>) -> Result<T> {
         json(self.send(operation.method, &format!("{ADMIN}{}", url(operation.path, query)), &[], "").await?).await
+    }
+
+    /// Like [`Client::call`], but also sends the parameters that are empty.
+    pub async fn call_verbatim<T: DeserializeOwned>(&self, operation: Operation<T>, query: Pairs<'_>) -> Result<T> {
+        let query = Vec::from_iter(query.iter().map(|(name, value)| format!("{name}={}", encode_component(value))));
+        let path = format!("{ADMIN}{}?{}", operation.path, query.join("&"));
+        json(self.send(operation.method, &path, &[], "").await?).await
     }
 
     /// Calls an admin operation with a JSON body.

@@ -17,6 +17,7 @@ mod routes;
 mod server;
 mod session;
 mod view;
+mod wording;
 
 use anyhow::{Context, ensure};
 use session::Cookies;

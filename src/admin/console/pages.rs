@@ -6,6 +6,7 @@ pub mod archive;
 mod buckets;
 mod drills;
 mod failover;
+mod keys;
 mod lag;
 mod lifecycle;
 mod listing;
@@ -55,6 +56,7 @@ pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result
         "/archive" => archive::of_folder(visit).boxed(),
         "/object" => object::show(visit).boxed(),
         "/settings" => settings::show(visit).boxed(),
+        "/keys" => keys::show(visit).boxed(),
         "/users" => accounts::show(visit, "users.html", "admin:ListUsers").boxed(),
         "/user" => accounts::show(visit, "user.html", "admin:ListUsers").boxed(),
         "/groups" => accounts::show(visit, "groups.html", "admin:ListGroups").boxed(),
@@ -73,8 +75,10 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/links/retry" => replication::retry(visit).boxed(),
         "/links/release" => replication::release(visit).boxed(),
         "/rules/create" => rules::create(visit).boxed(),
+        "/rules/edit" => rules::edit(visit).boxed(),
         "/rules/delete" => rules::delete(visit).boxed(),
         "/sites/invite" => rules::invite(visit).boxed(),
+        "/sites/drills" => rules::allow_drills(visit).boxed(),
         "/sites/join" => rules::join(visit).boxed(),
         "/failover/allow" => failover::allow(visit).boxed(),
         "/failover/switch" => failover::switch(visit).boxed(),
@@ -96,6 +100,11 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/upload/complete" => transfer::complete_upload(visit).boxed(),
         "/upload/abort" => transfer::abort_upload(visit).boxed(),
         "/settings" => settings::change(visit).boxed(),
+        "/keys/create" => keys::create(visit).boxed(),
+        "/keys/edit" => keys::edit(visit).boxed(),
+        "/keys/status" => keys::set_status(visit).boxed(),
+        "/keys/delete" => keys::delete(visit).boxed(),
+        "/keys/secret" => keys::change_secret(visit).boxed(),
         "/accounts" => accounts::change(visit).boxed(),
         "/access" => accounts::check_access(visit).boxed(),
         _ => return None,

@@ -65,6 +65,11 @@ impl Params {
     }
 }
 
+/// Whether the user has changed a text field. Browsers remove the line breaks from its value by themselves.
+pub fn is_edited(shown: &str, sent: &str) -> bool {
+    shown.replace(['\r', '\n'], "") != sent
+}
+
 /// Counts the pairs of a query string or a form without parsing it.
 pub fn count_fields(encoded: &[u8]) -> usize {
     encoded.split(|byte| *byte == b'&').count()

@@ -129,6 +129,7 @@ fn render(visit: &mut Visit<'_>, status: StatusCode, template: &str, mut values:
         "user": session.and_then(|session| session.display_name.as_ref()).unwrap_or(&visit.permissions.user),
         "csrf": session.map_or("", |session| &session.csrf),
         "notice": notice,
+        "has_admin_api": visit.console.has_admin_api,
         "is_scripted": visit.is_scripted(),
     });
     match view::render(template, &values) {

@@ -17,7 +17,7 @@ macro_rules! embed {
 
 const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "access.html", "attention.html", "browse.html", "buckets.html", "document.html", "drill.html", "drills.html",
-    "failover.html",
+    "failover.html", "key_form.html", "keys.html",
     "error.html", "fragment.html", "groups.html", "layout.html", "login.html", "object.html", "overview.html",
     "policies.html", "result.html", "rules.html", "settings.html", "sites.html", "storage.html", "ui.html", "user.html",
     "users.html", "versions.html");
@@ -49,6 +49,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("metadata", |value: String| decode_words(&value).unwrap_or(value));
     environment.add_filter("encoded", encode_component);
     environment.add_filter("pretty", |value: Serde<Json>| format!("{:#}", value.0));
+    environment.add_filter("plain", super::wording::for_browser);
     environment.add_filter("xml", xml_text);
     environment
 });

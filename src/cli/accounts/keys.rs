@@ -99,7 +99,8 @@ impl Details {
         if let Some(file) = &self.policy_file {
             // The API would take a file that contains `null` for no policy.
             let fields = serde_json::from_str(&read(file)?);
-            let document = serde_json::Value::Object(fields.map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))?);
+            let document =
+                serde_json::Value::Object(fields.map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))?);
             print_warnings(&user_policy_warnings(&document));
             policy = Some(document);
         }

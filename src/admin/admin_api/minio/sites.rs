@@ -122,7 +122,8 @@ async fn add_buckets(
             continue;
         }
         let Some(document) = objects.bucket_document(name, DocumentKind::Lifecycle).await? else { continue };
-        let lifecycle = Lifecycle::parse(&document).map_err(|why| MinioError::unknown(format!("bucket {name}: {why}")))?;
+        let lifecycle =
+            Lifecycle::parse(&document).map_err(|why| MinioError::unknown(format!("bucket {name}: {why}")))?;
         for (number, rule) in (1u32..).zip(&lifecycle.rules).filter(|(_, rule)| expires_versions(rule)) {
             let id = if rule.id.is_empty() { number.to_string() } else { rule.id.clone() };
             let has_settings = |index: usize| is_confirmed(index) && members[index].agreed().settings;

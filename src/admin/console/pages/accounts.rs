@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use serde_json::json;
 use storage_engine::access::{action, canned_policies, user_policy_warnings};
 use storage_engine::account::{AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
+use storage_engine::config::check_access_key;
 use storage_engine::s3::admin::AccessQuestion;
 
 /// The admin API leaves out the lists that the user may not see, and a page must not show those as empty.
@@ -29,6 +30,7 @@ pub async fn show(visit: &Visit<'_>, template: &'static str, action: &str) -> Re
         "accounts": accounts,
         "user": user,
         "may_issue": user.is_some_and(|user| may_add_key(visit, &accounts, user)),
+        "is_self": name == visit.permissions.user,
         "built_in": built_in,
         "policy_names": built_in.iter().copied().chain(own()).collect::<Vec<_>>(),
         "warnings": accounts.policies.iter().map(|policy| user_policy_warnings(&policy.document)).collect::<Vec<_>>(),
@@ -68,14 +70,16 @@ pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
 /// Converts a form to a request, and returns the page that shows its result.
 fn request(visit: &Visit<'_>) -> Result<(AccountRequest, String)> {
     use AccountRequest::*;
-    let (params, now_millis) = (&visit.params, visit.now_millis());
+    let params = &visit.params;
     let name = params.required("name")?.to_owned();
     let (policies, groups, disabled) = (params.all("policy"), params.all("group"), params.has("disabled"));
     let access_key = params.text("access_key").to_owned();
+    // People expect to log in with their name.
+    let login = check_access_key(&name).is_ok().then_some(name.as_str());
     let key = GivenKey {
-        access_key: params.typed("access_key").map(String::from),
+        access_key: params.typed("access_key").or(login).map(String::from),
         secret_key: params.typed("secret_key").map(|secret| Secret(secret.to_owned())),
-        ends_millis: params.number("days")?.map(|days| now_millis.saturating_add(days.saturating_mul(86_400_000))),
+        ends_millis: None,
     };
     let user_page = url("/user", &[("name", &name)]);
     let (request, back) = match params.text("change") {
@@ -84,7 +88,6 @@ fn request(visit: &Visit<'_>) -> Result<(AccountRequest, String)> {
         "disable-user" => (DisableUser { user: name, disabled }, &*user_page),
         "attach-user" => (Attach { to: Holder::User(name), policies, groups }, &*user_page),
         "detach-user" => (Detach { from: Holder::User(name), policies, groups }, &*user_page),
-        "add-key" => (AddKey { user: name, key }, &*user_page),
         "remove-key" => (RemoveKey { access_key }, &*user_page),
         "disable-key" => (DisableKey { access_key, disabled }, &*user_page),
         "add-group" => (AddGroup { group: name, policies }, "/groups"),

@@ -3,6 +3,7 @@ use super::{Reply, Visit};
 use crate::admin_api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
+use crate::console::wording::for_browser;
 use crate::drill::Load;
 use crate::drill::report::Verdict;
 use serde_json::json;
@@ -36,7 +37,10 @@ pub async fn run(visit: &Visit<'_>) -> Result<Reply> {
     ];
     let drill = visit.client.call(api::START_DRILL, &query).await?;
     if drill.verdict == Verdict::Refused {
-        return Err(Error::invalid(format!("The drill was refused: {}", drill.reason.unwrap_or_default())));
+        return Err(Error::invalid(format!(
+            "The drill was refused: {}",
+            for_browser(&drill.reason.unwrap_or_default())
+        )));
     }
     Ok(Reply::Redirect { to: url("/drill", &[("id", &drill.plan.id)]), notice: None })
 }

@@ -3,6 +3,7 @@ use super::pager::Pager;
 use super::{Reply, Visit, lag, refresh_seconds, section, sites, storage};
 use crate::admin_api::operations as api;
 use crate::console::error::Result;
+use crate::console::wording::for_browser;
 use crate::report::LinkState;
 use crate::report::labels::OTHERS;
 use crate::report::resources::LagHistory;
@@ -95,16 +96,6 @@ fn causes<'a>(links: impl Iterator<Item = &'a LinkReport>) -> Vec<Json> {
     summary::causes(links).into_iter().map(describe).collect()
 }
 
-/// Replaces references to the output of `isthmus status`.
-fn for_browser(message: &str) -> String {
-    let places = [
-        ("WHY column", "links below"),
-        ("STORE section", "Storage page"),
-        ("SCANS section", "output of isthmus status"),
-    ];
-    places.iter().fold(message.to_owned(), |text, (in_cli, here)| text.replace(in_cli, here))
-}
-
 pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
     let (links, status_error) = match visit.part("admin:ServerInfo", api::GET_STATUS, &[]).await.transpose() {
         Ok(report) => (report.map(|report| report.links).unwrap_or_default(), None),
@@ -171,24 +162,4 @@ pub async fn release(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("rule", visit.params.required("rule")?)];
     let report = visit.client.call(api::RELEASE_DELETES, &query).await?;
     Ok(Reply::done("/attention", format!("Released {}.", count(report.deletes, "delete"))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The messages are read from their source, so that a new or reworded reference is noticed too.
-    #[test]
-    fn no_reason_refers_to_a_part_of_the_status_command() {
-        let refers_to_cli = |line: &str| {
-            let mut before = [" section", " column"].into_iter().filter_map(|part| line.split_once(part));
-            before.any(|(text, _)| text.ends_with(|last: char| last.is_ascii_uppercase()))
-        };
-        let source = include_str!("../../../monitoring/report/health.rs");
-        let messages: Vec<&str> = source.lines().filter(|line| line.contains('"') && refers_to_cli(line)).collect();
-        assert!(!messages.is_empty());
-        for message in messages {
-            assert!(!refers_to_cli(&for_browser(message)), "{message}");
-        }
-    }
 }

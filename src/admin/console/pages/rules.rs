@@ -3,10 +3,11 @@ use super::pager::Pager;
 use super::{Reply, Visit, refresh_seconds};
 use crate::admin_api::operations as api;
 use crate::console::error::Result;
+use crate::console::params::is_edited;
 use crate::report::resources::{ResourceReport, RuleRequest};
 use crate::report::transport::TransportReport;
 use crate::report::{LinkReport, SiteReport};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 use std::collections::HashMap;
 
 /// The number of rules, and of incoming grants, on one page.
@@ -17,7 +18,8 @@ const PROBLEMS_MAX: usize = 20;
 const CHOICES_MAX: usize = 500;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
-    let (report, mut rules) = resources(visit, "ReplicationRule").await?;
+    let (listed, view) = tokio::join!(resources(visit, "ReplicationRule"), super::sites::read(visit));
+    let (report, mut rules) = listed?;
     let mut access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     let mut links: HashMap<&str, Vec<&LinkReport>> = HashMap::new();
     for link in &report.links {
@@ -28,6 +30,9 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let (rules, pager) = Pager::select(&visit.params, ("/rules", "page"), PAGE_ROWS, rules, |rule, text| {
         rule.name.contains(text) || links_of(rule).iter().any(|link| link.bucket.contains(text))
     })?;
+    let relations = super::sites::relations(&report.links, view.as_ref());
+    let both_ways = rules.iter().flat_map(links_of).filter(|link| relations[&link.bucket][&link.peer].receives);
+    let both_ways = Vec::from_iter(both_ways.map(|link| [&link.bucket, &link.peer]));
     let mut grants = Vec::new();
     for (index, peer) in access.iter_mut().enumerate() {
         peer.reads.clear();
@@ -44,12 +49,56 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
         "problems": rejected.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
         "more_problems": rejected.len().saturating_sub(PROBLEMS_MAX),
         "rules": rules, "links": rules.iter().map(links_of).collect::<Vec<_>>(), "pager": pager,
+        "both_ways": both_ways,
+        "forms": rules.iter().map(form).collect::<Vec<_>>(),
         "access": access, "grants": grants, "grant_pager": grant_pager,
         "buckets": stores.flat_map(|store| &store.buckets).map(|it| &it.bucket).collect::<Vec<_>>(),
         "bucket": visit.bucket(),
         "is_replicated": report.links.iter().any(|link| link.bucket == visit.bucket()),
     });
     Ok(Reply::Page("rules.html", values))
+}
+
+/// Returns the values of a rule's form, or `None` if its spec is invalid.
+fn form(rule: &ResourceReport) -> Option<Json> {
+    let manifest: Json = serde_saphyr::from_str(&rule.yaml).ok()?;
+    let spec = manifest.get("spec")?;
+    Some(json!({
+        "is_active_active": spec["mode"] == "ActiveActive",
+        "prefix": spec["filter"]["prefix"],
+        "rpo": spec["recoveryPointObjective"],
+        "bandwidth_limit": spec["bandwidthLimit"],
+        "delete_markers": spec["replicate"]["deleteMarkers"] != "Disabled",
+    }))
+}
+
+/// Changes only the fields that were edited, so that the rest of the rule and other people's changes stay.
+pub async fn edit(visit: &Visit<'_>) -> Result<Reply> {
+    let params = &visit.params;
+    let name = params.required("name")?;
+    let mut query = vec![("name", name)];
+    for (field, value) in [
+        ("prefix", params.text("rule_prefix")),
+        ("rpo", params.text("rpo").trim()),
+        ("bandwidth_limit", params.text("bandwidth_limit").trim()),
+        ("delete_markers", if params.has("delete_markers") { "true" } else { "false" }),
+    ] {
+        if is_edited(params.text(&format!("old_{field}")), value) {
+            query.push((field, value));
+        }
+    }
+    if query.len() > 1 {
+        visit.client.call_verbatim(api::CHANGE_RULE, &query).await?;
+    }
+    Ok(Reply::done("/rules", format!("Rule {name} was saved at this site.")))
+}
+
+/// Allows or forbids the drills that a peer starts.
+pub async fn allow_drills(visit: &Visit<'_>) -> Result<Reply> {
+    let peer = visit.params.required("peer")?;
+    let (drills, may) = if visit.params.has("allow") { ("true", "may now") } else { ("false", "may no longer") };
+    visit.client.call(api::CHANGE_PEER, &[("name", peer), ("drills", drills)]).await?;
+    Ok(Reply::done("/sites", format!("Site {peer} {may} run drills with this site.")))
 }
 
 pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
@@ -59,6 +108,8 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
         "resources": peers,
         "refresh_seconds": refresh_seconds(report.links.len()),
     });
+    let access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
+    values["drills"] = access.into_iter().map(|it| (it.peer, it.runs_drills)).collect();
     // An older replicator lacks the route.
     let transports = visit.client.call(api::GET_TRANSPORT, &[]).await.unwrap_or_default();
     let facts =

@@ -2,15 +2,21 @@
 use super::tags::{self, Tagging};
 use super::{Reply, Visit, lifecycle, section};
 use crate::admin_api::operations as api;
-use crate::console::client::{element, parse_xml};
+use crate::console::browser::header;
+use crate::console::client::{bytes, element, parse_xml};
 use crate::console::error::{Error, Result};
 use crate::console::params::{Params, url};
+use crate::report::site_replication::SiteReplicationReport;
+use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
+/// The part of a lifecycle configuration that travels in a header.
+const TRANSITION_MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
+
 pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("bucket", visit.bucket())];
-    let (versioning, lock, encryption, tags, policy, rules, quota) = tokio::join!(
+    let (versioning, lock, encryption, tags, policy, rules, quota, sharing) = tokio::join!(
         read::<Json>(visit, "?versioning"),
         lock(visit),
         read::<Json>(visit, "?encryption"),
@@ -18,6 +24,7 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         text(visit, "?policy"),
         text(visit, "?lifecycle"),
         visit.section("admin:GetBucketQuota", api::GET_QUOTA, &query),
+        visit.part("admin:ServerInfo", api::GET_SITE_REPLICATION, &[]),
     );
     if let Err(error @ Error { status: 400 | 404, .. }) = versioning {
         return Err(error);
@@ -31,8 +38,24 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         "policy": section(policy.map(|text| serde_json::from_str(&text).map_or(text, |policy: Json| format!("{policy:#}")))),
         "lifecycle": section(rules.and_then(|text| lifecycle::describe(&text))),
         "quota": quota,
+        "shared_with": sharing.and_then(Result::ok).map(|report| shared_with(&report, visit.bucket())),
     });
     Ok(Reply::Page("settings.html", values))
+}
+
+/// Returns the peers that get a change of the bucket's quota, and those that get a change of its expiry rules.
+fn shared_with(report: &SiteReplicationReport, bucket: &str) -> Json {
+    let members = report.members.iter().filter(|it| it.shared.iter().any(|name| name == bucket));
+    let mut peers = Vec::from_iter(members.map(|it| (&it.peer, it.agreed())));
+    // The answer is unknown if a peer has not replied yet, or if a BucketClass may share the settings instead.
+    if peers.iter().any(|(_, terms)| !terms.settings) {
+        return Json::Null;
+    }
+    peers.retain(|(_, terms)| terms.sends);
+    json!({
+        "quota": Vec::from_iter(peers.iter().map(|(peer, _)| peer)),
+        "expiry": Vec::from_iter(peers.iter().filter(|(_, terms)| terms.receives).map(|(peer, _)| peer)),
+    })
 }
 
 /// Returns the bucket's Object Lock configuration, or null if it has none.
@@ -74,11 +97,32 @@ pub async fn change(visit: &Visit<'_>) -> Result<Reply> {
         "tags" => ("?tagging", Some(tags::document(params)?)),
         "policy" if params.typed("document").is_none() => ("?policy", None),
         "policy" => ("?policy", Some(visit.policy("s3:PutBucketPolicy")?.to_string())),
-        "add-rule" => ("?lifecycle", Some(lifecycle::add(&text(visit, "?lifecycle").await?, params)?)),
-        "remove-rule" => ("?lifecycle", lifecycle::remove(&text(visit, "?lifecycle").await?, params.text("digest"))?),
+        "add-rule" | "edit-rule" | "remove-rule" => return change_lifecycle(visit).await.map(|()| saved),
         other => return Err(Error::invalid(format!("A bucket has no setting \"{other}\"."))),
     };
     write(visit, subresource, document).await.map(|()| saved)
+}
+
+async fn change_lifecycle(visit: &Visit<'_>) -> Result<()> {
+    let params = &visit.params;
+    let path = visit.bucket_path("?lifecycle")?;
+    let (minimum, current) = match visit.client.send(Method::GET, &path, &[], "").await {
+        Ok(response) => {
+            let minimum = header(response.headers(), TRANSITION_MINIMUM).to_owned();
+            (minimum, String::from_utf8_lossy(&bytes(response).await?).into_owned())
+        }
+        Err(error) if error.code == "NoSuchLifecycleConfiguration" => (String::new(), String::new()),
+        Err(error) => return Err(error),
+    };
+    let document = match params.text("setting") {
+        "add-rule" => Some(lifecycle::add(&current, params)?),
+        "edit-rule" => Some(lifecycle::edit(&current, params)?),
+        _ => lifecycle::remove(&current, params.text("digest"))?,
+    };
+    match document {
+        Some(document) => visit.client.write(&path, &[(TRANSITION_MINIMUM, &minimum)], &document).await,
+        None => visit.client.delete(&path).await,
+    }
 }
 
 async fn set_quota(visit: &Visit<'_>) -> Result<()> {
