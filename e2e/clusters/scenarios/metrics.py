@@ -26,7 +26,7 @@ REBUILD_PROGRESS = "isthmus_store_drive_healed_ratio"
 PARTITION = {"duration": "20s", "direction": "Both"}
 # The panels that show this text instead of data need a store on several nodes.
 NO_NODES = "No data: nothing is scraped, or no store has several nodes"
-# The queries and legends that need a SiteReplication, FailoverGroup, Bucket or failed drill, which these scenarios lack.
+# The queries that need a SiteReplication, FailoverGroup, Bucket or failed drill, which these scenarios lack.
 NOT_CAUSED = re.compile("isthmus_member_|isthmus_failover_|isthmus_team_|⚠")
 
 

@@ -13,3 +13,4 @@ configMapGenerator:
   - {name: isthmus-dashboard-drill, files: [dashboards/drill.json]}
   - {name: isthmus-dashboard-store, files: [dashboards/store.json]}
   - {name: isthmus-dashboard-slo, files: [dashboards/slo.json]}
+  - {name: isthmus-dashboard-teams, files: [dashboards/teams.json]}

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = &files! {
     "components/monitoring/dashboards/mesh.json"
     "components/monitoring/dashboards/slo.json"
     "components/monitoring/dashboards/store.json"
+    "components/monitoring/dashboards/teams.json"
     "components/monitoring/kustomization.yaml"
     "components/monitoring/podmonitor.yaml"
     "components/nodes/kustomization.yaml"

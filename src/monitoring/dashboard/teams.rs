@@ -11,7 +11,7 @@ fn gauge(name: &str) -> String {
 pub(super) fn board() -> Board {
     Board {
         name: "teams",
-        title: "isthmus: teams",
+        title: "isthmus / Teams",
         about: "The usage, quota and replication lag of each namespace's buckets.",
         choices: &[],
         panels: summary().into_iter().chain(details()).collect(),

@@ -40,7 +40,7 @@ function writeSamples() {
 }
 
 async function query(target, time) {
-  const expression = target.expr.replace(/\$(bucket|peer)/g, '.*').replaceAll('$__rate_interval', '1m');
+  const expression = target.expr.replace(/\$(bucket|peer|team)/g, '.*').replaceAll('$__rate_interval', '1m');
   const response = await fetch(`http://127.0.0.1:${port}/api/v1/query?${new URLSearchParams({ query: expression, time })}`);
   const answer = await response.json();
   if (answer.status !== 'success') throw new Error(`${expression}: ${answer.error}`);
@@ -124,7 +124,7 @@ async function check() {
   const faults = [...expected.keys()].filter((it) => !panels.some((panel) => panel.title === it)).map((it) => `no panel: ${it}`);
   for (const panel of panels) {
     const empty = (await display(panel, PHASES.empty)).join();
-    if (!/^No data(: .*, or nothing is scraped)?( \(grey\))?$/.test(empty)) faults.push(`${panel.title}\n  empty: ${empty}`);
+    if (!/^No data(: nothing is scraped, or .*)?( \(grey\))?$/.test(empty)) faults.push(`${panel.title}\n  empty: ${empty}`);
     const shown = [];
     for (const phase of ['healthy', 'failing']) shown.push(...(await display(panel, PHASES[phase])).sort().map((it) => `${phase}: ${it}`));
     const report = [panel.title, ...shown].join('\n  ');
