@@ -87,6 +87,8 @@ operations! {
     GET_QUOTA: GET "/quota" => BucketQuota;
     SET_QUOTA: PUT "/quota" => BucketQuota;
     RESOLVE_BUCKET: POST "/buckets/resolve" => ResolvedBucket;
+    ASSIGN_BUCKET: POST "/buckets/assign" => BucketTeam;
+    UNASSIGN_BUCKET: POST "/buckets/unassign" => BucketTeam;
     LIST_POOLS: GET "/pools" => PoolList;
     DRAIN_POOL: POST "/pools/drain" => PoolList;
     CANCEL_DRAIN: POST "/pools/cancel" => PoolList;
@@ -145,6 +147,15 @@ pub struct ResolvedBucket {
     pub bucket: String,
     /// The peer with whose bucket it was merged. It is absent if the bucket's deletion was undone.
     pub merged_with: Option<String>,
+}
+
+/// The team to which a bucket belongs. The class and the namespace are absent for an ordinary bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BucketTeam {
+    pub bucket: String,
+    pub class: Option<String>,
+    pub namespace: Option<String>,
 }
 
 /// The quota of a bucket. An absent limit means no limit.

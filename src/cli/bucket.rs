@@ -55,6 +55,19 @@ pub(super) enum BucketCommand {
         #[arg(long, value_name = "PEER")]
         merge_with: Option<String>,
     },
+    /// Give an existing bucket to a team, whose Bucket resource can then bind it. Any other team loses it.
+    Assign {
+        #[command(flatten)]
+        bucket: OneBucket,
+        /// Put the bucket in this BucketClass, which replicates it to the class's peers.
+        #[arg(long)]
+        class: String,
+        /// Give the bucket to this namespace.
+        #[arg(long)]
+        namespace: String,
+    },
+    /// Take a bucket from its team and its class. It keeps its objects and settings.
+    Unassign(OneBucket),
     /// Show or change a bucket's quota.
     Quota {
         #[command(flatten)]
@@ -154,6 +167,8 @@ impl BucketCommand {
             Self::Resolve { bucket, keep, merge_with } => {
                 Bucket::at(bucket)?.resolve(merge_with.filter(|_| !keep)).await?
             }
+            Self::Assign { bucket, class, namespace } => Bucket::at(bucket)?.assign(&class, &namespace).await?,
+            Self::Unassign(bucket) => Bucket::at(bucket)?.unassign().await?,
             Self::Quota { bucket, size, objects } => Bucket::at(bucket)?.quota(size, objects).await?,
             Self::Lifecycle(args) => lifecycle::run(&args).await,
             Self::Locks(args) => locks::run(&args).await,
@@ -244,6 +259,18 @@ impl Bucket {
         let resolved =
             call(&self.request.socket, api::RESOLVE_BUCKET).through(&self.remote).query(&query).send().await?;
         Ok(self.done(&resolved.merged_with.map_or("kept".into(), |peer| format!("merged with the one at {peer}"))))
+    }
+
+    async fn assign(&self, class: &str, namespace: &str) -> Result<u8, Error> {
+        let query = [("bucket", self.name.as_str()), ("class", class), ("namespace", namespace)];
+        call(&self.request.socket, api::ASSIGN_BUCKET).through(&self.remote).query(&query).send().await?;
+        Ok(self.done(&format!("assigned to namespace {namespace} in class {class}")))
+    }
+
+    async fn unassign(&self) -> Result<u8, Error> {
+        let query = [("bucket", self.name.as_str())];
+        call(&self.request.socket, api::UNASSIGN_BUCKET).through(&self.remote).query(&query).send().await?;
+        Ok(self.done("unassigned"))
     }
 
     async fn quota(&self, bytes: Option<Limit>, objects: Option<Limit>) -> Result<u8, Error> {

@@ -144,7 +144,7 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
     match member {
         None => {}
         Some(member) if member.state == MemberState::Ready => {
-            let notes = member.conflicts.iter().chain(&member.pending);
+            let notes = member.all_conflicts().chain(&member.pending);
             found.unapplied.extend(notes.map(|note| format!("bucket {}: {}", note.bucket, note.message)));
             found.unapplied.extend(member.accounts_error.clone());
             if found.unapplied.is_empty() && !member.is_in_sync() {

@@ -27,6 +27,8 @@ pub use storage_model::{erasure, quorum, record, version, wire};
 
 pub mod access;
 pub mod account;
+#[doc(hidden)]
+pub mod bucket_pattern;
 pub mod clock;
 pub mod config;
 #[doc(hidden)]
@@ -41,5 +43,7 @@ pub mod release;
 pub mod seal;
 #[doc(hidden)]
 pub mod shared_buckets;
+#[doc(hidden)]
+pub mod team_buckets;
 pub mod trace;
 pub mod worker;

@@ -9,10 +9,10 @@ pub mod entry;
 pub mod merge;
 pub mod notice;
 mod request;
-mod scope;
+pub(crate) mod scope;
 pub mod standing;
 pub mod stream;
 
 pub use request::{Binding, BucketState, BucketStatus, OPERATION, PeerStatus, Request, Response, Status};
-pub use scope::Scope;
+pub use scope::{ClassScope, Scope};
 pub use stream::Message;

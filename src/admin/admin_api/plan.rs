@@ -3,7 +3,7 @@ use super::input::{JoinRequest, Query, UnknownFields, encode, parse_body};
 use super::key_requests::{KeyRequest, change_of};
 use super::route::{Handler, Intent, Route};
 use super::{ApiError, accounts};
-use crate::admin_routes::BucketQuota;
+use crate::admin_routes::{BucketQuota, BucketTeam};
 use crate::joining::group::SiteRequest;
 use crate::joining::migrate::Change;
 use crate::joining::token::Token;
@@ -38,6 +38,7 @@ pub enum Work {
     GetQuota { bucket: String },
     SetQuota { bucket: String, quota: BucketQuota },
     ResolveBucket { bucket: String, merge_with: Option<String> },
+    AssignBucket(BucketTeam),
     OpenApi,
 }
 
@@ -136,16 +137,22 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         Handler::SetQuota => Work::SetQuota { bucket, quota: parse_body(&body, unknown)? },
         Handler::ResolveBucket => {
             let merge_with = query.get("merge_with").map(str::to_owned);
-            s3_access = merge_with.is_some().then(|| AccessQuestion {
-                action: "s3:PutBucketPolicy".into(),
-                resource: bucket.clone(),
-                ..AccessQuestion::default()
-            });
+            s3_access = merge_with.is_some().then(|| may_grant_access(&bucket));
             Work::ResolveBucket { bucket, merge_with }
+        }
+        Handler::AssignBucket => {
+            s3_access = Some(may_grant_access(&bucket));
+            let [class, namespace] = ["class", "namespace"].map(|name| query.get(name).map(str::to_owned));
+            Work::AssignBucket(BucketTeam { bucket, class, namespace })
         }
         Handler::OpenApi => Work::OpenApi,
     };
     Ok(Plan { intent, s3_access, work })
+}
+
+/// Returns what a caller needs for a request that changes who may use a bucket.
+fn may_grant_access(bucket: &str) -> AccessQuestion {
+    AccessQuestion { action: "s3:PutBucketPolicy".into(), resource: bucket.into(), ..AccessQuestion::default() }
 }
 
 /// Whether a change can start or resume an import of accounts, which is the default of a migration.

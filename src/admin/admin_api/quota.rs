@@ -11,8 +11,10 @@ pub async fn get(call: &AdminCall, bucket: &str) -> Result<BucketQuota, Error> {
     let held = call.objects.bucket(bucket).await?;
     let declared_in = if call.objects.is_quota_declared(bucket) {
         Some(call.accounts.place().to_owned())
+    } else if held.is_migrating() {
+        Some("the store that the bucket is migrating from".to_owned())
     } else {
-        held.is_migrating().then(|| "the store that the bucket is migrating from".to_owned())
+        call.objects.quota_resource(bucket).await?
     };
     Ok(BucketQuota { bytes: held.quota.bytes, objects: held.quota.objects, declared_in })
 }

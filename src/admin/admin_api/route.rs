@@ -70,6 +70,7 @@ pub enum Handler {
     GetQuota,
     SetQuota,
     ResolveBucket,
+    AssignBucket,
     OpenApi,
 }
 

@@ -78,6 +78,16 @@ fn store() -> Vec<Route> {
             .required::<String>("bucket", "The bucket.")
             .optional::<String>("merge_with", "The peer to merge with. Default: undo the bucket's deletion elsewhere.")
             .handler(Handler::ResolveBucket),
+        Route::new(api::ASSIGN_BUCKET, "AssignBucket", CONFIGURE)
+            .about("Give an existing bucket to a team's namespace. This also needs s3:PutBucketPolicy.")
+            .required::<String>("bucket", "The bucket.")
+            .required::<String>("class", "The name of the BucketClass.")
+            .required::<String>("namespace", "The team's namespace.")
+            .handler(Handler::AssignBucket),
+        Route::new(api::UNASSIGN_BUCKET, "UnassignBucket", CONFIGURE)
+            .about("Make a team's bucket an ordinary one. This also needs s3:PutBucketPolicy.")
+            .required::<String>("bucket", "The bucket.")
+            .handler(Handler::AssignBucket),
     ]
 }
 

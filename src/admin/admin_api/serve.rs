@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use storage_engine::account::AccountRequest;
 use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
-use storage_engine::shared_buckets;
+use storage_engine::{shared_buckets, team_buckets};
 
 /// Returns the JSON response to a request.
 pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError> {
@@ -126,6 +126,15 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
                     "the replicator has not started site replication",
                 )),
             }
+        }
+        Work::AssignBucket(wanted) => {
+            let bucket = wanted.bucket.clone();
+            let request = match wanted.class.clone().zip(wanted.namespace.clone()) {
+                Some((class, namespace)) => team_buckets::Request::Assign { bucket, class, namespace },
+                None => team_buckets::Request::Unassign { bucket },
+            };
+            call.provisioner.team_buckets(request).await?;
+            to_json(&wanted)
         }
         Work::OpenApi => Ok(openapi::DOCUMENT.clone()),
     }

@@ -1,6 +1,6 @@
 //! What each peer may read and write at this site, for `isthmus status`. Pure.
 use super::consent::Consent;
-use crate::rule::site_replication::members;
+use crate::rule::site_replication::members_and_class_peers;
 use crate::rule::watch_directory::Snapshot;
 use crate::rule::{Grant, PeerDoc, RuleSet};
 use schemars::JsonSchema;
@@ -90,14 +90,14 @@ pub fn of_peers(rules: &RuleSet, site: &str, consents: &[Consent]) -> Vec<PeerAc
     rules.peers.values().map(access).collect()
 }
 
-/// Returns the same as [`of_peers`], including what SiteReplication resources allow.
+/// Returns the same as [`of_peers`], including what SiteReplication and BucketClass resources allow.
 pub(super) fn with_members(snapshot: &Snapshot, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
     let mut all = of_peers(&snapshot.rules, site, consents);
-    for member in members(snapshot, site) {
+    for member in members_and_class_peers(snapshot, site) {
         let Some(access) = all.iter_mut().find(|access| access.peer == member.peer) else { continue };
         access.reads_users |= member.accounts && member.sends;
         access.provides_users |= member.accounts && member.receives;
-        access.creates_buckets |= member.receives;
+        access.creates_buckets |= member.receives_any();
         for writable in access.writes.iter_mut().filter(|writable| member.buckets.contains(&writable.bucket)) {
             writable.documents |= member.settings && member.receives;
         }

@@ -142,7 +142,7 @@ async fn wait_for_links(joining: &Joining, names: &[String], planned: &[Planned]
 /// Returns the rules that the S3 API has written for a bucket, and the names of all rules.
 async fn own_rules(joining: &Joining, bucket: &str) -> Result<(Vec<StoredResource>, BTreeSet<String>), Error> {
     let members = site_replication::members(&joining.rules.borrow(), &joining.site);
-    if let Some(member) = members.iter().find(|member| member.rule(bucket).is_some()) {
+    if let Some(member) = members.iter().find(|member| member.rule(bucket, None).is_some()) {
         let resource = &member.resource;
         return Err(Error::Conflict(format!(
             "SiteReplication {resource} replicates bucket {bucket}; change that resource, or exclude the bucket there"

@@ -8,7 +8,7 @@ use super::error::Error;
 use super::side::{self, Side};
 use super::terms::Terms;
 use crate::drill::is_canary;
-use crate::rule::site_replication::{is_generated, members};
+use crate::rule::site_replication::{is_generated, members_and_class_peers};
 use crate::rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
 use crate::store::audit_bucket::AuditBucket;
 use crate::store::{self, ProvisionAnswer, ProvisionRequest};
@@ -112,7 +112,8 @@ impl Half<'_> {
     /// The bucket is in conflict with the peer.
     pub async fn check_no_conflict(&self) -> Result<(), Error> {
         let (joining, bucket, peer) = (self.joining, self.bucket, &self.peer.name);
-        let is_member = members(&joining.rules.borrow(), &joining.site).iter().any(|member| member.peer == *peer);
+        let is_member =
+            members_and_class_peers(&joining.rules.borrow(), &joining.site).iter().any(|member| member.peer == *peer);
         let Some(store) = joining.provisioning.as_ref().filter(|_| is_member) else { return Ok(()) };
         let answer = store.share_buckets(Request::Status { after: None, wait_millis: 0 }).await?;
         let Some(Response::Status(status)) = answer else { return Ok(()) };

@@ -77,7 +77,7 @@ impl RuleSettings {
 /// Returns the `inbound` list of a Peer's spec without a bucket. Fails if the peer could still write to the bucket.
 fn grants_without(joining: &Joining, name: &str, bucket: &str, spec: &Json) -> Result<Json, Error> {
     let members = members(&joining.rules.borrow(), &joining.site);
-    if members.iter().any(|member| member.peer == name && member.grant(bucket).is_some()) {
+    if members.iter().any(|member| member.peer == name && member.grant(bucket, None).is_some()) {
         return Err(Error::Conflict(format!(
             "a SiteReplication lets {name} write to bucket {bucket}; add the bucket to its spec.buckets.exclude"
         )));

@@ -14,6 +14,7 @@ pub(super) fn text(report: &SiteReplicationReport, format: Format) -> String {
     for member in &report.members {
         for (heading, notes) in [
             ("CONFLICT", &member.conflicts),
+            ("CONFLICT", &member.team_conflicts),
             ("PENDING", &member.pending),
             ("WARNING", &member.warnings),
             ("SKIPPED", &member.skipped),
@@ -31,6 +32,7 @@ fn row(member: &MemberReport) -> Vec<String> {
         (true, true) => "both",
         (true, false) => "send",
         (false, true) => "receive",
+        (false, false) if member.here.classes => "by class",
         (false, false) => "none",
     };
     let lag = |is_shared: bool, lag: Option<f64>| {
@@ -42,8 +44,8 @@ fn row(member: &MemberReport) -> Vec<String> {
         direction.into(),
         member.shared.len().to_string(),
         member.pending.len().to_string(),
-        member.conflicts.len().to_string(),
-        lag(flows.settings, member.settings_lag_seconds),
+        member.all_conflicts().count().to_string(),
+        lag(flows.settings || flows.classes, member.settings_lag_seconds),
         lag(flows.accounts, member.accounts_lag_seconds),
     ]
 }

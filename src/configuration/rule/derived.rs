@@ -40,7 +40,7 @@ pub(crate) fn add(set: &mut RuleSet, site: &str, member: &Member, shared: &[(&St
     for &(bucket, binding) in shared.iter().filter(|(_, binding)| binding.sends) {
         if written.contains(bucket) {
             derivation.overridden.insert(bucket.clone());
-        } else if let Some(rule) = member.rule(bucket) {
+        } else if let Some(rule) = member.rule(bucket, binding.class.as_deref()) {
             let rule = Rule { uid: uid(&rule.uid, binding), active_active: binding.receives, ..rule };
             derivation.recreated.extend((binding.has_predecessor && binding.receives).then(|| rule.uid.clone()));
             set.rules.insert(rule.name.clone(), rule);
@@ -48,7 +48,8 @@ pub(crate) fn add(set: &mut RuleSet, site: &str, member: &Member, shared: &[(&St
     }
     let Some(peer) = set.peers.get_mut(&member.peer) else { return derivation };
     let positions: BTreeMap<String, usize> = peer.inbound.iter().map(|grant| grant.bucket.clone()).zip(0..).collect();
-    for grant in shared.iter().filter(|(_, binding)| binding.receives).filter_map(|(bucket, _)| member.grant(bucket)) {
+    let received = shared.iter().filter(|(_, binding)| binding.receives);
+    for grant in received.filter_map(|(bucket, binding)| member.grant(bucket, binding.class.as_deref())) {
         if let Some(&position) = positions.get(&grant.bucket) {
             // A written grant keeps its limits, but a member may relay unless the grant lists origins.
             if peer.inbound[position].origins.is_empty() {

@@ -5,14 +5,14 @@
 //! bucket and its migrations, so `replicator/grants.rs` excludes those.
 use super::{Grant, PeerDoc};
 use crate::drill;
+use storage_engine::bucket_pattern::wildcards_of;
 
 /// Returns the entries that would match `bucket`, in order of precedence: its name, and then ever shorter patterns.
 pub(super) fn candidates(bucket: &str) -> impl Iterator<Item = String> {
     // The name may come from a peer, so its length is bounded here, and it must not be taken for a pattern.
     let is_name = bucket.len() <= 63 && !bucket.contains('*');
-    let lengths = if is_name && !bucket.starts_with(drill::PREFIX) { bucket.len() + 1 } else { 0 };
-    let patterns = (0..lengths).rev().filter_map(move |length| Some([bucket.get(..length)?, "*"].concat()));
-    is_name.then(|| bucket.to_owned()).into_iter().chain(patterns)
+    let patterns = (is_name && !bucket.starts_with(drill::PREFIX)).then(|| wildcards_of(bucket));
+    is_name.then(|| bucket.to_owned()).into_iter().chain(patterns.into_iter().flatten())
 }
 
 impl Grant {

@@ -69,7 +69,7 @@ pub fn links(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
 
 /// Returns the rules that the SiteReplication resources of a Site give a bucket, once the peers have that bucket too.
 pub fn generated_rules(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Rule> {
-    members(snapshot, site).iter().filter_map(|member| member.rule(bucket)).collect()
+    members(snapshot, site).iter().filter_map(|member| member.rule(bucket, None)).collect()
 }
 
 /// Returns at least those links of a Site that import a bucket.

@@ -1,5 +1,6 @@
 //! SiteReplication resources as plain values: what each peer may do, and the rule and grant that a bucket gets. Pure.
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
+use super::bucket_class::Class;
 use super::extension::{self, Extension, Metadata, Objection};
 use super::resource::replication_rule::TransferClass;
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
@@ -10,6 +11,8 @@ use crate::drill;
 use crate::report::Kind;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use storage_engine::bucket_pattern;
+use storage_engine::shared_buckets::{ClassScope, Scope};
 
 /// The beginning of the name of every generated rule. No resource can have a colon in its name.
 const RULE_PREFIX: &str = "site:";
@@ -34,10 +37,8 @@ pub(crate) struct Selection {
 impl Selection {
     /// Whether a bucket is included and not excluded. The bucket of a drill never is.
     pub fn contains(&self, bucket: &str) -> bool {
-        let matches =
-            |entry: &String| entry.strip_suffix('*').map_or(entry == bucket, |start| bucket.starts_with(start));
         let is_ordinary = !bucket.starts_with(drill::PREFIX) && !bucket.contains('*');
-        is_ordinary && self.include.iter().any(matches) && !self.exclude.iter().any(matches)
+        is_ordinary && bucket_pattern::selects(&self.include, &self.exclude, bucket)
     }
 }
 
@@ -109,6 +110,13 @@ impl Extension for SiteGroup {
 }
 
 impl SiteGroup {
+    /// Returns a nameless resource with all defaults. Its template is that of the buckets of a BucketClass.
+    fn defaults(site: &str) -> Option<SiteGroup> {
+        let spec = serde_json::from_value(serde_json::json!({"siteRef": {"name": site}})).ok()?;
+        let metadata = Metadata { name: String::new(), uid: String::new(), generation: 1 };
+        SiteGroup::accept(SiteReplication::new("", spec), metadata).ok()
+    }
+
     /// Whether the resource lists a Peer.
     pub fn has(&self, peer: &str) -> bool {
         self.spec.peers.iter().any(|listed| listed.name == peer)
@@ -195,10 +203,10 @@ impl PeerDirection {
     }
 }
 
-/// What this site agrees to share with one peer.
+/// What this site agrees to share with one peer. Apart from `classes`, the fields describe only the SiteReplication.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
-    /// The name of the SiteReplication.
+    /// The name of the SiteReplication, or empty if only classes list the peer.
     pub resource: String,
     pub generation: u64,
     /// The name of the Peer.
@@ -217,6 +225,10 @@ pub(crate) struct Member {
     /// Whether the SiteReplication, the Peer or the Site is suspended.
     pub is_suspended: bool,
     pub group: Arc<SiteGroup>,
+    /// The BucketClasses that list the peer. Their buckets and settings travel in both directions.
+    pub classes: Vec<Arc<Class>>,
+    /// The source of the template for the classes' buckets.
+    defaults: Option<Arc<SiteGroup>>,
     own_site_id: String,
 }
 
@@ -234,6 +246,25 @@ pub(crate) fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
         }
     }
     members
+}
+
+/// Returns [`members`] with their classes, and the peers that only a BucketClass lists.
+pub(crate) fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
+    let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
+    let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
+    for class in extension::accepted::<Class>(snapshot, site).into_iter().map(Arc::new) {
+        for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
+            if all.iter().all(|member| member.peer != peer.name) {
+                let member = Member::new(&defaults, PeerDirection::Both, own, peer);
+                all.push(Member { sends: false, receives: false, buckets: Selection::default(), ..member });
+            }
+            for member in all.iter_mut().filter(|member| member.peer == peer.name) {
+                member.classes.push(class.clone());
+                member.defaults = Some(defaults.clone());
+            }
+        }
+    }
+    all
 }
 
 impl Member {
@@ -255,6 +286,8 @@ impl Member {
             version_deletes: group.rule.replicate.version_deletes,
             is_suspended: spec.suspend || peer.suspend || own.suspend,
             group: group.clone(),
+            classes: Vec::new(),
+            defaults: None,
             own_site_id: own.site_id.clone(),
         }
     }
@@ -264,9 +297,42 @@ impl Member {
         self.peer != other.peer && self.resource == other.resource && self.introductions && other.introductions
     }
 
-    /// Returns the rule that sends a bucket to the peer, if this site agrees to that.
-    pub fn rule(&self, bucket: &str) -> Option<Rule> {
-        (self.sends && self.buckets.contains(bucket)).then(|| Rule {
+    /// Whether the peer may send any bucket here.
+    pub fn receives_any(&self) -> bool {
+        self.receives || !self.classes.is_empty()
+    }
+
+    /// Returns what the store must share with the peer.
+    pub fn scopes(&self) -> Vec<Scope> {
+        let Member { sends, receives, settings, history_days, .. } = *self;
+        let Selection { include, exclude } = self.buckets.clone();
+        let of_classes = self.classes.iter().map(|class| Scope {
+            sends: true,
+            receives: true,
+            settings: true,
+            history_days: class.history_days,
+            class: Some(ClassScope {
+                name: class.name.clone(),
+                namespaces: class.spec.namespaces.clone(),
+                prefix: class.spec.bucket_name_prefix.clone(),
+                allows_public: class.spec.allow.public_access,
+            }),
+            ..Scope::default()
+        });
+        of_classes.chain([Scope { include, exclude, sends, receives, settings, history_days, class: None }]).collect()
+    }
+
+    fn class(&self, name: Option<&str>) -> Option<&Arc<Class>> {
+        self.classes.iter().find(|class| Some(class.name.as_str()) == name)
+    }
+
+    /// Returns the rule that sends a bucket of this class to the peer, if this site agrees to that. If the SiteReplication
+    /// selects the bucket too, its template applies, with the RPO of the class.
+    pub fn rule(&self, bucket: &str, class: Option<&str>) -> Option<Rule> {
+        let class = self.class(class);
+        let is_selected = self.sends && self.buckets.contains(bucket);
+        let template = if is_selected { &self.group.rule } else { &class.and(self.defaults.as_ref())?.rule };
+        Some(Rule {
             // The link keeps its position when the peer moves to another resource.
             uid: derive_uid(&self.own_site_id, SiteGroup::KIND.word(), &self.site_id, bucket),
             name: rule_name(bucket, &self.peer),
@@ -278,25 +344,36 @@ impl Member {
                 bandwidth: None,
                 suspend: false,
             }],
-            ..self.group.rule.clone()
+            rpo_millis: class.and_then(|class| class.rpo_millis).or(template.rpo_millis),
+            // A suspended SiteReplication stops the whole exchange with the peer.
+            suspend: self.group.rule.suspend,
+            ..template.clone()
         })
     }
 
     /// Returns the grant that lets the peer write to a bucket, if this site agrees to that. Any member may have to relay.
-    pub fn grant(&self, bucket: &str) -> Option<Grant> {
-        (self.receives && self.buckets.contains(bucket)).then(|| Grant {
+    pub fn grant(&self, bucket: &str, class: Option<&str>) -> Option<Grant> {
+        let is_selected = self.receives && self.buckets.contains(bucket);
+        (is_selected || self.class(class).is_some()).then(|| Grant {
             bucket: bucket.into(),
             prefix: String::new(),
             origins: vec!["*".into()],
             deletes: true,
-            version_deletes: self.version_deletes,
+            version_deletes: is_selected && self.version_deletes,
             documents: false,
         })
     }
 
-    /// Returns the command with which the peer agrees. `known_as` is the name of its Peer resource for this site.
-    pub fn command_for_peer(&self, known_as: &str) -> String {
+    /// Says how the peer can agree. `known_as` is the name of its Peer resource for this site.
+    pub fn advice_for_peer(&self, known_as: &str) -> String {
+        let peer = &self.peer;
+        if let Some(class) = self.classes.first().filter(|_| self.resource.is_empty()) {
+            return format!("at {peer}, list {known_as} in the peers of a BucketClass named {}", class.name);
+        }
         let options = self.group.options_for_peer(self.direction);
-        format!("isthmus replicate --all --{} {known_as}{options}", self.direction.mirrored().preposition())
+        format!(
+            "run at {peer}: isthmus replicate --all --{} {known_as}{options}",
+            self.direction.mirrored().preposition()
+        )
     }
 }

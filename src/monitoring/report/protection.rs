@@ -135,7 +135,7 @@ impl ProtectionReport {
     /// Marks the unprotected buckets that are in conflict with `peer`, or without one with any member.
     pub(crate) fn mark_conflicts(&mut self, sites: &SiteReplicationReport, peer: Option<&str>) {
         let members = sites.members.iter().filter(|member| peer.is_none_or(|peer| peer == member.peer));
-        let names = BTreeSet::from_iter(members.flat_map(|member| &member.conflicts).map(|it| it.bucket.as_str()));
+        let names = BTreeSet::from_iter(members.flat_map(|member| member.all_conflicts()).map(|it| it.bucket.as_str()));
         for found in &mut self.unprotected {
             found.is_in_conflict = names.contains(found.bucket.as_str());
         }

@@ -12,7 +12,7 @@ pub(crate) const LAG_MAX_SECONDS: f64 = 30.0;
 #[serde(default)]
 #[non_exhaustive]
 pub struct SiteReplicationReport {
-    /// One entry for each peer that a SiteReplication names, ordered by name.
+    /// One entry for each peer that a SiteReplication or a BucketClass names, ordered by name.
     pub members: Vec<MemberReport>,
 }
 
@@ -27,6 +27,8 @@ pub struct MemberReport {
     pub site: String,
     /// The names of the SiteReplication resources that name the peer.
     pub resources: Vec<String>,
+    /// The names of the BucketClass resources that name the peer.
+    pub classes: Vec<String>,
     pub state: MemberState,
     /// Why the state is not `Ready`, and what to do.
     pub message: Option<String>,
@@ -48,6 +50,8 @@ pub struct MemberReport {
     pub pending: Vec<BucketNote>,
     /// The buckets that need an operator's decision.
     pub conflicts: Vec<BucketNote>,
+    /// The buckets of classes that are in conflict, or have a setting that a site cannot apply. They do not degrade the site.
+    pub team_conflicts: Vec<BucketNote>,
     /// The selected buckets that the store uses itself, that are being migrated, or that the peer does not select.
     pub skipped: Vec<BucketNote>,
     /// The shared buckets with a setting that has another effect here than at the peer.
@@ -87,6 +91,15 @@ pub struct Allowed {
     pub accounts: bool,
     /// Whether permanent deletes are sent and accepted.
     pub version_deletes: bool,
+    /// Whether a BucketClass lists the peer. The other fields describe only the SiteReplication.
+    pub classes: bool,
+}
+
+impl Allowed {
+    /// Adds the directions in which the buckets of classes may travel.
+    pub(crate) fn with_classes(self) -> Allowed {
+        Allowed { sends: self.sends || self.classes, receives: self.receives || self.classes, ..self }
+    }
 }
 
 /// A bucket, and the reason why it is listed.
@@ -120,7 +133,13 @@ impl MemberReport {
             settings: here.settings && there.settings,
             accounts: here.accounts && there.accounts,
             version_deletes: here.version_deletes && there.version_deletes,
+            classes: here.classes && there.classes,
         }
+    }
+
+    /// Returns the conflicts, including those of teams.
+    pub(crate) fn all_conflicts(&self) -> impl Iterator<Item = &BucketNote> {
+        self.conflicts.iter().chain(&self.team_conflicts)
     }
 
     /// Whether buckets, settings and accounts were alike at the last exchange. The links report on the objects.
@@ -161,13 +180,20 @@ impl MemberReport {
             let why = self.accounts_error.clone().unwrap_or_else(lag);
             found.push(("AccountsLate", format!("the accounts may differ from those at {peer}: {why}")));
         }
-        let resource = format!("SiteReplication/{}", self.resources.join(","));
+        let resource = match self.classes.first().filter(|_| self.resources.is_empty()) {
+            Some(class) => format!("BucketClass/{class}"),
+            None => format!("SiteReplication/{}", self.resources.join(",")),
+        };
         found.into_iter().map(|(reason, message)| ProblemReport::condition(&resource, reason, message)).collect()
     }
 
     /// Names what this site wants to send and the peer does not accept.
     fn unanswered(&self) -> Option<String> {
         let agreed = self.agreed();
+        // A class can keep the member ready although the SiteReplications have no direction in common.
+        if self.here.receives && !self.here.sends && !agreed.receives {
+            return Some("sending".into());
+        }
         // An archive may decline settings and accounts, which is what protects it.
         let is_archive = agreed.sends && !agreed.receives;
         let all = [

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_engine::clock::Clock;
-use storage_engine::shared_buckets::{Binding, BucketState, PeerStatus, Request, Response, Scope};
+use storage_engine::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope};
 use tokio::sync::{Semaphore, watch};
 
 /// Lets callers wait for a pass of a loop that begins after their call.
@@ -114,7 +114,7 @@ pub(crate) struct Members {
 /// Returns what this site allows with a member.
 pub(super) fn allowed(member: &Member) -> Allowed {
     let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
-    Allowed { sends, receives, settings, accounts, version_deletes }
+    Allowed { sends, receives, settings, accounts, version_deletes, classes: !member.classes.is_empty() }
 }
 
 impl Members {
@@ -183,10 +183,11 @@ impl Members {
         let session = self.store.session();
         self.select(|member, known| {
             let has_declined = matches!(known.contact.state, MemberState::AwaitingConsent | MemberState::Unsupported);
-            let sends_accounts = member.accounts && known.contact.there.is_none_or(|it| it.accounts && it.sends);
+            let sends_accounts =
+                member.accounts && member.receives && known.contact.there.is_none_or(|it| it.accounts && it.sends);
             let has_accounts = !sends_accounts || known.accounts_heard_in == session;
             let is_heard = session.is_some() && known.heard_in == session && has_accounts;
-            (member.receives && !has_declined && !is_heard).then(|| member.peer.clone())
+            (member.receives_any() && !has_declined && !is_heard).then(|| member.peer.clone())
         })
     }
 
@@ -243,8 +244,10 @@ impl Members {
     /// Takes the store's list for a member, and returns whether its rules or grants change.
     pub(super) fn take_buckets(&self, peer: &str, status: PeerStatus) -> bool {
         let session = self.store.session();
-        let is_unsettled = |state| matches!(state, BucketState::Pending | BucketState::Blocked);
-        let lacks_bucket = status.buckets.values().any(|it| is_unsettled(it.state) && it.binding.is_none());
+        // A setting that one team has chosen must not keep the whole site waiting.
+        let is_unsettled =
+            |it: &BucketStatus| it.state == BucketState::Pending || it.state == BucketState::Blocked && !it.is_of_class;
+        let lacks_bucket = status.buckets.values().any(|it| is_unsettled(it) && it.binding.is_none());
         let has_changed = self.with(peer, |_, known| {
             if status.is_known && !lacks_bucket {
                 known.heard_in = session;
@@ -260,11 +263,7 @@ impl Members {
 
     /// Returns what the store must share with each member.
     fn scopes(&self) -> BTreeMap<String, Vec<Scope>> {
-        BTreeMap::from_iter(self.select(|member, _| {
-            let Member { sends, receives, settings, history_days, .. } = **member;
-            let (include, exclude) = (member.buckets.include.clone(), member.buckets.exclude.clone());
-            Some((member.peer.clone(), vec![Scope { include, exclude, sends, receives, settings, history_days }]))
-        }))
+        BTreeMap::from_iter(self.select(|member, _| Some((member.peer.clone(), member.scopes()))))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Runs the SiteReplications of a site: has the store exchange its buckets with each member, and publishes the written
-//! resources together with the rules and grants of the shared buckets.
+//! Replicates the buckets of SiteReplications and BucketClasses: has the store exchange them with each member, and publishes the
+//! written resources together with the rules and grants of the shared buckets.
 //!
 //! Only the store's answer or a changed resource removes a derived rule, so an outage never costs a link its position.
 mod exchange;
@@ -52,7 +52,7 @@ impl SiteSync {
         if let Some(provisioning) = provisioning {
             members.provisioning.get_or_init(|| provisioning);
         }
-        let has_members = members.replace(site_replication::members(&published.borrow(), &site));
+        let has_members = members.replace(site_replication::members_and_class_peers(&published.borrow(), &site));
         members.is_loading.store(has_members, Ordering::SeqCst);
         let exchange = Exchange::serving(members.clone(), channel);
         SiteSync { site, written, published, members, exchange }
@@ -82,7 +82,7 @@ impl SiteSync {
                 return;
             }
             let snapshot = written.borrow_and_update().clone();
-            if self.members.replace(site_replication::members(&snapshot, &self.site)) {
+            if self.members.replace(site_replication::members_and_class_peers(&snapshot, &self.site)) {
                 self.members.listings.wake();
             }
             self.publish(snapshot);

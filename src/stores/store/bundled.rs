@@ -25,6 +25,7 @@ use storage_engine::s3::provision::endpoint::EndpointSettings;
 use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::shared_buckets;
+use storage_engine::team_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -48,6 +49,9 @@ impl Provisioning for Provisioner {
         self.endpoint().await.map(Some)
     }
 
+    async fn team_buckets(&self, request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error> {
+        Provisioner::team_buckets(self, request).await.map(Some)
+    }
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         Provisioner::share_buckets(self, request).await.map(Some)
     }

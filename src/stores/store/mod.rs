@@ -38,6 +38,7 @@ pub use storage_engine::s3::provision::settings::{ProvisionAnswer, ProvisionRequ
 use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{Serving, Verdict};
 use storage_engine::shared_buckets;
+use storage_engine::team_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 
@@ -268,6 +269,11 @@ pub trait Provisioning: Send + Sync {
     }
     /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
+    /// Passes on a request about the buckets of teams. Returns `None` for an external or older store.
+    #[doc(hidden)]
+    async fn team_buckets(&self, _request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error> {
+        Ok(None)
+    }
     /// Passes on a request about the buckets that are shared with peers. Returns `None` if the store cannot share them.
     #[doc(hidden)]
     async fn share_buckets(

@@ -1,4 +1,5 @@
 //! Which buckets may use which notification target. Pure.
+use crate::bucket_pattern::any_matches;
 use crate::config::EventReceiverSettings;
 use std::collections::BTreeMap;
 
@@ -21,8 +22,6 @@ impl AllowedBuckets {
 
     /// Whether a bucket may send events to a target.
     pub fn allows(&self, target: &str, bucket: &str) -> bool {
-        let matches =
-            |pattern: &String| pattern.strip_suffix('*').map_or(pattern == bucket, |start| bucket.starts_with(start));
-        self.0.get(target).is_none_or(|patterns| patterns.iter().any(matches))
+        self.0.get(target).is_none_or(|patterns| any_matches(patterns, bucket))
     }
 }

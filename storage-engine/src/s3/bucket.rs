@@ -187,6 +187,8 @@ pub async fn set_versioning(
             ));
         }
     };
+    let held = handler.objects.stored_bucket(&input.bucket).await;
+    held.and_then(|held| held.check_versioning(state == Versioning::Enabled)).map_err(|e| handler.fail(e))?;
     let done = handler.objects.set_versioning(&input.bucket, state).await;
     done.map_err(|error| match error {
         Error::Conflict(why) => s3_error!(InvalidBucketState, "{why}"),

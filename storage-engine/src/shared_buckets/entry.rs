@@ -1,4 +1,5 @@
 //! What a store knows about one bucket name: the bucket's identity and settings, and the tombstones of earlier buckets.
+use crate::team_buckets::Team;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,8 @@ pub type Generations = BTreeMap<String, u64>;
 #[serde(rename_all = "snake_case")]
 pub enum Setting {
     Owner,
+    /// The [`Team`] to which the bucket belongs, as JSON.
+    Team,
     /// Whether Object Lock is enabled. It is never removed.
     Lock,
     Retention,
@@ -35,13 +38,14 @@ pub enum Setting {
 impl Setting {
     /// Whether a new copy of a bucket gets this setting even between sites that do not share settings.
     pub fn is_initial(self) -> bool {
-        matches!(self, Setting::Owner | Setting::Lock | Setting::Retention | Setting::Encryption)
+        matches!(self, Setting::Owner | Setting::Team | Setting::Lock | Setting::Retention | Setting::Encryption)
     }
 
     /// Returns the setting's name in messages.
     pub fn name(self) -> &'static str {
         match self {
             Setting::Owner => "owner",
+            Setting::Team => "team",
             Setting::Lock => "Object Lock",
             Setting::Retention => "default retention",
             Setting::Encryption => "default encryption",
@@ -112,6 +116,11 @@ impl SharedBucket {
     /// Returns the digest of a setting, or `None` if it has its default.
     pub fn digest(&self, setting: Setting) -> Option<&str> {
         self.settings.get(&setting)?.digest.as_deref()
+    }
+
+    /// Returns the team to which the bucket belongs.
+    pub fn team(&self) -> Option<Team> {
+        serde_json::from_str(self.settings.get(&Setting::Team)?.text.as_ref()?).ok()
     }
 
     /// Returns the settings whose values differ between the two.

@@ -1,6 +1,7 @@
 //! Decides what a store changes when it compares its own notice with a peer's.
 //!
-//! Only a tombstone deletes a bucket, and only an empty one. The absence of a bucket at the peer means nothing.
+//! Only a tombstone deletes a bucket, and only an empty one that no claim binds. The absence of a bucket at the peer
+//! means nothing.
 use super::entry::{Generations, Register, Setting, SharedBucket, TOMBSTONES_MAX, includes, trim, union};
 use super::notice::{Notice, Obstacle};
 use std::collections::BTreeSet;
@@ -43,6 +44,11 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
     };
     let joined = offered.filter(|offered| offered.is_same(own)).map(|offered| join(own, offered, &takes));
     if joined.as_ref().unwrap_or(own).is_deleted(&tombstones) {
+        if ours.claimed.is_some() {
+            let mut kept = own.clone();
+            kept.revive(&tombstones);
+            return (kept != *own).then_some(Step::Write(kept));
+        }
         return Some(if usage.is_empty { Step::Delete } else { Step::Refuse(Obstacle::HoldsData) });
     }
     if let Some(joined) = joined {
@@ -50,6 +56,9 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
     }
 
     let offered = offered?;
+    if own.team().zip(offered.team()).is_some_and(|(own, other)| own.is_same(&other)) {
+        return Some(Step::Write(join(own, offered, &takes)));
+    }
     let differences = differences(ours, theirs, own, offered);
     let was_revived = |bucket: &SharedBucket| bucket.ids.values().any(|generation| *generation > 0);
     // Otherwise one of the two may be the other's predecessor.
@@ -60,7 +69,8 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
     // An unused bucket, such as one that the configuration created on new drives, becomes a copy of the peer's. It gives
     // up its identity, or it would connect the peer's bucket with others that it has met.
     let is_unused = usage.is_empty && !usage.is_bound && !was_revived(own);
-    let only_gains = differences.iter().all(|it| *it != Setting::Owner && !own.settings.contains_key(it));
+    let only_gains =
+        differences.iter().all(|it| !matches!(it, Setting::Owner | Setting::Team) && !own.settings.contains_key(it));
     if is_unused && only_gains && (!differences.is_empty() || was_revived(offered)) {
         return Some(Step::Write(SharedBucket { ids: offered.ids.clone(), ..join(own, offered, &starts_with) }));
     }
@@ -72,7 +82,9 @@ fn differences(ours: &Notice, theirs: &Notice, own: &SharedBucket, offered: &Sha
     let mut found = own.differences(offered);
     let registers = own.settings.iter().chain(&offered.settings);
     found.extend(registers.filter(|(_, it)| !it.unmatched.is_empty() || !it.former.is_empty()).map(|(it, _)| *it));
-    found.retain(|it| ours.compares(theirs, *it) && !ours.declared.contains(it) && !theirs.declared.contains(it));
+    let is_declared =
+        |it: &Setting| *it != Setting::Team && (ours.declared.contains(it) || theirs.declared.contains(it));
+    found.retain(|it| ours.compares(theirs, *it) && !is_declared(it));
     found
 }
 
@@ -93,6 +105,23 @@ fn join(own: &SharedBucket, offered: &SharedBucket, takes: &dyn Fn(Setting) -> b
         settings.insert(*setting, next);
     }
     SharedBucket { ids: union(&own.ids, &offered.ids), settings }
+}
+
+/// Returns the local bucket with newer stamps for the claimed settings that the peer has overwritten but does not declare.
+/// Only the peer's own writes count. A value that it relays may be a third site's declaration, and the two would take turns.
+pub fn reasserted(ours: &Notice, theirs: &Notice) -> Option<SharedBucket> {
+    let (claimed, origin) = ours.claimed.as_ref().zip(ours.origin.as_ref())?;
+    let (own, other) = ours.living(theirs).zip(theirs.living(ours)).filter(|(own, other)| own.is_same(other))?;
+    let mut next = own.clone();
+    for setting in claimed.iter().filter(|setting| theirs.takes(ours, **setting)) {
+        let Some(sent) = other.settings.get(setting) else { continue };
+        let held = own.settings.get(setting).cloned().unwrap_or_default();
+        if theirs.origin.as_ref() == Some(&sent.origin) && sent.digest != held.digest && sent.rank() > held.rank() {
+            next.settings
+                .insert(*setting, Register { hlc: sent.hlc.saturating_add(1), origin: origin.clone(), ..held });
+        }
+    }
+    (next != *own).then_some(next)
 }
 
 /// Returns the local bucket after an operator has merged it with the peer's, whose settings win. They are written again by

@@ -1,5 +1,6 @@
 //! What one store tells one peer about one bucket name, and what two such notices allow.
 use super::entry::{Generations, Setting, SharedBucket, includes};
+use super::scope::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ pub enum Obstacle {
     Unrelated(BTreeSet<Setting>),
     /// The store refuses a setting, for this reason.
     CannotApply(String),
+    /// The bucket has taken a default encryption for which the store has no master key, for this reason.
+    LacksKey(String),
 }
 
 /// The state of one bucket name at one store.
@@ -40,13 +43,25 @@ pub struct Notice {
     /// The bucket's ID in this store alone.
     pub local_id: String,
     pub tombstones: Generations,
-    /// The settings that this site's configuration owns. They are sent, but never taken.
+    /// The settings that this site's configuration or claim owns. They are sent, but never taken.
     pub declared: BTreeSet<Setting>,
     /// For each user whom the settings name, a mark by which the peer can tell whether its user of that name is the same.
     pub users: BTreeMap<String, serde_json::Value>,
     /// Why the store keeps the bucket to itself.
     pub skipped: Option<String>,
     pub obstacle: Option<Obstacle>,
+    /// The class through which the site shares the bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
+    /// If a claim binds the bucket at this site, the settings that it declares.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed: Option<BTreeSet<Setting>>,
+    /// For a team's bucket, the origin with which this store stamps its writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+    /// Why the site gives no consent to the peer's bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<Rejection>,
 }
 
 impl Notice {
@@ -83,6 +98,7 @@ impl Notice {
         let Some((here, there)) = self.living(source).zip(source.living(self)) else { return false };
         let mut taken = there.settings.iter().filter(|(setting, _)| self.takes(source, **setting));
         self.agreed(source).receives
+            && !matches!(self.obstacle, Some(Obstacle::LacksKey(_)))
             && includes(&here.ids, &there.ids)
             && taken.all(|(setting, sent)| here.settings.get(setting).is_some_and(|held| held.rank() >= sent.rank()))
     }
@@ -91,7 +107,7 @@ impl Notice {
     pub fn redacted(mut self) -> Notice {
         let Consent { sends, settings, .. } = self.consent;
         if !self.consent.is_given() {
-            return Notice::default();
+            return Notice { rejection: self.rejection, ..Notice::default() };
         }
         if self.skipped.is_some() {
             return Notice { consent: self.consent, skipped: self.skipped, ..Notice::default() };

@@ -74,6 +74,9 @@ pub struct BucketStatus {
     pub detail: String,
     /// Set while the bucket needs links. It survives restarts and outages.
     pub binding: Option<Binding>,
+    /// Whether a class selects the bucket.
+    #[serde(default)]
+    pub is_of_class: bool,
 }
 
 /// Whether two sites agree about a bucket.
@@ -111,6 +114,9 @@ pub struct Binding {
     /// Whether a bucket of this name was deleted. The peer may then have kept versions that this site wrote and now lacks.
     #[serde(default)]
     pub has_predecessor: bool,
+    /// The class through which this site shares the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
 }
 
 impl Binding {

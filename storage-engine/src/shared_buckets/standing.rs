@@ -2,6 +2,7 @@
 use super::entry::{Setting, SharedBucket};
 use super::notice::{Notice, Obstacle};
 use super::request::{Binding, BucketState};
+use super::scope::Rejection;
 
 /// Returns the state of bucket `name` at `own_site` towards `peer` with its explanation, or `None` if there is nothing to report.
 /// `rival` is any peer that would send another bucket of this name.
@@ -34,11 +35,23 @@ pub fn state(
     let unconfirmed = |what: &str| Some((Pending, format!("{peer} has not confirmed {what} yet")));
     let Some(theirs) = theirs else { return unconfirmed("the bucket") };
     let agreed = ours.agreed(theirs);
+    if let Some(rejection) = theirs.rejection {
+        return Some((Conflict, rejected(peer, rejection)));
+    }
     if !agreed.is_given() {
-        let why = theirs.skipped.as_deref().unwrap_or("its SiteReplication does not select it in this direction");
+        let lacking = if ours.class.is_some() {
+            "it has no BucketClass of this name that lists this site"
+        } else {
+            "its SiteReplication does not select it in this direction"
+        };
+        let why = theirs.skipped.as_deref().unwrap_or(lacking);
         return Some((Declined, format!("{peer} does not share the bucket: {why}")));
     }
     for (site, notice) in [("this site", ours), (peer, theirs)] {
+        if let Some(Obstacle::LacksKey(why)) = &notice.obstacle {
+            let effect = format!("objects wait until that is fixed, and {site} refuses its own clients' writes");
+            return Some((Blocked, format!("{site} cannot apply the default encryption: {why}; {effect}")));
+        }
         if let Some(Obstacle::CannotApply(why)) = &notice.obstacle {
             let mut detail = format!("{site} cannot apply {why}; objects wait until that is fixed");
             if notice.bucket.is_some() {
@@ -70,6 +83,13 @@ pub fn state(
             let Some((here, there)) = refusal(ours, agreed.receives).zip(refusal(theirs, agreed.sends)) else {
                 return unconfirmed("the bucket");
             };
+            if here.contains(&Setting::Team) || there.contains(&Setting::Team) {
+                let remedy = "rename one of them, or set sharedNamespaces at both sites if they are one team";
+                return Some((
+                    Conflict,
+                    format!("{peer} has a bucket of this name that is not the same team's; {remedy}"),
+                ));
+            }
             let differences = names(here.union(&there));
             let cause = if differences.is_empty() { "their history" } else { &differences };
             let command = if agreed.receives {
@@ -85,6 +105,17 @@ pub fn state(
         (None, _) if agreed.receives => Some((Pending, "the bucket has not been created here yet".into())),
         (None, _) => Some((Declined, format!("only {peer} has the bucket, and this site does not receive it"))),
     }
+}
+
+fn rejected(peer: &str, rejection: Rejection) -> String {
+    let why = match rejection {
+        Rejection::NameInUse => {
+            "it has a bucket of this name outside the class; rename one of them, or assign that one"
+        }
+        Rejection::Namespace => "its class does not allow the namespace; add the namespace there",
+        Rejection::Prefix => "the name is outside the prefix of its class; create and assign the bucket there too",
+    };
+    format!("{peer} does not take the bucket: {why}")
 }
 
 fn names<'a>(settings: impl Iterator<Item = &'a Setting>) -> String {
@@ -120,6 +151,7 @@ pub fn binding(ours: &Notice, theirs: &Notice) -> Option<Binding> {
         shares_settings: agreed.settings,
         object_lock: own.digest(Setting::Lock).is_some(),
         has_predecessor: !ours.tombstones.is_empty(),
+        class: ours.class.clone(),
     })
 }
 
@@ -131,6 +163,7 @@ pub fn kept_binding(earlier: &Binding, ours: &Notice, state: BucketState) -> Opt
     (is_waiting && earlier.local_id == ours.local_id && (sends || receives)).then(|| Binding {
         sends,
         receives,
+        class: ours.class.clone(),
         ..earlier.clone()
     })
 }

@@ -51,7 +51,7 @@ async fn members(request: &Request, path: &str) -> Result<Vec<MemberReport>, Min
     let body = crate::admin_api::relayed(&request.call, Method::GET, path, Bytes::new()).await;
     let report: SiteReplicationReport =
         serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)?;
-    Ok(report.members)
+    Ok(report.members.into_iter().filter(|member| !member.resources.is_empty()).collect())
 }
 
 fn sites(request: &Request, report: &SiteReport, members: &[MemberReport]) -> Map<String, Value> {

@@ -139,8 +139,9 @@ async fn ask(replicator: &Replicator, set: &RuleSet, peer: &str, question: &Ques
 
 async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question) -> Result<Answer, CallError> {
     let (set, mut members) = (replicator.links.applied(), replicator.members.report());
-    let is_member = members.member(&caller.peer).is_some();
-    let is_sent_to = set.links_of(&replicator.site).any(|(_, to)| to.peer == caller.peer);
+    let is_member = members.member(&caller.peer).is_some_and(|member| !member.resources.is_empty());
+    let is_sent_to =
+        members.member(&caller.peer).is_some() || set.links_of(&replicator.site).any(|(_, to)| to.peer == caller.peer);
     let Some(doc) = set.peers.get(&caller.peer).filter(|doc| is_member || is_sent_to || !doc.inbound.is_empty()) else {
         return Err(CallError::Refused(format!("the site shares no bucket with {}", caller.site)));
     };
@@ -188,7 +189,7 @@ fn flows(report: &SiteReport, set: &RuleSet, members: &SiteReplicationReport) ->
         let links = report.links.iter().filter(|link| link.peer == *peer && !is_canary(&link.bucket));
         let (imported, sent): (Vec<&LinkReport>, Vec<&LinkReport>) = links.partition(|link| link.is_import);
         let mut flow = Flow::of(&report.site, site, &sent);
-        let member = members.member(peer).filter(|member| member.here.sends);
+        let member = members.member(peer).filter(|member| member.here.with_classes().sends);
         if let Some(member) = member {
             let allowed = if member.there.is_some() { member.agreed() } else { member.here };
             (flow.has_settings, flow.settings_lag_seconds) = (allowed.settings, member.settings_lag_seconds);

@@ -114,7 +114,7 @@ pub(super) fn settings(member: &MemberReport, buckets: &Patterns) -> Option<Stri
     if member.state != MemberState::Ready {
         return Some(format!("site replication with {peer} is not ready; see `isthmus status`"));
     }
-    if let Some(note) = member.conflicts.iter().chain(&member.pending).find(|note| buckets.contains(&note.bucket)) {
+    if let Some(note) = member.all_conflicts().chain(&member.pending).find(|note| buckets.contains(&note.bucket)) {
         return Some(format!("bucket {} differs at {peer}: {}", note.bucket, note.message));
     }
     let is_late = member.accounts_lag_seconds.is_none_or(|lag| lag > LAG_MAX_SECONDS);

@@ -86,8 +86,14 @@ impl Members {
     }
 
     /// Whether a peer gets a grant for a bucket once the two stores agree that it is shared.
-    pub(in crate::replicator) fn expects(&self, peer: &str, bucket: &str) -> bool {
-        self.with(peer, |member, _| member.receives && member.buckets.contains(bucket)) == Some(true)
+    pub(in crate::replicator) fn expects(&self, peer: &str, link: &str, bucket: &str) -> bool {
+        let is_expected = self.with(peer, |member, known| {
+            let status = known.buckets.as_ref().and_then(|status| status.buckets.get(bucket));
+            // The name does not tell the class of a bucket that the store has yet to list.
+            let is_of_class = status.map_or(is_derived(link), |status| status.is_of_class);
+            member.receives && member.buckets.contains(bucket) || is_of_class && !member.classes.is_empty()
+        });
+        is_expected == Some(true)
     }
 
     /// Whether a peer may write to a bucket only because it is shared.
@@ -101,7 +107,7 @@ impl Members {
         let name_for = |binding: &Binding| (binding.peer_id == source).then(|| binding.exact_name(bucket));
         let cached = self.with(peer, |member, known| {
             let current = known.admitted.get(bucket).filter(|(admitted_in, _)| *admitted_in == session);
-            (member.receives && !member.is_suspended).then(|| current.and_then(|(_, binding)| name_for(binding)))
+            (member.receives_any() && !member.is_suspended).then(|| current.and_then(|(_, binding)| name_for(binding)))
         })??;
         if cached.is_some() {
             return cached;

@@ -23,7 +23,8 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
     let mut report = MemberReport {
         peer: member.peer.clone(),
         site: member.site_id.clone(),
-        resources: vec![member.resource.clone()],
+        resources: Vec::from_iter(Some(member.resource.clone()).filter(|name| !name.is_empty())),
+        classes: member.classes.iter().map(|class| class.name.clone()).collect(),
         state,
         message,
         here: allowed(member),
@@ -38,6 +39,7 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
         let list = match status.state {
             BucketState::InSync if status.detail.is_empty() => continue,
             BucketState::InSync => &mut report.warnings,
+            BucketState::Conflict | BucketState::Blocked if status.is_of_class => &mut report.team_conflicts,
             BucketState::Pending | BucketState::Blocked => {
                 oldest = Some(status.since_millis.min(oldest.unwrap_or(u64::MAX)));
                 &mut report.pending

@@ -17,7 +17,7 @@ pub(super) fn postponed() -> Ack {
 impl SiteReceiver {
     /// Whether a SiteReplication at either site covers a link.
     pub(super) fn may_be_shared(&self, peer: &str, link: &str, bucket: &str) -> bool {
-        is_derived(link) || self.drills.grants.members.get().is_some_and(|members| members.expects(peer, bucket))
+        is_derived(link) || self.drills.grants.members.get().is_some_and(|members| members.expects(peer, link, bucket))
     }
 
     /// Whether the peer has a grant for the bucket, or gets one within a moment.
@@ -30,7 +30,7 @@ impl SiteReceiver {
                 grant.is_some_and(|grant| !grant.is_pattern() || !is_derived(link))
             })
         };
-        let is_expected = grants.members.get().is_some_and(|members| members.expects(peer, bucket));
+        let is_expected = grants.members.get().is_some_and(|members| members.expects(peer, link, bucket));
         let granted = async {
             while !is_granted() {
                 if rules.changed().await.is_err() {

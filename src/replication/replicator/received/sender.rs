@@ -103,5 +103,5 @@ impl Sender {
 
 fn may_send(member: &MemberReport) -> bool {
     let is_declined = matches!(member.state, MemberState::AwaitingConsent | MemberState::Unsupported);
-    member.here.sends && member.there.is_none_or(|there| there.receives) && !is_declined
+    member.here.with_classes().sends && member.there.is_none_or(|there| there.with_classes().receives) && !is_declined
 }

@@ -32,7 +32,7 @@ struct Offer {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Reply {
-    /// No SiteReplication lists the caller, whose Peer resource has this name.
+    /// No SiteReplication or BucketClass lists the caller, whose Peer resource has this name.
     NoMember {
         known_as: String,
     },
@@ -167,8 +167,8 @@ impl Exchange {
             Reply::NoMember { known_as } => {
                 // An operator will paste this name into a shell.
                 let is_plain = |c: &char| c.is_ascii_alphanumeric() || ['-', '.'].contains(c);
-                let command = member.command_for_peer(&String::from_iter(known_as.chars().take(253).filter(is_plain)));
-                Err(Setback(MemberState::AwaitingConsent, format!("{peer} has not agreed; run at {peer}: {command}")))
+                let advice = member.advice_for_peer(&String::from_iter(known_as.chars().take(253).filter(is_plain)));
+                Err(Setback(MemberState::AwaitingConsent, format!("{peer} has not agreed; {advice}")))
             }
             Reply::Suspended => Err(Setback(MemberState::Suspended, format!("it is suspended at {peer}"))),
             Reply::Answer { allowed: there, message, is_connected, mut sources } => {
@@ -200,7 +200,8 @@ impl Exchange {
         outdated.iter().for_each(|exchanges| exchanges.wake());
         self.members.progress.send_replace(());
         let senders = self.members.select(|other, known| {
-            let sends_here = other.receives && known.contact.there.is_some_and(|there| there.sends);
+            let sends_here =
+                other.receives_any() && known.contact.there.is_some_and(|there| there.with_classes().sends);
             (sends_here && known.contact.state == MemberState::Ready).then(|| other.site_id.clone())
         });
         let is_connected = self.channel.is_connected(&peer);
@@ -210,6 +211,7 @@ impl Exchange {
 
 /// Returns the state of a member that has answered.
 fn judge(peer: &str, here: Allowed, there: Allowed, is_connected: bool) -> (MemberState, Option<String>) {
+    let (here, there) = (here.with_classes(), there.with_classes());
     let (sends, receives) = (here.sends && there.receives, here.receives && there.sends);
     if !sends && !receives {
         let verb = if here.sends { "send" } else { "receive" };

@@ -50,6 +50,7 @@ use storage_engine::s3::provision::endpoint::{self, EndpointSettings};
 use storage_engine::s3::remote_upload;
 use storage_engine::s3::serving::{self, Serving, Verdict};
 use storage_engine::shared_buckets;
+use storage_engine::team_buckets;
 use storage_engine::version::{Hlc, Version, VersionId};
 use storage_engine::worker::WorkerStatus;
 use tokio::sync::{mpsc, watch};
@@ -279,6 +280,9 @@ impl Provisioning for NetworkStore {
         self.ask_json(endpoint::OPERATION, (), CONNECT_TIMEOUT).await
     }
 
+    async fn team_buckets(&self, request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error> {
+        self.ask_json(team_buckets::OPERATION, request, CONNECT_TIMEOUT).await
+    }
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         self.ask_json(shared_buckets::OPERATION, request, CONNECT_TIMEOUT).await
     }

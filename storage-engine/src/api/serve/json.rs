@@ -12,6 +12,7 @@ use crate::s3::provision::endpoint;
 use crate::s3::remote_upload;
 use crate::s3::serving;
 use crate::shared_buckets;
+use crate::team_buckets;
 use hyper::body::Incoming;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ pub(super) const OPERATIONS: &[&str] = &[
     sharing::OPERATION,
     activity::OPERATION,
     shared_buckets::OPERATION,
+    team_buckets::OPERATION,
     endpoint::OPERATION,
     journal::OPERATION,
     site_roles::OPERATION,
@@ -51,6 +53,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (shared_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
             serde_json::to_vec(&provisioner.share_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (team_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.team_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (endpoint::OPERATION, _) => match &server.provisioner {
             Some(provisioner) => serde_json::to_vec(&provisioner.endpoint().await?),

@@ -17,6 +17,7 @@ pub mod name;
 pub mod quota;
 pub(crate) mod sharing;
 pub mod state;
+pub(crate) mod team;
 #[cfg(test)]
 mod tests;
 
@@ -191,13 +192,15 @@ impl Buckets {
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub(crate) async fn bucket_to_read(&self, name: &str) -> Result<Bucket, Error> {
         let held = match self.stored_bucket(name).await {
-            Err(error @ Error::Unavailable(_)) => {
-                let presumed = Box::pin(self.system.presumed_document(&document_key(name))).await?;
-                from_document(&presumed.ok_or(error)?)
-            }
+            Err(error @ Error::Unavailable(_)) => Box::pin(self.presumed_bucket(name, error)).await,
             held => held,
         };
         held.map(|held| held.bucket)
+    }
+
+    /// Reads a bucket whose last change is in doubt. Returns `error` if it may not exist.
+    async fn presumed_bucket(&self, name: &str, error: Error) -> Result<StoredBucket, Error> {
+        from_document(&self.system.presumed_document(&document_key(name)).await?.ok_or(error)?)
     }
 
     /// Confirms that a version just committed to `bucket` may be acknowledged: the bucket still exists, and a
@@ -305,7 +308,7 @@ impl Buckets {
             let mut held = self.stored_bucket(name).await?;
             let before = held.bucket.clone();
             change(&mut held.bucket)?;
-            self.stamp_changes(&before, &mut held);
+            self.stamp_changes(&before, &mut held)?;
             match self.swap_bucket(name, Some(&held.order), Some(&held.content(false))).await {
                 Err(err) if is_race(&err) => {}
                 swapped => return swapped.map(|_| ()),

@@ -14,6 +14,7 @@ use crate::object::{
 };
 use crate::record::BucketId;
 use crate::shared_buckets::entry::{Generations, Register};
+use crate::team_buckets::Team;
 use crate::version::{Order, Version};
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -85,6 +86,14 @@ impl Objects {
             -> Result<(), Error>;
         pub(crate) async fn swap_shared_document(bucket: &Bucket, document: &BucketDocument, as_sent: Option<&Register>,
             seen: Option<&Order>) -> Result<(), Error>;
+        /// Names the Bucket resource that declares a bucket's quota, if any does.
+        ///
+        /// # Errors
+        /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+        #[doc(hidden)]
+        pub async fn quota_resource(name: &str) -> Result<Option<String>, Error>;
+        pub(crate) async fn team_of(name: &str) -> Result<Option<Team>, Error>;
+        pub(crate) async fn stored_bucket(name: &str) -> Result<StoredBucket, Error>;
         pub(crate) async fn has_bucket(name: &str) -> bool;
         pub(crate) async fn listed_buckets() -> Result<Vec<Bucket>, Error>;
         pub(crate) async fn buckets_that_may_have(kind: DocumentKind) -> Result<Vec<Bucket>, Error>;
@@ -103,6 +112,7 @@ impl Objects {
         /// - [`Error::Conflict`] if the bucket was written to or modified concurrently; retry.
         pub async fn delete_bucket(name: &str) -> Result<(), Error>;
         pub(crate) async fn delete_stored_bucket(held: &StoredBucket) -> Result<(), Error>;
+        pub(crate) async fn check_suspension(bucket: &Bucket) -> Result<(), Error>;
         /// Enables or suspends versioning.
         ///
         /// # Errors
@@ -135,6 +145,7 @@ impl Objects {
         pub async fn manage_quota(bucket: &str, change: impl Fn(Quota) -> Quota + Sync) -> Result<(), Error>;
         /// Whether the configuration declares a quota for the bucket, and would therefore undo any other.
         pub fn is_quota_declared(bucket: &str) -> bool;
+        pub(crate) async fn used_bytes(bucket: &Bucket) -> Result<u64, Error>;
         pub(crate) async fn last_usage() -> Result<Vec<BucketUsage>, Error>;
         pub(crate) async fn configure_quota(bucket: &str, quota: Quota) -> Result<bool, Error>;
         pub(crate) fn forget_usage(bucket: BucketId) = forget;

@@ -76,6 +76,7 @@ impl BucketAdmin {
     pub async fn delete_bucket(&self, name: &str) -> Result<(), Error> {
         let mut held = self.buckets.stored_bucket(name).await?;
         for _ in 0..RACES_MAX {
+            held.check_unclaimed()?;
             match self.delete_stored_bucket(&held).await {
                 Err(err) if is_race(&err) => {}
                 deleted => return deleted,
@@ -109,15 +110,8 @@ impl BucketAdmin {
     /// Enables or suspends versioning.
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<(), Error> {
         let bucket = self.buckets.bucket_by_name(name).await?;
-        if versioning != Versioning::Enabled && self.buckets.is_selected(name).await? {
-            return Err(Error::Conflict(format!(
-                "versioning of bucket {name} must stay enabled while a SiteReplication selects it"
-            )));
-        }
-        if versioning != Versioning::Enabled && self.feed.needs_versioning(bucket.id).await? {
-            return Err(Error::Conflict(format!(
-                "versioning of bucket {name} must stay enabled while the bucket is replicated"
-            )));
+        if versioning != Versioning::Enabled {
+            self.check_unreplicated(&bucket).await?;
         }
         self.buckets
             .change_bucket(name, |bucket| {
@@ -126,16 +120,34 @@ impl BucketAdmin {
                         "versioning cannot be disabled once it has been enabled; suspend it instead".into(),
                     ));
                 }
-                if versioning != Versioning::Enabled && bucket.lock.is_some() {
-                    return Err(Error::Conflict(format!(
-                        "versioning of bucket {} must stay enabled because the bucket has Object Lock",
-                        bucket.name
-                    )));
+                if versioning != Versioning::Enabled {
+                    check_unlocked(bucket)?;
                 }
                 bucket.versioning = versioning;
                 Ok(())
             })
             .await
+    }
+
+    /// Checks that a bucket's versioning may be suspended.
+    pub(crate) async fn check_suspension(&self, bucket: &Bucket) -> Result<(), Error> {
+        check_unlocked(bucket)?;
+        self.check_unreplicated(bucket).await
+    }
+
+    async fn check_unreplicated(&self, bucket: &Bucket) -> Result<(), Error> {
+        let name = &bucket.name;
+        if self.buckets.is_selected(name).await? {
+            return Err(Error::Conflict(format!(
+                "versioning of bucket {name} must stay enabled while a BucketClass or a SiteReplication selects it"
+            )));
+        }
+        if self.feed.needs_versioning(bucket.id).await? {
+            return Err(Error::Conflict(format!(
+                "versioning of bucket {name} must stay enabled while the bucket is replicated"
+            )));
+        }
+        Ok(())
     }
 
     /// Sets the bucket's default encryption for new versions. Existing versions are not changed.
@@ -149,6 +161,16 @@ impl BucketAdmin {
         };
         self.buckets.change_bucket(bucket, change).await
     }
+}
+
+fn check_unlocked(bucket: &Bucket) -> Result<(), Error> {
+    if bucket.lock.is_some() {
+        return Err(Error::Conflict(format!(
+            "versioning of bucket {} must stay enabled because the bucket has Object Lock",
+            bucket.name
+        )));
+    }
+    Ok(())
 }
 
 /// Documents that name deleted buckets with something left to forget.

@@ -20,6 +20,7 @@ use crate::object::{Bucket, BucketLock, DocumentKind, Error, Quota, Versioning};
 use crate::s3::handler::S3Handler;
 use crate::s3::request::text::from_xml;
 use crate::shared_buckets;
+use crate::team_buckets;
 use crate::version::guard::RetentionMode;
 use crate::version::{Encryption, EncryptionMethod};
 use s3s::S3Error;
@@ -85,6 +86,19 @@ impl Provisioner {
         request: shared_buckets::Request,
     ) -> futures::future::BoxFuture<'_, Result<shared_buckets::Response, Error>> {
         Box::pin(self.sharing.answer(request))
+    }
+
+    /// Answers a request about the buckets of teams.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]. An assignment can also fail with [`Error::NoSuchBucket`], [`Error::Invalid`] or
+    /// [`Error::Conflict`].
+    #[doc(hidden)]
+    pub fn team_buckets(
+        &self,
+        request: team_buckets::Request,
+    ) -> futures::future::BoxFuture<'_, Result<team_buckets::Response, Error>> {
+        Box::pin(self.sharing.answer_teams(request))
     }
 
     async fn describe(&self, name: &str) -> Result<Option<BucketSettings>, Error> {

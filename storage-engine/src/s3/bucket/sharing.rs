@@ -3,7 +3,10 @@
 //! It has no task of its own, and works only while a replicator asks. `rounds` finds the names that need work, `local` reads
 //! one, `follow` brings it up to date with the peers, and `write` stores the result. It is part of `s3` because settings are
 //! validated as a client's are (`values`), and must pass through the cache that authorizes requests.
+//! `claims` and `bind` apply the claims of teams through the same reads and writes.
+mod bind;
 mod bindings;
+mod claims;
 mod expiry;
 mod follow;
 mod local;
@@ -16,6 +19,8 @@ use crate::object::Error;
 use crate::s3::handler::S3Handler;
 use crate::shared_buckets::stream::PAGE_NOTICES;
 use crate::shared_buckets::{Request, Response, standing};
+use crate::team_buckets;
+use claims::Claims;
 use rounds::{Input, Rounds};
 use state::State;
 use std::collections::BTreeMap;
@@ -26,20 +31,32 @@ use tokio::time::{Instant, sleep_until};
 /// The longest wait of a request.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Answers the requests about shared buckets.
-pub(in crate::s3) struct BucketSharing(Arc<Rounds>);
+/// Answers the requests about shared buckets and about the buckets of teams.
+pub(in crate::s3) struct BucketSharing {
+    rounds: Arc<Rounds>,
+    /// It is locked before the turn of the rounds.
+    claims: Arc<tokio::sync::Mutex<Claims>>,
+}
 
 impl BucketSharing {
     pub fn new(handler: S3Handler, audit_bucket: Option<String>) -> BucketSharing {
-        BucketSharing(Arc::new(Rounds::new(handler, audit_bucket)))
+        let rounds = Arc::new(Rounds::new(handler, audit_bucket));
+        BucketSharing { claims: Arc::new(Claims::new(rounds.clone()).into()), rounds }
+    }
+
+    /// Answers a request about teams. Once begun it finishes even if the caller goes away, so the next one sees all its writes.
+    pub async fn answer_teams(&self, request: team_buckets::Request) -> Result<team_buckets::Response, Error> {
+        let mut claims = self.claims.clone().lock_owned().await;
+        let finished = tokio::spawn(async move { claims.answer(request).await }).await;
+        finished.map_err(|error| Error::Unavailable(error.to_string()))?
     }
 
     pub async fn answer(&self, request: Request) -> Result<Response, Error> {
         match request {
-            Request::SetHistory { bucket, days } => expiry::set_history(&self.0.handler, &bucket, days).await,
-            Request::UnboundedHistory => self.0.handler.objects.unbounded_histories().await.map(Response::Buckets),
+            Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
+            Request::UnboundedHistory => self.rounds.handler.objects.unbounded_histories().await.map(Response::Buckets),
             Request::Configure { peers } => self.run(Input::Scopes(peers)).await,
-            _ if !self.0.state.lock().is_configured => Ok(Response::Unconfigured),
+            _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
             Request::Answer { peer, message } => self.run(Input::Message { peer, message, answers: true }).await,
             Request::Take { peer, message } => self.run(Input::Message { peer, message, answers: false }).await,
@@ -47,13 +64,13 @@ impl BucketSharing {
                 self.until(wait_millis, &|state| state.peers.get(&peer).is_none_or(|it| it.exchange.has_news()))
                     .await?;
                 // A message must not acknowledge what a round in progress has yet to apply.
-                let _turn = self.0.turn.lock().await;
-                let message = self.0.state.lock().peers.get_mut(&peer).map(|it| it.exchange.message(PAGE_NOTICES));
+                let _turn = self.rounds.turn.lock().await;
+                let message = self.rounds.state.lock().peers.get_mut(&peer).map(|it| it.exchange.message(PAGE_NOTICES));
                 Ok(message.map_or(Response::Unconfigured, Response::Message))
             }
             Request::Status { after, wait_millis } => {
                 self.until(wait_millis, &|state| Some(state.revision) != after).await?;
-                let state = self.0.state.lock();
+                let state = self.rounds.state.lock();
                 Ok(if Some(state.revision) == after { Response::Done } else { Response::Status(state.status()) })
             }
             Request::Clear { peer, buckets, is_sending, wait_millis } => {
@@ -64,7 +81,7 @@ impl BucketSharing {
 
     /// Runs a round. It finishes even if the caller goes away, because it has taken its work from the queues.
     async fn run(&self, input: Input) -> Result<Response, Error> {
-        let rounds = self.0.clone();
+        let rounds = self.rounds.clone();
         let finished = tokio::spawn(async move { rounds.run(input).await }).await;
         finished.map_err(|error| Error::Unavailable(error.to_string()))?
     }
@@ -72,16 +89,16 @@ impl BucketSharing {
     /// Keeps the state current until `is_reached` says so, or the wait is over.
     async fn until(&self, wait_millis: u64, is_reached: &(dyn Fn(&State) -> bool + Sync)) -> Result<(), Error> {
         let deadline = deadline(wait_millis);
-        let activity = &self.0.handler.objects.0.sets.activity;
+        let activity = &self.rounds.handler.objects.0.sets.activity;
         loop {
-            let mut rounds = self.0.finished.subscribe();
-            let mut accounts = self.0.handler.accounts.changes();
+            let mut rounds = self.rounds.finished.subscribe();
+            let mut accounts = self.rounds.handler.accounts.changes();
             let seen = activity.last();
-            if self.0.has_work() {
+            if self.rounds.has_work() {
                 self.run(Input::Nothing).await?;
             }
             let wake_at = {
-                let state = self.0.state.lock();
+                let state = self.rounds.state.lock();
                 if is_reached(&state) || Instant::now() >= deadline {
                     return Ok(());
                 }
@@ -104,15 +121,15 @@ impl BucketSharing {
         wait_millis: u64,
     ) -> Result<Response, Error> {
         let deadline = deadline(wait_millis);
-        if self.0.is_outdated(buckets) {
+        if self.rounds.is_outdated(buckets) {
             self.run(Input::Nothing).await?;
         }
         // Later changes do not count, so that a stream of them cannot hold objects back for ever.
         let mut required = BTreeMap::new();
         loop {
-            let mut rounds = self.0.finished.subscribe();
+            let mut rounds = self.rounds.finished.subscribe();
             {
-                let state = self.0.state.lock();
+                let state = self.rounds.state.lock();
                 let Some(peer) = state.peers.get(peer) else { return Ok(Response::Unconfigured) };
                 let mut cleared = BTreeMap::new();
                 for name in buckets.iter().filter(|name| !state.failed.contains(*name)) {

@@ -10,6 +10,7 @@ use crate::record::BucketId;
 use crate::s3::bucket::named;
 use crate::s3::request::text::from_xml;
 use crate::sync::Mutex;
+use crate::team_buckets::Team;
 use s3s::dto::PublicAccessBlockConfiguration;
 use s3s::{S3Result, s3_error};
 use serde_json::Value;
@@ -22,6 +23,8 @@ pub struct BucketRules {
     pub policy: HeldPolicy,
     /// The user who created the bucket, if recorded.
     pub owner: Option<String>,
+    /// The team to which the bucket belongs.
+    pub team: Option<Team>,
     pub ownership: Ownership,
     /// The bucket's ACL, if one was ever set.
     pub acl: Option<Acl>,
@@ -144,6 +147,7 @@ impl KnownRules {
             name: name.to_owned(),
             policy,
             owner,
+            team: Box::pin(objects.team_of(name)).await?,
             recreated: roster.recreated.clone(),
             upstream: objects.upstream(&bucket),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {

@@ -174,6 +174,9 @@ impl Buckets {
     /// Merges a bucket configuration from another site with the local one: the last writer wins. Returns whether the
     /// other site's configuration is now in effect.
     pub async fn join_bucket_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
+        if self.stored_bucket(bucket).await?.check_undeclared_document(document.kind).is_err() {
+            return Ok(false);
+        }
         let write =
             |held: Option<&BucketDocument>| held.is_none_or(|held| document.wins_over(held)).then(|| document.clone());
         self.change_document(bucket, document.kind, &write).await
@@ -193,6 +196,9 @@ impl Buckets {
         for _ in 0..RACES_MAX {
             let held = self.stored_document(&bucket, kind).await?;
             let Some(document) = change(held.as_ref().map(|(document, _)| document)) else { return Ok(false) };
+            if document.text.as_ref() != held.as_ref().and_then(|(held, _)| held.text.as_ref()) {
+                self.stored_bucket(name).await?.check_undeclared_document(kind)?;
+            }
             if document.text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
                 let why = format!("the bucket's {} exceeds the limit of {TEXT_BYTES_MAX} bytes", kind.name());
                 return Err(Error::Invalid(why));

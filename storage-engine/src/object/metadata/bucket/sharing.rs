@@ -111,21 +111,25 @@ impl Buckets {
         Ok(bucket)
     }
 
-    /// Stamps the shared settings in which a bucket differs from its state `before`.
-    pub(super) fn stamp_changes(&self, before: &Bucket, held: &mut StoredBucket) {
-        let Some(sharing) = &mut held.sharing else { return };
+    /// Stamps the shared settings in which a bucket differs from its state `before`, unless a claim declares one.
+    pub(super) fn stamp_changes(&self, before: &Bucket, held: &mut StoredBucket) -> Result<(), Error> {
         let retention = |bucket: &Bucket| bucket.lock.and_then(|lock| lock.default_retention);
         for (setting, has_changed) in [
             (Setting::Retention, retention(before) != retention(&held.bucket)),
             (Setting::Encryption, before.encryption != held.bucket.encryption),
             (Setting::Quota, before.quota != held.bucket.quota),
         ] {
-            if has_changed {
+            // A quota in the configuration wins, or the store could not start. `manage_quota` checks for itself.
+            if has_changed && setting != Setting::Quota {
+                held.check_undeclared(setting)?;
+            }
+            if has_changed && let Some(sharing) = &mut held.sharing {
                 let (hlc, origin) = Arc::make_mut(sharing).stamps.entry(setting).or_default();
                 *hlc = self.system.sets.clock.stamp(Hlc::from_bits(*hlc)).bits();
                 *origin = self.system.origin.as_str().to_owned();
             }
         }
+        Ok(())
     }
 
     /// Writes the tombstones of a shared bucket that is about to be deleted.

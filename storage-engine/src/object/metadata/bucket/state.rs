@@ -2,13 +2,15 @@
 use super::lock::{DefaultRetention, check_is_future};
 use super::migration::Migration;
 use super::quota::Quota;
+use super::team::StoredClaim;
 use crate::object::{BucketLock, Error, Protection};
 use crate::record::BucketId;
 use crate::shared_buckets::entry::{Generations, Register, Setting};
+use crate::team_buckets::Team;
 use crate::version::guard::Retention;
 use crate::version::{Encryption, Guards, Hlc, Order, Stamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Versioning state of a bucket.
@@ -62,11 +64,11 @@ pub(crate) struct StoredBucket {
     pub(crate) order: Order,
     /// Whether the bucket is marked as being deleted.
     pub(crate) is_marked: bool,
-    /// Set once the bucket has been offered to another site, or was created for one.
+    /// Set once the bucket has been offered to another site, was created for one, or has belonged to a team.
     pub(crate) sharing: Option<Arc<Sharing>>,
 }
 
-/// The part of a bucket's system object that site replication needs.
+/// The part of a bucket's system object that site replication and teams need.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sharing {
@@ -79,6 +81,33 @@ pub(crate) struct Sharing {
     /// Whether site replication selects the bucket now, and so needs its versioning.
     pub(crate) is_selected: bool,
     pub(crate) window: Option<HistoryWindow>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) team: Option<Team>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) claim: Option<StoredClaim>,
+    /// The settings that a claim at each peer declares.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) declared_at: BTreeMap<String, BTreeSet<Setting>>,
+}
+
+impl Sharing {
+    /// Sets the history window. An unchanged one keeps its timestamp.
+    pub(crate) fn set_window(&mut self, days: Option<u32>, now: Hlc) {
+        if self.window.map(|window| window.days) != days {
+            self.window = days.map(|days| HistoryWindow { days, hlc: now.bits() });
+        }
+    }
+
+    /// Returns the history window that the bucket's claim asks for.
+    pub(crate) fn claimed_days(&self) -> Option<u32> {
+        self.claim.as_ref()?.history_days
+    }
+
+    /// Removes the claim, and a history window that nothing else asks for.
+    pub(crate) fn unbind(&mut self) {
+        self.claim = None;
+        self.window = self.window.filter(|_| self.is_selected);
+    }
 }
 
 /// How long this site keeps a bucket's noncurrent versions, and when that was set.

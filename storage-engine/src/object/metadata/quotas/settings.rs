@@ -2,6 +2,7 @@
 use super::{Ledger, Quotas};
 use crate::object::metadata::bucket::quota::{BucketUsage, Quota, Usage};
 use crate::object::{Bucket, Error};
+use crate::shared_buckets::entry::Setting;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -17,6 +18,15 @@ impl Quotas {
             self.of(bucket.id).uploads.bytes(&self.system, bucket.id).await?;
         }
         self.last_usage().await
+    }
+
+    /// Returns the bytes that one bucket uses, as [`Self::usage`] counts them.
+    pub(crate) async fn used_bytes(&self, bucket: &Bucket) -> Result<u64, Error> {
+        let parts = match bucket.quota.bytes {
+            Some(_) => self.of(bucket.id).uploads.bytes(&self.system, bucket.id).await?,
+            None => 0,
+        };
+        Ok(Usage::from(self.sets.count(bucket.id)).bytes.saturating_add(parts))
     }
 
     /// Like [`Self::usage`], but counts open uploads in the background, because that can take long, and reports their
@@ -60,6 +70,7 @@ impl Quotas {
 
     /// Changes the quota of a bucket for an administrator. It stays until the configuration declares another one.
     pub async fn manage_quota(&self, bucket: &str, change: impl Fn(Quota) -> Quota + Sync) -> Result<(), Error> {
+        self.buckets.stored_bucket(bucket).await?.check_undeclared(Setting::Quota)?;
         let write = |bucket: &mut Bucket| {
             bucket.quota = change(bucket.quota);
             bucket.is_quota_managed = bucket.quota != Quota::default();

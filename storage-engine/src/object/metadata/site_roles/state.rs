@@ -1,4 +1,5 @@
 //! The state of a failover group at one site. It is saved and sent to peers as JSON, and unknown fields are ignored.
+use crate::bucket_pattern;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,15 +49,9 @@ pub struct Patterns {
     pub exclude: BTreeSet<String>,
 }
 
-/// Whether `entry` matches a bucket name, or every name that another entry matches.
-fn covers(entry: &str, name: &str) -> bool {
-    entry == name || entry.strip_suffix('*').is_some_and(|it| name.starts_with(it))
-}
-
 impl Patterns {
     pub fn contains(&self, bucket: &str) -> bool {
-        let any = |entries: &BTreeSet<String>| entries.iter().any(|entry| covers(entry, bucket));
-        any(&self.include) && !any(&self.exclude)
+        bucket_pattern::selects(&self.include, &self.exclude, bucket)
     }
 
     /// Whether some bucket name is in both selections.

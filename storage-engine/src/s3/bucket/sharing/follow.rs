@@ -1,15 +1,18 @@
 //! Brings one bucket name up to date with all peers, and resolves its conflicts for an operator.
 use super::local::{self, Local};
+use super::values;
 use super::write::Change;
 use crate::object::bucket::state::Sharing;
 use crate::object::system::document::{RACES_MAX, is_race};
-use crate::object::{Error, ListQuery};
+use crate::object::{Bucket, Error, ListQuery, Versioning};
 use crate::s3::handler::S3Handler;
-use crate::shared_buckets::Scope;
-use crate::shared_buckets::entry::SharedBucket;
+use crate::seal::KeyError;
+use crate::shared_buckets::entry::{Setting, SharedBucket};
 use crate::shared_buckets::merge::{self, Step, Usage};
 use crate::shared_buckets::notice::{Notice, Obstacle};
+use crate::shared_buckets::scope::{self, Rejection, Scope};
 use anyhow::{Context, bail, ensure};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The steps that one peer can cause: tombstones, a deletion and a creation.
@@ -27,20 +30,46 @@ pub struct Case {
 }
 
 /// What a round knows about one bucket name at one peer.
+#[derive(Default)]
 pub struct PeerCase {
     pub name: String,
+    pub scopes: Vec<Arc<Scope>>,
     /// The scope that selects the bucket.
     pub scope: Option<Arc<Scope>>,
+    pub rejection: Option<Rejection>,
     pub theirs: Option<Arc<Notice>>,
     pub obstacle: Option<Obstacle>,
 }
 
 impl Case {
+    /// Finds the scope that applies towards each peer. That depends on the bucket, so it must follow every read.
+    pub fn select_scopes(&mut self) {
+        for peer in &mut self.peers {
+            let selected = scope::select(&peer.scopes, &self.local.name, &self.local.notice, peer.theirs.as_deref());
+            peer.rejection = selected.as_ref().err().copied();
+            peer.scope = selected.unwrap_or_default();
+        }
+    }
+
     /// Returns this store's notice for a peer.
     pub fn notice(&self, peer: &PeerCase) -> Notice {
-        let Some(scope) = &peer.scope else { return Notice::default() };
+        let Some(scope) = &peer.scope else { return Notice { rejection: peer.rejection, ..Notice::default() } };
         let skipped = self.skipped(scope).map(str::to_owned);
-        Notice { consent: scope.consent(), skipped, obstacle: peer.obstacle.clone(), ..self.local.notice.clone() }
+        let class = scope.class.as_ref().map(|class| class.name.clone());
+        let mut notice = Notice {
+            consent: scope.consent(),
+            skipped,
+            class,
+            obstacle: peer.obstacle.clone(),
+            ..self.local.notice.clone()
+        };
+        // A peer's claim cannot make the bucket public against the local claim or class.
+        let decides = notice.claimed.is_some() || scope.class.as_ref().is_some_and(|class| !class.allows_public);
+        let offered = peer.theirs.as_ref().and_then(|theirs| theirs.bucket.as_ref());
+        if decides && offered.is_some_and(|offered| values::is_public_read(&self.local.name, offered)) {
+            notice.declared.insert(Setting::Policy);
+        }
+        notice
     }
 
     fn skipped(&self, scope: &Scope) -> Option<&'static str> {
@@ -59,7 +88,35 @@ impl Case {
 
     fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
         let days = self.scopes().iter().filter_map(|scope| scope.history_days).max();
-        Change::new(handler, &self.local, wanted, days)
+        let (objects, local) = (&handler.objects, &self.local);
+        let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
+        let bucket = held.unwrap_or_else(|| objects.new_bucket(&local.name, Versioning::Enabled));
+        let bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
+        let declared_at =
+            self.peers.iter().filter_map(|peer| Some((peer.name.clone(), self.declared_at(peer, wanted)?)));
+        let mut sharing = Sharing {
+            is_selected: true,
+            declared_at: declared_at.collect(),
+            ..local.sharing().cloned().unwrap_or_default()
+        };
+        sharing.set_window(sharing.claimed_days().or(days), objects.clock_reading());
+        Change::new(handler, local, bucket, sharing, wanted)
+    }
+
+    /// Returns the settings of the `wanted` bucket that follow a claim at a peer, as far as that peer last said.
+    fn declared_at(&self, peer: &PeerCase, wanted: &SharedBucket) -> Option<BTreeSet<Setting>> {
+        peer.scope.as_ref()?;
+        let Some(theirs) = &peer.theirs else { return self.local.sharing()?.declared_at.get(&peer.name).cloned() };
+        let mut claimed = theirs.claimed.clone()?;
+        let ours = self.notice(peer);
+        claimed.retain(|setting| ours.takes(theirs, *setting));
+        (!claimed.is_empty() && theirs.bucket.as_ref()?.is_same(wanted)).then_some(claimed)
+    }
+
+    /// Returns the obstacle of a bucket whose default encryption needs a master key that the store was not given.
+    fn lacking_key(&self, handler: &S3Handler) -> Option<Obstacle> {
+        let why = values::check_keys(handler, &self.local.stored.held.as_ref()?.bucket).err()?;
+        (!matches!(why, KeyError::Missing(_))).then(|| Obstacle::LacksKey(why.to_string()))
     }
 
     /// Makes changes until no peer calls for another.
@@ -72,6 +129,7 @@ impl Case {
                 Err(error) => return Err(error),
             }
             self.local = Local::read(handler, &self.local.name).await?;
+            self.select_scopes();
         }
         Err(Error::Unavailable(format!("bucket {} is being modified concurrently", self.local.name)))
     }
@@ -89,8 +147,13 @@ impl Case {
             if matches!(step, Some(Step::Refuse(_))) && is_empty(handler, &local.name).await? {
                 step = merge::next_step(&ours, &theirs, Usage { is_empty: true, ..usage });
             }
-            let obstacle = match step {
-                None => None,
+            let obstacle = match step.or_else(|| merge::reasserted(&ours, &theirs).map(Step::Write)) {
+                None => self.lacking_key(handler).filter(|_| ours.agreed(&theirs).receives),
+                Some(Step::Write(wanted)) if ours.class.is_some() && wanted.team().map(|it| it.class) != ours.class => {
+                    Some(Obstacle::CannotApply(
+                        "a change of the class: run `isthmus bucket assign` or `unassign` at each site".into(),
+                    ))
+                }
                 Some(Step::Refuse(obstacle)) => Some(obstacle),
                 Some(Step::Remember(all)) => {
                     return handler.objects.set_tombstones(&local.name, &all).await.map(|()| true);
@@ -104,12 +167,15 @@ impl Case {
                 }
                 Some(Step::Write(wanted)) => {
                     let change = self.change(handler, &wanted);
+                    let was_deleted = ours.living(&theirs).is_none();
                     // One refused setting must not keep a revocation from a bucket that is already shared.
                     let is_shared = ours.bucket.zip(theirs.bucket).is_some_and(|(own, other)| own.is_same(&other));
                     if (is_shared || change.refused.is_none()) && !change.is_empty(&local) {
                         change.commit(handler, &local).await?;
                         if local.stored.held.is_none() {
                             record(handler, &peer.name, format!("created bucket {}", local.name));
+                        } else if was_deleted {
+                            record(handler, &peer.name, format!("undid the deletion of bucket {}", local.name));
                         } else if !is_shared {
                             record(handler, &peer.name, format!("merged bucket {} with the peer's", local.name));
                         } else if !change.changed.is_empty() {
@@ -130,13 +196,15 @@ impl Case {
     async fn apply_scopes(&self, handler: &S3Handler) -> Result<bool, Error> {
         let local = &self.local;
         let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
-        let is_selected = self.scopes().iter().any(|scope| scope.sends || held.sharing.is_some());
+        let was_shared = held.sharing.is_some() && !held.bucket.is_only_here;
+        let is_selected = self.scopes().iter().any(|scope| scope.sends || was_shared);
         if is_selected && !own.is_deleted(&local.notice.tombstones) {
             let change = self.change(handler, own);
             return change.commit(handler, local).await.map(|()| !change.is_empty(local));
         }
         let Some(sharing) = local.sharing().filter(|sharing| sharing.is_selected) else { return Ok(false) };
-        let sharing = Sharing { window: None, is_selected: false, ..sharing.clone() };
+        let mut sharing = Sharing { is_selected: false, declared_at: BTreeMap::new(), ..sharing.clone() };
+        sharing.set_window(sharing.claimed_days(), handler.objects.clock_reading());
         handler.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.map(|()| true)
     }
 
@@ -183,7 +251,8 @@ impl Case {
 
     fn merged(&self, handler: &S3Handler, own: &SharedBucket, name: &str) -> anyhow::Result<SharedBucket> {
         let peer = self.peers.iter().find(|peer| peer.name == name && peer.scope.is_some());
-        let peer = peer.with_context(|| format!("no SiteReplication shares it with a peer named {name:?}"))?;
+        let peer =
+            peer.with_context(|| format!("no BucketClass or SiteReplication shares it with a peer named {name:?}"))?;
         let absent = || format!("{name} is not known to have a bucket of this name that was not deleted");
         let (ours, theirs) =
             (self.notice(peer), local::translated(handler, peer.theirs.as_ref().with_context(absent)?));
@@ -196,7 +265,7 @@ impl Case {
 }
 
 /// Whether a bucket has neither versions nor open uploads.
-async fn is_empty(handler: &S3Handler, name: &str) -> Result<bool, Error> {
+pub async fn is_empty(handler: &S3Handler, name: &str) -> Result<bool, Error> {
     let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
     let has_versions = !Box::pin(handler.objects.list(name, any)).await?.entries.is_empty();
     Ok(!has_versions && Box::pin(handler.objects.uploads(name, "")).await?.is_empty())

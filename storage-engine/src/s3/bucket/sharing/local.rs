@@ -31,6 +31,9 @@ impl Local {
         notice.declared.extend(handler.objects.is_quota_declared(name).then_some(Setting::Quota));
         if let Some(held) = &stored.held {
             notice.local_id = held.bucket.id.0.as_simple().to_string();
+            notice.claimed = held.claim().map(|claim| claim.declared.clone());
+            notice.declared.extend(notice.claimed.iter().flatten().copied());
+            notice.origin = held.team().map(|_| handler.objects.origin().as_str().to_owned());
             let mut bucket = shared_bucket(handler, held, &stored, &notice.local_id);
             let users = bucket.settings.iter().flat_map(|(setting, value)| values::grantees(*setting, value));
             notice.users = users.map(|user| (user.clone(), mark(handler, &user))).collect();
@@ -65,8 +68,13 @@ fn shared_bucket(handler: &S3Handler, held: &StoredBucket, stored: &StoredName, 
         text,
         ..Register::default()
     };
-    for setting in [Setting::Owner, Setting::Lock, Setting::Retention, Setting::Encryption, Setting::Quota] {
-        let text = values::field(handler, &held.bucket, setting);
+    for setting in
+        [Setting::Owner, Setting::Team, Setting::Lock, Setting::Retention, Setting::Encryption, Setting::Quota]
+    {
+        let text = match setting {
+            Setting::Team => held.team().map(|team| json!(team).to_string()),
+            _ => values::field(handler, &held.bucket, setting),
+        };
         let stamp = sharing.stamps.get(&setting).cloned();
         if text.is_some() || stamp.is_some() {
             bucket.settings.insert(setting, register(setting, stamp.unwrap_or_default(), text));

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The names that are read or changed concurrently, so that their writes share the drives' syncs.
-const AT_ONCE: usize = 64;
+pub const AT_ONCE: usize = 64;
 /// When a changed name is read once more, because a write that failed or was cancelled can still take effect.
 const READ_AGAIN: Duration = Duration::from_secs(30);
 
@@ -250,18 +250,25 @@ impl Rounds {
         let bucket = local.name.clone();
         let of_peer = |(name, peer): (&String, &Peer)| PeerCase {
             name: name.clone(),
-            scope: peer.scope_of(&bucket).cloned(),
+            scopes: peer.scopes.clone(),
             theirs: peer.exchange.theirs(&bucket).cloned(),
-            obstacle: None,
+            ..PeerCase::default()
         };
-        let for_audit = (self.audit_bucket.as_ref() == Some(&bucket)).then_some("it holds the site's audit log");
-        Case {
+        let mut case = Case {
             local,
             peers: state.peers.iter().map(of_peer).collect(),
-            purpose: for_audit.or(bucket.starts_with(name::DRILL_PREFIX).then_some("it belongs to a drill")),
+            purpose: self.purpose(&bucket),
             receives_reports: state.report_buckets.contains(&bucket),
             bound_ids: state.peers.values().filter_map(|it| Some(it.bindings.get(&bucket)?.local_id.clone())).collect(),
-        }
+        };
+        case.select_scopes();
+        case
+    }
+
+    /// Says what the store itself uses a bucket for.
+    pub fn purpose(&self, bucket: &str) -> Option<&'static str> {
+        let for_audit = (self.audit_bucket.as_deref() == Some(bucket)).then_some("it holds the site's audit log");
+        for_audit.or(bucket.starts_with(name::DRILL_PREFIX).then_some("it belongs to a drill"))
     }
 
     async fn follow(&self, local: Arc<Local>) {

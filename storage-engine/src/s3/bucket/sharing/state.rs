@@ -49,8 +49,9 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn scope_of(&self, bucket: &str) -> Option<&Arc<Scope>> {
-        self.scopes.iter().find(|scope| scope.selects(bucket))
+    /// Whether a class selected the bucket when it was last read.
+    fn has_by_class(&self, bucket: &str) -> bool {
+        self.exchange.ours(bucket).is_some_and(|ours| ours.class.is_some())
     }
 
     /// Replaces the status of a bucket, and returns whether it has changed.
@@ -58,7 +59,13 @@ impl Peer {
         let earlier = self.status.buckets.remove(name);
         let Some((state, detail)) = found else { return earlier.is_some() };
         let since_millis = earlier.as_ref().filter(|it| it.state == state).map_or(now_millis, |it| it.since_millis);
-        let status = BucketStatus { state, since_millis, detail, binding: self.bindings.get(name).cloned() };
+        let status = BucketStatus {
+            state,
+            since_millis,
+            detail,
+            binding: self.bindings.get(name).cloned(),
+            is_of_class: self.has_by_class(name),
+        };
         let has_changed = earlier.as_ref() != Some(&status);
         self.status.buckets.insert(name.into(), status);
         has_changed
@@ -98,7 +105,7 @@ impl State {
             }
             peer.bindings.extend(binding.map(|binding| (name.clone(), binding)));
             self.revision += u64::from(peer.report(name, state, now_millis));
-            if matches!(found.obstacle, Some(Obstacle::HoldsData | Obstacle::CannotApply(_))) {
+            if matches!(found.obstacle, Some(Obstacle::HoldsData | Obstacle::CannotApply(_) | Obstacle::LacksKey(_))) {
                 self.read_at.insert(name.clone(), Instant::now() + crate::clock::poll_interval(RECHECK));
             }
         }
@@ -111,7 +118,10 @@ impl State {
         self.read_at.insert(name.into(), Instant::now() + RETRY);
         for peer in self.peers.values_mut() {
             let detail = format!("this site cannot read or change the bucket, and will retry: {error}");
-            let found = peer.scope_of(name).map(|_| (BucketState::Pending, detail));
+            let is_selected = peer.has_by_class(name)
+                || peer.bindings.contains_key(name)
+                || peer.scopes.iter().any(|scope| scope.selects(name));
+            let found = is_selected.then_some((BucketState::Pending, detail));
             self.revision += u64::from(peer.report(name, found, now_millis));
         }
     }

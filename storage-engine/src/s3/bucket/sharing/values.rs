@@ -13,9 +13,11 @@ use crate::s3::bucket::provision::digest;
 use crate::s3::handler::S3Handler;
 use crate::s3::request::text::from_xml;
 use crate::s3::security::rules::read_policy;
+use crate::seal::KeyError;
 use crate::shared_buckets::Message;
-use crate::shared_buckets::entry::{Generations, Register, Setting};
+use crate::shared_buckets::entry::{Generations, Register, Setting, SharedBucket};
 use crate::shared_buckets::stream::PAGE_NOTICES;
+use crate::team_buckets::Team;
 use crate::version::guard::RetentionMode;
 use crate::version::{Encryption, EncryptionMethod, Hlc};
 use anyhow::{Context, anyhow, bail, ensure};
@@ -102,7 +104,7 @@ pub fn set_field(handler: &S3Handler, bucket: &mut Bucket, setting: Setting, val
             Some(lock) => lock.default_retention = text.map(retention).transpose()?,
             None => ensure!(text.is_none(), "the bucket does not have Object Lock"),
         },
-        Setting::Encryption => bucket.encryption = text.map(|text| encryption(handler, text)).transpose()?,
+        Setting::Encryption => bucket.encryption = text.map(encryption).transpose()?,
         Setting::Quota => {
             let (bytes, objects): (Option<u64>, Option<u64>) = serde_json::from_str(text.unwrap_or("[null,null]"))?;
             (bucket.quota, bucket.is_quota_managed) = (Quota { bytes, objects }, text.is_some());
@@ -123,13 +125,49 @@ fn retention(text: &str) -> anyhow::Result<DefaultRetention> {
     Ok(DefaultRetention { mode: RetentionMode::named(&mode).context("the mode is unknown")?, period })
 }
 
-fn encryption(handler: &S3Handler, text: &str) -> anyhow::Result<DefaultEncryption> {
+fn encryption(text: &str) -> anyhow::Result<DefaultEncryption> {
     let (key, uses_bucket_key): (Option<String>, bool) = serde_json::from_str(text)?;
-    let keys = handler.objects.keys();
-    keys.check()?;
-    key.as_deref().map_or(Ok(()), |key| keys.check_name(key))?;
+    ensure!(key.as_ref().is_none_or(|key| key.len() <= NAME_BYTES_MAX), "the name of the key is too long");
     let encryption = key.as_deref().map_or_else(Encryption::by_store, Encryption::by_key);
     Ok(DefaultEncryption { encryption, uses_bucket_key })
+}
+
+/// Checks that the store has the master key for a bucket's default encryption.
+pub fn check_keys(handler: &S3Handler, bucket: &Bucket) -> Result<(), KeyError> {
+    let Some(default) = &bucket.encryption else { return Ok(()) };
+    let keys = handler.objects.keys();
+    keys.check()?;
+    match &default.encryption.method {
+        EncryptionMethod::Named(key) => keys.check_name(key),
+        _ => Ok(()),
+    }
+}
+
+/// Parses a team. The text must be the one that this store would write, or the register could not be read back.
+pub fn team(text: &str) -> anyhow::Result<Team> {
+    let team: Team = serde_json::from_str(text)?;
+    ensure!(team.is_valid(), "a class or a namespace may have only lower-case letters, digits, dots and hyphens");
+    let written = json!(team).to_string();
+    ensure!(written == text, "it was written by a newer release");
+    Ok(team)
+}
+
+/// Returns the policy with which a claim lets anybody read a bucket's objects.
+pub fn public_read(bucket: &str) -> String {
+    let statement = json!({
+        "Sid": "IsthmusPublicRead",
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": format!("arn:aws:s3:::{bucket}/*"),
+    });
+    json!({"Version": "2012-10-17", "Statement": [statement]}).to_string()
+}
+
+/// Whether a bucket has the policy of [`public_read`].
+pub fn is_public_read(name: &str, bucket: &SharedBucket) -> bool {
+    let digest = bucket.digest(Setting::Policy);
+    digest.is_some() && digest == digest_of(Setting::Policy, Some(&public_read(name))).as_deref()
 }
 
 /// Returns the configuration that this store keeps for a peer's value. `held` is the one that it replaces.

@@ -5,11 +5,13 @@
 use super::local::Local;
 use super::values;
 use crate::access::{Acl, Ownership};
-use crate::object::bucket::state::{HistoryWindow, Sharing};
-use crate::object::{Bucket, BucketDocument, DocumentKind, Error, Quota, Versioning};
+use crate::object::bucket::state::Sharing;
+use crate::object::{Bucket, BucketDocument, DocumentKind, Error, Quota};
 use crate::s3::handler::S3Handler;
 use crate::s3::request::text::from_xml;
+use crate::seal::KeyError;
 use crate::shared_buckets::entry::{Register, Setting, SharedBucket};
+use crate::team_buckets::Team;
 use crate::version::{Hlc, Origin, Stamp};
 use futures::future::join_all;
 use s3s::dto::PublicAccessBlockConfiguration;
@@ -22,21 +24,14 @@ pub struct Change {
     documents: Vec<(BucketDocument, Option<Register>)>,
     /// The settings that get another value.
     pub changed: Vec<&'static str>,
-    /// A setting that was left out, and the reason.
+    /// A setting that cannot take effect, and the reason.
     pub refused: Option<String>,
 }
 
 impl Change {
-    pub fn new(handler: &S3Handler, local: &Local, wanted: &SharedBucket, history_days: Option<u32>) -> Change {
-        let objects = &handler.objects;
-        let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
-        let bucket = held.unwrap_or_else(|| objects.new_bucket(&local.name, Versioning::Enabled));
-        let bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
-        let mut sharing =
-            Sharing { ids: wanted.ids.clone(), is_selected: true, ..local.sharing().cloned().unwrap_or_default() };
-        if sharing.window.map(|window| window.days) != history_days {
-            sharing.window = history_days.map(|days| HistoryWindow { days, hlc: objects.clock_reading().bits() });
-        }
+    /// Prepares to write `bucket` and `sharing`, with the identity and the settings that are `wanted`.
+    pub fn new(handler: &S3Handler, local: &Local, bucket: Bucket, sharing: Sharing, wanted: &SharedBucket) -> Change {
+        let sharing = Sharing { ids: wanted.ids.clone(), ..sharing };
         let mut change = Change { bucket, sharing, documents: Vec::new(), changed: Vec::new(), refused: None };
         for (setting, value) in &wanted.settings {
             let held = local.notice.bucket.as_ref().and_then(|own| own.settings.get(setting));
@@ -48,6 +43,12 @@ impl Change {
                 Ok(()) => change.changed.push(setting.name()),
                 Err(why) => change.refused = Some(format!("the {}: {why:.300}", setting.name(), why = why.to_string())),
             }
+            // The setting stays in the change, so that a shared bucket refuses writes instead of storing them unencrypted.
+            if *setting == Setting::Encryption
+                && let Err(why) = change.check_keys(handler)
+            {
+                change.refused = Some(format!("the {}: {why}", setting.name()));
+            }
         }
         change.documents.sort_by_key(|(document, _)| write_order(document));
         change
@@ -56,7 +57,11 @@ impl Change {
     fn set(&mut self, handler: &S3Handler, local: &Local, setting: Setting, value: &Register) -> anyhow::Result<()> {
         values::check_register(setting, value, handler.objects.now_millis())?;
         let Some((_, kind)) = values::DOCUMENTS.into_iter().find(|(it, _)| *it == setting) else {
-            values::set_field(handler, &mut self.bucket, setting, value)?;
+            if setting == Setting::Team {
+                self.set_team(handler, value.text.as_deref().map(values::team).transpose()?);
+            } else {
+                values::set_field(handler, &mut self.bucket, setting, value)?;
+            }
             if setting == Setting::Owner {
                 self.sharing.owner = Some(value.clone());
             } else {
@@ -72,6 +77,22 @@ impl Change {
         let stamp = Stamp::new(Hlc::from_bits(value.hlc).max(now), Origin::new(&value.origin));
         self.documents.push((BucketDocument { kind, stamp, text }, names_users.then(|| value.clone())));
         Ok(())
+    }
+
+    /// Changes the team, and ends a claim that has no right to the bucket any more.
+    fn set_team(&mut self, handler: &S3Handler, team: Option<Team>) {
+        if let Some(former) = self.sharing.team.take() {
+            let here = Team { site: handler.objects.origin().as_str().into(), is_shared: true, ..former };
+            if team.as_ref().is_none_or(|team| !team.is_same(&here)) {
+                self.sharing.unbind();
+            }
+        }
+        self.sharing.team = team;
+    }
+
+    /// Checks that the store can encrypt the objects of the changed bucket.
+    pub fn check_keys(&self, handler: &S3Handler) -> Result<(), KeyError> {
+        values::check_keys(handler, &self.bucket)
     }
 
     fn changes_record(&self, local: &Local) -> bool {
@@ -107,7 +128,8 @@ impl Change {
             objects.forget_usage(self.bucket.id);
         }
         let write = Box::pin(objects.swap_shared_bucket(&self.bucket, &self.sharing, held.map(|held| &held.order)));
-        if held.is_some_and(|held| held.bucket.owner != self.bucket.owner) {
+        if held.is_some_and(|held| held.bucket.owner != self.bucket.owner || held.team() != self.sharing.team.as_ref())
+        {
             return handler.book.changing(self.bucket.id, write).await;
         }
         write.await
