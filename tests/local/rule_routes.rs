@@ -6,6 +6,9 @@ use isthmus::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus::rule::watch_kube::cluster::Cluster;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
+use test_support::api_server::Mock;
+use isthmus::joining::{Documents, Objects};
+use isthmus::rule::refs::Refs;
 
 const RULE: &str = "ReplicationRule";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,4 +64,16 @@ async fn only_a_rule_without_a_manager_is_changed_at_an_api_server() {
     assert_eq!(delete().await.unwrap(), [format!("{RULE}/{name}")]);
     api.fail(RULE, Some(500));
     assert!(socket::get::<Json>(&socket, "/resources").await.is_err(), "a failed list is not an empty one");
+}
+
+#[tokio::test]
+async fn revoking_a_grant_keeps_the_changes_that_were_made_since_the_peer_was_read() {
+    let (dir, api) = (tempfile::tempdir().unwrap(), Mock::default());
+    let objects = Objects { cluster: Cluster::new(api.client(), "default"), refs: Refs::new(dir.path()) };
+    api.put("Peer", "ams", json!({"replicator": {"inbound": [{"bucket": "photos"}, {"bucket": "added"}]}}));
+    let outdated = json!({"replicator": {"inbound": [{"bucket": "removed"}], "drills": "Enabled"}});
+    objects.remove_grant("ams", "photos", &outdated).await.unwrap();
+    let expected = json!({"inbound": [{"bucket": "added"}], "drills": "Enabled"});
+    assert_eq!(api.get("Peer", "ams")["spec"]["replicator"], expected);
+    assert!(api.writes("peers/ams")[0]["metadata"]["resourceVersion"].is_string());
 }

@@ -150,6 +150,20 @@ impl Documents for Objects {
         Ok(format!("{kind}/{name}"))
     }
 
+    async fn remove_grant(&self, peer: &str, bucket: &str, patch: &Json) -> anyhow::Result<String> {
+        let edit = |inbound: &mut Vec<Json>| inbound.retain(|entry| entry["bucket"] != bucket);
+        self.cluster
+            .edit_list("Peer", peer, &["spec", "replicator", "inbound"], edit)
+            .await
+            .map_err(anyhow::Error::msg)?;
+        let mut others = patch["replicator"].as_object().cloned().unwrap_or_default();
+        others.remove("inbound");
+        if others.is_empty() {
+            return Ok(format!("Peer/{peer}"));
+        }
+        self.patch_spec("Peer", peer, &json!({ "replicator": others })).await
+    }
+
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
         self.cluster.delete(RULE, name).await?;
         Ok(format!("{RULE}/{name}"))

@@ -143,6 +143,11 @@ pub trait Documents: Send + Sync {
     async fn patch_spec(&self, kind: &str, name: &str, _patch: &Json) -> anyhow::Result<String> {
         anyhow::bail!("cannot change {kind} {name}: this resource writer does not implement patch_spec")
     }
+    /// Like [`Documents::patch_spec`], for a patch whose `inbound` list is the Peer's without the grant for `bucket`.
+    /// A writer that shares its resources with others must keep their changes to that list.
+    async fn remove_grant(&self, peer: &str, _bucket: &str, patch: &Json) -> anyhow::Result<String> {
+        self.patch_spec("Peer", peer, patch).await
+    }
     /// Checks that a Peer and its rules can be removed without affecting anything else.
     async fn check_removal(&self, peer: &str) -> Result<(), String>;
     /// Removes a Peer, its CA and the rules that send to it.

@@ -55,7 +55,7 @@ impl PeerSettings {
             }
             Ok(json!({ "replicator": replicator }))
         };
-        apply(joining, Kind::Peer, &self.name, patch, |set| set.peers.get(&self.name).cloned()).await
+        apply(joining, Kind::Peer, &self.name, self.revoke.as_deref(), patch, |set| set.peers.get(&self.name).cloned()).await
     }
 }
 
@@ -70,7 +70,7 @@ impl RuleSettings {
             ("filter", self.prefix.map(|prefix| json!({ "prefix": text(prefix) }))),
             ("replicate", self.delete_markers.map(|is_on| json!({ "deleteMarkers": switch(is_on) }))),
         ]);
-        apply(joining, Kind::Rule, &self.name, |_| Ok(patch), |set| set.rules.get(&self.name).cloned()).await
+        apply(joining, Kind::Rule, &self.name, None, |_| Ok(patch), |set| set.rules.get(&self.name).cloned()).await
     }
 }
 
@@ -104,10 +104,12 @@ fn given<const N: usize>(fields: [(&str, Option<Json>); N]) -> Json {
 }
 
 /// Applies the merge patch that `patch` makes for a resource's spec. `find` returns the resource's accepted form.
+/// `revoked` is the bucket whose grant the patch removes.
 async fn apply<T: PartialEq>(
     joining: &Joining,
     kind: Kind,
     name: &str,
+    revoked: Option<&str>,
     patch: impl FnOnce(&Json) -> Result<Json, Error>,
     find: impl Fn(&RuleSet) -> Option<T>,
 ) -> Result<String, Error> {
@@ -129,8 +131,11 @@ async fn apply<T: PartialEq>(
         return Err(Error::Invalid(format!("{} {}: {}", problem.object, problem.field, problem.message)));
     }
     let active = find(&joining.rules.borrow().rules);
-    let place =
-        joining.documents.patch_spec(kind, name, &patch).await.map_err(|e| Error::Resources(format!("{e:#}")))?;
+    let written = match revoked {
+        Some(bucket) => joining.documents.remove_grant(name, bucket, &patch).await,
+        None => joining.documents.patch_spec(kind, name, &patch).await,
+    };
+    let place = written.map_err(|e| Error::Resources(format!("{e:#}")))?;
     if find(&before.rules) != find(&after.rules) {
         joining.in_force(|now| find(&now.rules) != active).await?;
     }
