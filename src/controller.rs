@@ -8,9 +8,11 @@ pub mod lease;
 mod reconciler;
 mod services;
 pub mod status;
+mod teams;
 
 pub use services::Leader;
 pub(crate) use services::Services;
+pub(crate) use teams::TeamController;
 
 use crate::report::{Leadership, LinkReport, SiteReport};
 use crate::rule::watch_directory::Snapshot;

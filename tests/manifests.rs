@@ -206,7 +206,13 @@ fn the_role_gives_what_the_controller_asks_for_and_changes_no_secret() {
         assert!(only_reads || !resources.contains(&"configmaps") || texts(&rule["resourceNames"]) == ["isthmus-peers"]);
         assert!(!texts(&rule["verbs"]).contains(&"*"), "{resources:?}");
     }
-    assert!(of_kind(&["ClusterRole", "ClusterRoleBinding"]).is_empty(), "nothing reaches beyond the namespace");
+    for (file, role) in of_kind(&["ClusterRole", "ClusterRoleBinding"]) {
+        assert!(format!("{file:?}").contains("components/teams/"), "{file:?} reaches beyond the namespace");
+        for rule in list(&role["rules"]).filter(|rule| texts(&rule["apiGroups"]) != ["replication.isthmus.dev"]) {
+            assert_eq!(texts(&rule["resources"]), ["secrets"]);
+            assert_eq!(texts(&rule["verbs"]), ["create", "update"], "every other verb can reveal a Secret");
+        }
+    }
 }
 
 #[test]

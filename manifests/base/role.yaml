@@ -55,8 +55,11 @@ rules:
     resources: [sitereplications, failovergroups]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [replication.isthmus.dev]
-    resources: [sitereplications/status, failovergroups/status]
+    resources: [sitereplications/status, failovergroups/status, bucketclasses/status]
     verbs: [get, patch]
+  - apiGroups: [replication.isthmus.dev]
+    resources: [bucketclasses]
+    verbs: [get, list, watch]
 ---
 # Drills inject failures, so bind this Role only to users who may start them.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -276,6 +276,11 @@ monitoring:
 # Lets OpenShift assign the user and group of the pods.
 openshift: false
 
+teams:
+  # Lets teams request buckets from their own namespaces, within a BucketClass. Installs ClusterRoles and an admission
+  # policy, which needs Kubernetes 1.30 or later.
+  enabled: false
+
 crds:
   # Installs and upgrades the CRDs. Set it to false if another release in the cluster does.
   install: true

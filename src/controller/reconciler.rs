@@ -42,6 +42,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
     let users = services.users.clone();
     let site = services.site.clone();
     let failover = services.failover.clone();
+    let team_watches = services.team_watches.subscribe();
     vec![
         status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.causes))),
         status_only(Kind::Site, |pass, site| {
@@ -73,6 +74,10 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
             is_ours.then(|| {
                 status::failover_group::status(&pass.view, group, pass.accepted().as_slice(), &failover.reports())
             })
+        }),
+        status_only(Kind::BucketClass, move |pass, class| {
+            let is_ours = pass.writer.may_write(Kind::BucketClass) && pass.view.is_ours(class);
+            status::team::class(&pass.view, class, &team_watches.borrow()).filter(|_| is_ours)
         }),
         Box::new(rule::RuleReconciler::new(services.site.clone())),
     ]

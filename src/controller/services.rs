@@ -1,6 +1,8 @@
 //! What the controller uses of the replicator. No other part of the controller knows [`Replicator`].
 use super::Controller;
 use super::status::Writer;
+use super::status::team::Watches;
+use crate::replicator::teams::Teams;
 use crate::replicator::Replicator;
 use crate::replicator::drill::DrillRunner;
 use crate::replicator::failover::Failover;
@@ -22,6 +24,8 @@ pub(crate) struct Services {
     pub(super) jobs: Arc<Jobs>,
     pub(super) drills: Arc<DrillRunner>,
     pub(super) failover: Arc<Failover>,
+    pub(super) teams: Arc<Teams>,
+    pub(super) team_watches: watch::Sender<Watches>,
     pub(super) users: Option<watch::Receiver<UserStates>>,
 }
 
@@ -32,6 +36,8 @@ impl Services {
             jobs: replicator.jobs.clone(),
             drills: replicator.drill_runner.clone(),
             failover: replicator.failover.clone(),
+            teams: replicator.teams.clone(),
+            team_watches: watch::Sender::new(Watches::Starting),
             site: replicator,
             users,
         }

@@ -14,6 +14,7 @@ pub mod replication;
 mod site_health;
 pub(super) mod site_replication;
 mod stalled;
+pub(super) mod team;
 pub(super) mod user;
 
 use crate::report::Kind;
@@ -41,7 +42,7 @@ pub const WRITES_AT_ONCE: usize = 8;
 /// The time limit for starting status writes in one pass. Remaining writes are made in the next pass, after any more urgent ones.
 pub const ROUND: Duration = Duration::from_secs(1);
 /// The field manager that owns the fields written here.
-const MANAGER: &str = "isthmus-controller";
+pub(super) const MANAGER: &str = "isthmus-controller";
 /// The finalizer that keeps a deleted object until its work has ended.
 pub const FINALIZER: &str = "replication.isthmus.dev/cleanup";
 /// Fields that only say when the others were measured: they alone are no reason to write.
@@ -220,7 +221,7 @@ fn due(wanted: &Json, written: &Json, at: Option<Instant>, now: Instant) -> Opti
 }
 
 /// What counts about conditions: not their message, which may contain a number, nor their time.
-fn verdicts(status: &Json) -> Vec<[Json; 4]> {
+pub(super) fn verdicts(status: &Json) -> Vec<[Json; 4]> {
     let all = status["conditions"].as_array().into_iter().flatten();
     all.map(|c| ["type", "status", "reason", "observedGeneration"].map(|key| c[key].clone())).collect()
 }

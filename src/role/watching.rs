@@ -7,7 +7,7 @@ use super::replication::{identity, own_site};
 use crate::config;
 use crate::controller::lease::{Election, Terms, journal_kind};
 use crate::controller::status::Writer;
-use crate::controller::{Controller, Services};
+use crate::controller::{Controller, Services, TeamController};
 use crate::journal;
 use crate::replicator::store_users::UserStates;
 use crate::replicator::{Replicator, external_site};
@@ -189,6 +189,9 @@ impl Watching {
         self.duties.spawn(worker::inherit(election.announcing(self.journal).run(drained.clone())));
         let users = self.cluster.may_write_status(Kind::User.word()).then_some(users);
         let controller = Controller { services: Services::new(replicator, users), objects, rules, leadership, writer };
+        if let Some(teams) = TeamController::new(&controller, &self.cluster) {
+            self.duties.spawn(worker::inherit(drained.clone().run_until_cancelled_owned(teams.run())));
+        }
         self.duties.spawn(worker::inherit(controller.run(drained)));
     }
 }

@@ -51,6 +51,8 @@ const FILES: &[(&str, &str)] = &files! {
     "components/self-signed-ca/kustomization.yaml"
     "components/standby/config/replicator.yaml"
     "components/standby/kustomization.yaml"
+    "components/teams/kustomization.yaml"
+    "components/teams/rbac.yaml"
 };
 
 /// Returns all embedded files.

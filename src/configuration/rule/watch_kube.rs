@@ -231,8 +231,7 @@ pub async fn watch(
     let kinds = cluster.kinds();
     let streams = kinds.iter().map(|kind| {
         let kind = *kind;
-        let config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
-        let events = watcher(cluster.api(kind), config).backoff(pauses());
+        let events = watcher(cluster.api(kind), watcher_config()).backoff(pauses());
         events.map(move |event| (kind, event)).boxed()
     });
     let mut events = futures::stream::select_all(streams);
@@ -306,6 +305,11 @@ async fn next_written(secrets: &mut Option<Secrets>) {
         Some(secrets) => secrets.next().await,
         None => std::future::pending().await,
     }
+}
+
+/// The settings of a watch on isthmus resources.
+pub(crate) fn watcher_config() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE)
 }
 
 fn pauses() -> watcher::ExponentialBackoff {

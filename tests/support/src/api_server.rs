@@ -119,7 +119,9 @@ impl Mock {
         if parts.last().is_some_and(|p| p == "selfsubjectaccessreviews") {
             return self.review(body);
         }
-        let at = parts.iter().position(|p| p == "namespaces").expect("all is namespaced") + 2;
+        let Some(at) = parts.iter().position(|p| p == "namespaces").map(|at| at + 2) else {
+            return status(403, "only one namespace may be read");
+        };
         let (collection, name) = (parts[at].clone(), parts.get(at + 1).cloned());
         let failing = || self.state.lock().unwrap().failing.get(&collection).copied();
         if let Some(code) = failing() {

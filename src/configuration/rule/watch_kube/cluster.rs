@@ -136,8 +136,7 @@ impl Cluster {
 
     /// Returns the API handle for one isthmus resource kind.
     pub fn api(&self, kind: &str) -> Api<DynamicObject> {
-        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1alpha1", kind));
-        Api::namespaced_with(self.client.clone(), &self.namespace, &resource)
+        Api::namespaced_with(self.client.clone(), &self.namespace, &api_resource(kind))
     }
 
     /// Returns the resource kinds to watch.
@@ -298,6 +297,11 @@ impl Cluster {
         let late = |_| Error::Away(format!("no response within {}s", REQUEST_TIMEOUT.as_secs()));
         tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late)
     }
+}
+
+/// Describes an isthmus resource kind to the Kubernetes client.
+pub(crate) fn api_resource(kind: &str) -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1alpha1", kind))
 }
 
 /// One RBAC permission that the controller needs.

@@ -1,0 +1,110 @@
+//! Computes the statuses of BucketClass, Bucket and BucketAccess resources, without I/O.
+use super::replication::{ConditionDraft, View, conditions, first_failing, verdict};
+use crate::report::teams::{ClaimReport, ClaimState, TeamAccess, TeamBucket};
+use crate::rule::watch_kube::Object;
+use crate::words;
+use serde_json::{Value as Json, json};
+
+/// The longest message in characters, because the API server limits its size.
+const MESSAGE_CHARS_MAX: usize = 2_000;
+
+/// The state of the watches in all namespaces, from best to worst.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Watches {
+    Running,
+    Starting,
+    Failing(String),
+    /// A CRD or the cluster-wide permissions are missing.
+    NotEnabled(String),
+}
+
+/// Why the Secret of a BucketAccess was not written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error("Secret {0} exists and does not belong to this BucketAccess; delete it, or change spec.secretName")]
+    InUse(String),
+    #[error("the API server refused the Secret: {0}")]
+    Refused(String),
+    #[error("cannot write the Secret: {0}")]
+    Unavailable(String),
+}
+
+/// A status without its times and generation.
+#[derive(PartialEq)]
+pub(crate) struct Draft {
+    conditions: Vec<ConditionDraft>,
+    fields: Json,
+}
+
+impl Draft {
+    /// Returns the status as the API server stores it. `site` is the site that serves the resource.
+    pub fn status(&self, object: &Object, site: Option<&str>, now_millis: u64) -> Json {
+        let mut status = self.fields.as_object().cloned().unwrap_or_default();
+        status.insert("site".into(), json!(site));
+        status.insert("observedGeneration".into(), json!(object.generation));
+        status.insert("conditions".into(), json!(conditions(self.conditions.clone(), object, now_millis)));
+        status.retain(|_, value| !value.is_null());
+        status.into()
+    }
+}
+
+/// Returns the status of a BucketClass, or `None` while that is unknown. An unreachable peer does not affect it.
+pub(crate) fn class(view: &View<'_>, object: &Object, watches: &Watches) -> Option<Json> {
+    let mut all = view.documents(object);
+    all.push(match (first_failing(&all), watches) {
+        (Some(failing), _) => failing,
+        (None, Watches::Starting) => return None,
+        (None, Watches::Running) => verdict("Ready", "True", "Active", ""),
+        (None, Watches::Failing(error)) => verdict("Ready", "Unknown", "WatchFailed", error),
+        (None, Watches::NotEnabled(error)) => {
+            let remedy = "install the CRDs, and set the chart's teams.enabled or apply manifests/components/teams";
+            // Not False, because the permissions often arrive in the same deployment.
+            verdict("Ready", "Unknown", "TeamsNotEnabled", format!("{error}; {remedy}"))
+        }
+    });
+    Some(Draft { conditions: all, fields: Json::Null }.status(object, None, view.now))
+}
+
+/// Returns the status of a Bucket. Its replication does not affect Ready, so that a dead peer blocks no deployment.
+pub(crate) fn bucket(report: &TeamBucket) -> Draft {
+    let ClaimReport { state, reason, message, .. } = &report.claim;
+    let mut conditions = readiness(state, reason, message);
+    conditions.extend(report.replication.iter().map(|it| {
+        verdict("Replicated", if it.is_healthy { "True" } else { "False" }, &it.reason, bounded(&it.message))
+    }));
+    let lag = report.lag_seconds.map_or_else(|| "unknown".to_owned(), |seconds| format!("{seconds:.0}s"));
+    let fields = json!({
+        "bucketName": report.bucket,
+        "size": report.size_bytes.map(words::bytes),
+        "sizeBytes": report.size_bytes,
+        "quota": report.quota_bytes.map(words::bytes),
+        "lag": report.replication.is_some().then_some(lag),
+    });
+    Draft { conditions, fields }
+}
+
+/// Returns the status of a BucketAccess whose Secret has been written, unless there is an `error`.
+pub(crate) fn access(report: &TeamAccess, error: Option<&SecretError>) -> Draft {
+    let ClaimReport { state, reason, message, .. } = &report.claim;
+    let conditions = match error {
+        None => readiness(state, reason, message),
+        Some(error @ SecretError::InUse(_)) => readiness(&ClaimState::Refused, "SecretInUse", &error.to_string()),
+        Some(error) => readiness(&ClaimState::Pending, "SecretNotWritten", &error.to_string()),
+    };
+    let fields = json!({"accessKeyID": report.access_key, "secretName": report.secret_name});
+    Draft { conditions, fields: if error.is_none() { fields } else { Json::Null } }
+}
+
+/// The condition Ready, with Reconciling or Stalled as kstatus defines them.
+fn readiness(state: &ClaimState, reason: &str, message: &str) -> Vec<ConditionDraft> {
+    let condition = |kind, status| verdict(kind, status, reason, bounded(message));
+    match state {
+        ClaimState::Ready => vec![condition("Ready", "True")],
+        ClaimState::Refused => vec![condition("Ready", "False"), condition("Stalled", "True")],
+        _ => vec![condition("Ready", "False"), condition("Reconciling", "True")],
+    }
+}
+
+fn bounded(message: &str) -> String {
+    message.chars().take(MESSAGE_CHARS_MAX).collect()
+}

@@ -1,0 +1,126 @@
+//! Writes the Secrets of BucketAccess resources with the verbs `create` and `update`, neither of which can read one.
+//!
+//! A Secret's type names its BucketAccess. Types are immutable, so the API server refuses to replace anybody else's Secret.
+//! A dry run returns the current resourceVersion, which shows whether a Secret was edited or deleted. Kubernetes deletes
+//! the Secret with its owner.
+use super::assignment::Access;
+use super::requests::{Failure, refresh_interval, send};
+use crate::controller::status::team::SecretError;
+use crate::controller::status::{MANAGER, WRITES_AT_ONCE, in_time};
+use crate::replicator::teams::Credentials;
+use crate::rule::resource::API_VERSION;
+use futures::StreamExt;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::api::PostParams;
+use kube::{Api, Client};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use storage_engine::worker;
+use tokio::time::Instant;
+
+/// The admission policy in `manifests/components/teams` allows only types with this prefix.
+const TYPE_PREFIX: &str = "bucketaccess.isthmus.dev/";
+/// The pause before a write is repeated that failed for a temporary reason.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The last attempt to write or check a Secret.
+struct Attempt {
+    credentials: Credentials,
+    resource_version: Result<String, SecretError>,
+    at: Instant,
+}
+
+/// The attempts of this term, by the UID of the BucketAccess.
+#[derive(Default)]
+pub(super) struct Secrets(BTreeMap<String, Attempt>);
+
+impl Secrets {
+    /// Writes and checks the Secrets that are due, for a limited time. Returns whether some are left.
+    pub async fn write(&mut self, client: &Client, wanted: Vec<(Access, Credentials)>) -> bool {
+        let interval = refresh_interval(wanted.len());
+        let mut before = std::mem::take(&mut self.0);
+        let mut writes = Vec::new();
+        let mut repeats = Vec::new();
+        for (access, credentials) in wanted {
+            let uid = access.object.uid.clone();
+            let Some(last) = before.remove(&uid).filter(|last| last.credentials == credentials) else {
+                writes.push(Box::pin(attempt(client.clone(), access, credentials, None)));
+                continue;
+            };
+            let is_temporary = matches!(last.resource_version, Err(SecretError::Unavailable(_)));
+            if last.at.elapsed() >= if is_temporary { RETRY } else { interval } {
+                let written = last.resource_version.as_ref().ok().cloned();
+                repeats.push(Box::pin(attempt(client.clone(), access, credentials, written)));
+            }
+            self.0.insert(uid, last);
+        }
+        writes.append(&mut repeats);
+        let due = writes.len();
+        let made: Vec<_> = in_time(Instant::now(), writes).buffer_unordered(WRITES_AT_ONCE).collect().await;
+        let is_busy = made.len() < due;
+        self.0.extend(made);
+        is_busy
+    }
+
+    /// Returns whether the Secret that was last passed to [`Secrets::write`] exists, or `None` before the first attempt.
+    pub fn result(&self, uid: &str) -> Option<Result<(), &SecretError>> {
+        self.0.get(uid).map(|last| last.resource_version.as_ref().map(|_| ()))
+    }
+}
+
+async fn attempt(client: Client, access: Access, credentials: Credentials, written: Option<String>) -> (String, Attempt) {
+    let api: Api<Secret> = Api::namespaced(client, &access.id.namespace);
+    let name = &credentials.secret_name;
+    let result = put(&api, name, &secret(&access, &credentials), written).await;
+    let resource_version = result.map_err(|Failure { code, message }| match code {
+        Some(422) if message.contains(TYPE_PREFIX) && message.contains("immutable") => SecretError::InUse(name.clone()),
+        Some(400 | 403 | 404 | 422) => SecretError::Refused(message),
+        _ => {
+            worker::fail("Cannot write a team's Secret; will retry.", format_args!("{}: {message}", access.id));
+            SecretError::Unavailable(message)
+        }
+    });
+    (access.object.uid.clone(), Attempt { credentials, resource_version, at: Instant::now() })
+}
+
+/// Creates or replaces a Secret unless it still has the resourceVersion `written`. Returns its resourceVersion.
+async fn put(api: &Api<Secret>, name: &str, secret: &Secret, written: Option<String>) -> Result<String, Failure> {
+    let how = |dry_run| PostParams { dry_run, field_manager: Some(MANAGER.into()) };
+    if let Some(written) = written {
+        match send(api.replace(name, &how(true), secret)).await {
+            Ok(current) if current.metadata.resource_version.as_ref() == Some(&written) => return Ok(written),
+            // An outage says nothing about the Secret.
+            Err(Failure { code: None | Some(429 | 500..), .. }) => return Ok(written),
+            _ => {}
+        }
+    }
+    let stored = match send(api.replace(name, &how(false), secret)).await {
+        Err(Failure { code: Some(404), .. }) => send(api.create(&how(false), secret)).await,
+        replaced => replaced,
+    };
+    Ok(stored?.metadata.resource_version.unwrap_or_default())
+}
+
+fn secret(access: &Access, credentials: &Credentials) -> Secret {
+    let owner = OwnerReference {
+        api_version: API_VERSION.into(),
+        kind: access.object.kind.into(),
+        name: access.id.name.clone(),
+        uid: access.object.uid.clone(),
+        controller: Some(true),
+        ..OwnerReference::default()
+    };
+    let data = credentials.data.iter().map(|(key, value)| (key.clone(), ByteString(value.clone().into_bytes())));
+    Secret {
+        metadata: ObjectMeta {
+            name: Some(credentials.secret_name.clone()),
+            owner_references: Some(vec![owner]),
+            ..ObjectMeta::default()
+        },
+        type_: Some(format!("{TYPE_PREFIX}{}", access.id.name)),
+        data: Some(data.collect()),
+        ..Secret::default()
+    }
+}
