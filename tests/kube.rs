@@ -1,6 +1,7 @@
 //! Tests two local site processes that load their rules from a real API server: `kubectl` workflows, an API server
 //! outage and rule deletion. `ISTHMUS_E2E_KUBECONFIGS` names the API servers.
 mod cluster;
+pub mod control_plane;
 mod damage;
 pub mod environment;
 mod mesh;

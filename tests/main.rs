@@ -24,6 +24,7 @@ mod released;
 mod roles;
 mod rules;
 mod sites;
+mod team_clusters;
 mod trend;
 mod verify;
 mod wait;

@@ -2,12 +2,12 @@
 use super::Controller;
 use super::status::Writer;
 use super::status::team::Watches;
-use crate::replicator::teams::Teams;
 use crate::replicator::Replicator;
 use crate::replicator::drill::DrillRunner;
 use crate::replicator::failover::Failover;
 use crate::replicator::jobs::Jobs;
 use crate::replicator::store_users::UserStates;
+use crate::replicator::teams::Teams;
 use crate::report::cause::Causes;
 use crate::report::site_replication::SiteReplicationReport;
 use crate::report::{Leadership, LinkReport, SiteReport};

@@ -26,8 +26,8 @@ use crate::rule::watch_directory::Snapshot;
 use crate::rule::watch_kube::cluster::Cluster;
 use assignment::{Assigned, Duty, Offer};
 use listing::Listing;
-use requests::refresh_interval;
 use own_keys::OwnKeys;
+use requests::refresh_interval;
 use secrets::Secrets;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +109,8 @@ impl TeamController {
                 let watches = buckets.state().max(accesses.state()).max(classes.state());
                 self.watches.send_replace(watches.clone());
                 let all = classes.all().zip(buckets.all()).zip(accesses.all());
-                let assigned = all.map(|((classes, buckets), accesses)| Assigned::to(&site, &classes, buckets, accesses));
+                let assigned =
+                    all.map(|((classes, buckets), accesses)| Assigned::to(&site, &classes, buckets, accesses));
                 if assigned.is_none() && !has_class() {
                     worker.wait("until there is a BucketClass");
                 } else if worker.pass(self.pass(&site, &watches, assigned, &mut term)).await {

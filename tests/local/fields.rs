@@ -22,7 +22,7 @@ use serde_json::{Value as Json, json};
 use std::fs;
 
 /// Returns `base` with `change` merged into it, as in RFC 7386.
-fn merged(mut base: Json, change: Json) -> Json {
+pub fn merged(mut base: Json, change: Json) -> Json {
     let Json::Object(fields) = change else { return change };
     if !base.is_object() {
         base = json!({});

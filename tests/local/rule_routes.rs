@@ -2,13 +2,13 @@
 use super::fields::kubernetes::watch_api_server;
 use super::site::{BUCKET, Fleet};
 use isthmus::cli::socket::{self, Method};
+use isthmus::joining::{Documents, Objects};
 use isthmus::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
+use isthmus::rule::refs::Refs;
 use isthmus::rule::watch_kube::cluster::Cluster;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use test_support::api_server::Mock;
-use isthmus::joining::{Documents, Objects};
-use isthmus::rule::refs::Refs;
 
 const RULE: &str = "ReplicationRule";
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -55,7 +55,8 @@ impl PeerSettings {
             }
             Ok(json!({ "replicator": replicator }))
         };
-        apply(joining, Kind::Peer, &self.name, self.revoke.as_deref(), patch, |set| set.peers.get(&self.name).cloned()).await
+        apply(joining, Kind::Peer, &self.name, self.revoke.as_deref(), patch, |set| set.peers.get(&self.name).cloned())
+            .await
     }
 }
 

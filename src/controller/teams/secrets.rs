@@ -70,7 +70,12 @@ impl Secrets {
     }
 }
 
-async fn attempt(client: Client, access: Access, credentials: Credentials, written: Option<String>) -> (String, Attempt) {
+async fn attempt(
+    client: Client,
+    access: Access,
+    credentials: Credentials,
+    written: Option<String>,
+) -> (String, Attempt) {
     let api: Api<Secret> = Api::namespaced(client, &access.id.namespace);
     let name = &credentials.secret_name;
     let result = put(&api, name, &secret(&access, &credentials), written).await;

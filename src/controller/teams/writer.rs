@@ -87,7 +87,9 @@ impl Round<'_> {
         }
         let wanted = compared.2.status(object, (duty == Duty::Serve).then_some(self.site), self.now_millis);
         let current = object.status.json();
-        if verdicts(&wanted) != verdicts(&current) || ["site", "accessKeyID"].iter().any(|it| wanted[*it] != current[*it]) {
+        if verdicts(&wanted) != verdicts(&current)
+            || ["site", "accessKeyID"].iter().any(|it| wanted[*it] != current[*it])
+        {
             self.urgent.push(write(wanted));
         } else if wanted == current || duty == Duty::Explain {
             // Several sites may explain one resource in different words.

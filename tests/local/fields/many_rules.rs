@@ -1,20 +1,17 @@
 //! Tests that the controller keeps the status of many rules current, and writes nothing for idle ones.
 use super::kubernetes::watch_api_server;
 use super::{patch, read, resource, write};
+use crate::kube::control_plane::{ADMIN, ControlPlane};
 use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process::free_ports;
 use crate::wait;
 use futures::StreamExt;
-use isthmus::rule::resource::crd;
 use isthmus::rule::watch_kube::cluster::{Cluster, LEASE, Settings};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
-use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use test_support::api_server::specs;
-use tokio::process::{Child, Command};
 
 const RULE: &str = "ReplicationRule";
 
@@ -43,44 +40,18 @@ async fn more_rules_than_one_pass_takes_get_a_status_and_an_idle_one_follows_its
     assert_eq!(api.writes("team-0/status").len(), 1);
 }
 
-/// Starts etcd and kube-apiserver on the loopback interface, installs the CRDs, and configures `site` to watch them.
-async fn start_api_server(site: &Site) -> (Cluster, [Child; 2]) {
-    let [client, peer, port] = free_ports();
-    write(site, "tokens", "token,admin,admin,system:masters\n");
-    let key = rcgen::KeyPair::generate().unwrap();
-    write(site, "accounts.key", &(key.serialize_pem() + key.public_key_pem().as_str()));
-    let start = |program: &str, arguments: String| {
-        let log = std::fs::File::create(site.dir.join(format!("{program}.log"))).unwrap();
-        let mut command = Command::new(program);
-        command.args(arguments.split(' ')).current_dir(&site.dir).stderr(log).kill_on_drop(true);
-        command.spawn().unwrap_or_else(|error| panic!("cannot start {program}: {error}"))
-    };
-    let url = format!("http://127.0.0.1:{client}");
-    let etcd = format!(
-        "--listen-client-urls={url} --advertise-client-urls={url} --listen-peer-urls=http://127.0.0.1:{peer} --unsafe-no-fsync"
-    );
-    let server = format!(
-        "--etcd-servers={url} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={port} --cert-dir=api \
-         --endpoint-reconciler-type=none --token-auth-file=tokens --authorization-mode=RBAC --service-account-issuer=test \
-         --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key"
-    );
-    let processes = [start("etcd", etcd), start("kube-apiserver", server)];
-    let address = json!({"server": format!("https://127.0.0.1:{port}"), "insecure-skip-tls-verify": true});
-    let kubeconfig = json!({"current-context": "test", "clusters": [{"name": "test", "cluster": address}],
-        "users": [{"name": "test", "user": {"token": "token"}}],
-        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]});
-    write(site, "kubeconfig", &kubeconfig.to_string());
+/// Starts an API server with the CRDs, and configures `site` to watch it.
+async fn start_api_server(site: &Site) -> (Cluster, ControlPlane) {
+    let server = ControlPlane::start().await;
+    server.install_crds().await;
+    write(site, "kubeconfig", &server.kubeconfig(ADMIN).to_string());
     patch(
         site,
         "site.yaml",
         json!({"kubernetes": {"kubeconfig": "kubeconfig", "secrets": "mounted"}, "rules_dir": null}),
     );
     let cluster = Cluster::connect(&Settings::of(site.dir.join("kubeconfig"))).await.unwrap();
-    let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition"));
-    for (_, definition) in crd::crds() {
-        apply(Api::all_with(cluster.client.clone(), &kind), definition).await;
-    }
-    (cluster, processes)
+    (cluster, server)
 }
 
 async fn apply(api: Api<DynamicObject>, object: Json) {
@@ -107,7 +78,7 @@ async fn ten_thousand_rules_from_a_real_api_server_become_ready_and_then_cause_n
     let patience = Duration::from_secs(1_800);
     let fleet = Fleet::write(&["fra", "ams", "waw"], 1).await;
     let fra = &fleet.sites[0];
-    let (cluster, _processes) = start_api_server(fra).await;
+    let (cluster, _server) = start_api_server(fra).await;
     for file in ["site", "peer-ams", "peer-waw"] {
         let object = read(fra, &format!("rules/{file}.yaml"));
         apply(cluster.api(object["kind"].as_str().unwrap()), object).await;
