@@ -82,6 +82,7 @@ pub mod socket;
 pub mod status;
 pub mod suspend;
 pub mod target;
+mod teams;
 mod tree;
 pub mod usage;
 pub mod verify;

@@ -6,7 +6,7 @@ mod cases;
 use cases::{Case, cases, good};
 use isthmus::rule::check::{Source, Text, check};
 use isthmus::rule::resource::{FailoverDrill, ReplicationJob, Resource, crd};
-use kube::core::cel::ValidationErrors;
+use kube::core::cel::{ValidationErrors, Validator, compile_schema};
 use serde_json::Value as Json;
 use std::path::Path;
 
@@ -34,7 +34,13 @@ fn said(kind: &str, new: &Json, old: Option<&Json>) -> Vec<String> {
         ("ReplicationJob", Some(old)) => listed(read::<ReplicationJob>(new).validate_cel_update(&read(old))),
         ("FailoverDrill", None) => listed(read::<FailoverDrill>(new).validate_cel()),
         ("FailoverDrill", Some(old)) => listed(read::<FailoverDrill>(new).validate_cel_update(&read(old))),
-        ("SiteReplication" | "FailoverGroup", _) => {
+        ("Bucket" | "BucketAccess", _) => {
+            let (_, definition) =
+                crd::crds().into_iter().find(|(_, it)| it["spec"]["names"]["kind"] == kind).expect(kind);
+            let rules = compile_schema(&definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]);
+            listed(Validator::new().validate_compiled(&rules, new, old))
+        }
+        ("SiteReplication" | "FailoverGroup" | "BucketClass", _) => {
             let problems = check(&[Text { file: kind.into(), text: new.to_string() }], &Source::Folder).problems;
             problems.into_iter().filter(|it| it.reason == "InvalidSpec").map(|it| it.message).collect()
         }

@@ -9,6 +9,7 @@ mod outages;
 mod replication_calls;
 mod shared_buckets;
 mod site;
+mod teams;
 mod traffic;
 mod uploads;
 mod verdicts;

@@ -17,6 +17,7 @@ use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome};
 use crate::report::site_replication::SiteReplicationReport;
 use crate::report::sites::SitesReport;
 use crate::report::software::SoftwareReport;
+use crate::report::teams::TeamsReport;
 use crate::report::transport::TransportReport;
 use crate::report::{
     ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
@@ -96,6 +97,7 @@ operations! {
     GET_STATUS: GET "/status" => SiteReport;
     GET_SOFTWARE: GET "/software" => SoftwareReport;
     GET_SITE_REPLICATION: GET "/site-replication" => SiteReplicationReport;
+    GET_TEAMS: GET "/teams" => TeamsReport;
     GET_TRANSPORT: GET "/transport" => Vec<TransportReport>;
     GET_SITES: GET "/sites" => SitesReport;
     GET_LAG_HISTORY: GET "/lag-history" => Vec<LagHistory>;

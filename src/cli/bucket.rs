@@ -79,6 +79,13 @@ pub(super) enum BucketCommand {
         #[arg(long, value_name = "COUNT|none", value_parser = count_limit)]
         objects: Option<Limit>,
     },
+    /// List the teams' Buckets and BucketAccesses, with their readiness, size and lag.
+    Teams {
+        /// Show only this namespace.
+        namespace: Option<String>,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
     /// Preview a bucket's lifecycle rules and show their progress, or apply new rules.
     Lifecycle(lifecycle::Args),
     /// List the Object Lock retention and legal hold of each version in a bucket.
@@ -170,6 +177,7 @@ impl BucketCommand {
             Self::Assign { bucket, class, namespace } => Bucket::at(bucket)?.assign(&class, &namespace).await?,
             Self::Unassign(bucket) => Bucket::at(bucket)?.unassign().await?,
             Self::Quota { bucket, size, objects } => Bucket::at(bucket)?.quota(size, objects).await?,
+            Self::Teams { namespace, request } => super::teams::run(&request, namespace.as_deref()).await?,
             Self::Lifecycle(args) => lifecycle::run(&args).await,
             Self::Locks(args) => locks::run(&args).await,
             Self::Explain { object, request } => explain::object(&request, &object).await,

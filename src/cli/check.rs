@@ -214,7 +214,7 @@ fn no_site(args: &Args, inspection: Option<&Inspection>, checked: &Checked) -> O
     let replicator = inspection.and_then(|i| i.replicator.as_ref());
     let name = replicator.and_then(|r| r.site_name.as_deref());
     // If there are several Sites, only a configuration says which one the process serves.
-    if replicator.is_none() && !checked.rules.sites.is_empty() {
+    if replicator.is_none() && (!checked.rules.sites.is_empty() || checked.has_only_claims()) {
         return None;
     }
     let message = checked.without_site(name)?;

@@ -128,6 +128,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     } else {
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
+        let teams = call(path, api::GET_TEAMS).read().await.unwrap_or_default();
         let releases = software.map_or("unknown".into(), |software| releases_line(&output::escaped(&software)));
         // Copying thousands of links is slow. Tables escape their own cells, and the verdict uses only the peers' names.
         let mut links = std::mem::take(&mut report.links);
@@ -138,6 +139,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
             render(&report, format).replacen('\n', &(remarks + "\n"), 1)
                 + &members::text(&site_replication, format)
                 + &sites::details(&view, format)
+                + &super::teams::status_line(&teams)
                 + &request_lines(&external_requests)
                 + &location_lines(&locations)
                 + &format!("\nRELEASE  {releases}\n{access}")

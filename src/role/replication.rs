@@ -25,7 +25,7 @@ use crate::replicator::shared_accounts::SharedAccounts;
 use crate::replicator::site_sync::SiteSync;
 use crate::replicator::store_users::UserStates;
 use crate::replicator::team_keys::TeamKeys;
-use crate::replicator::{Replicator, accepted_documents, admin, migration, store_users};
+use crate::replicator::{Replicator, accepted_documents, admin, migration, store_users, teams};
 use crate::report::OtherCertificates;
 use crate::rule::SiteDoc;
 use crate::rule::refs::Refs;
@@ -355,6 +355,10 @@ impl Bound {
             let sync = store_users::sync(rules.clone(), refs.clone(), accounts.clone(), publish_users, stop.clone());
             tasks.spawn(workers.scope(sync));
         }
+        let team_files = matches!(source, Source::Folder(_))
+            .then(|| teams::Directories { rules: settings.rules_dir.clone(), refs: settings.refs_dir.clone() });
+        let applying = replicator.teams.clone().run(team_keys, team_files);
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(applying)));
         let services =
             migration::Services { refs: refs.clone(), accounts: accounts.clone(), provisioning: provisioning.clone() };
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(replicator.migrations.clone().run(services))));

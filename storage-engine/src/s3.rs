@@ -126,6 +126,7 @@ pub(crate) fn limited_gate(
     let sharing = bucket::sharing::BucketSharing::new(handler.clone(), audit_bucket.clone());
     let provisioner = Arc::new(provision::Provisioner {
         domains: settings.s3_domains.clone(),
+        listen: settings.s3_listen,
         tls_directory: settings.s3_tls_dir.clone(),
         handler: handler.clone(),
         audit_bucket,

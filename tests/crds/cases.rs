@@ -86,6 +86,20 @@ fn failover_group(timeout: &str) -> Json {
     document("FailoverGroup", "site", json!({"siteRef": {"name": "fra"}, "peers": ["ams"], "switch": switch}))
 }
 
+fn bucket_class(rpo: &str) -> Json {
+    let spec = json!({"siteRef": {"name": "fra"}, "namespaces": ["team-*"], "peers": [{"name": "ams"}], "rpo": rpo});
+    document("BucketClass", "replicated", spec)
+}
+
+fn bucket() -> Json {
+    document("Bucket", "artifacts", json!({"className": "replicated", "versioning": "Enabled", "objectLock": {}}))
+}
+
+fn bucket_access() -> Json {
+    let buckets = json!([{"name": "artifacts", "access": "Read"}]);
+    document("BucketAccess", "app", json!({"buckets": buckets, "secretName": "s3", "rotation": {"overlap": "2h"}}))
+}
+
 /// Documents that hold, of every kind and variant.
 pub fn good() -> Vec<(&'static str, Json)> {
     vec![
@@ -97,6 +111,9 @@ pub fn good() -> Vec<(&'static str, Json)> {
         ("Migration", migration()),
         ("SiteReplication", site_replication()),
         ("FailoverGroup", failover_group("30s")),
+        ("BucketClass", bucket_class("1m")),
+        ("Bucket", bucket()),
+        ("BucketAccess", bucket_access()),
         ("ReplicationJob", job()),
         ("FailoverDrill", partition()),
         ("FailoverDrill", drill(json!({"type": "SiteLoss", "siteLoss": {"duration": "1m"}}))),
@@ -133,7 +150,25 @@ fn merge(into: &mut Json, change: &Json) {
 /// One or more a rule.
 pub fn cases() -> Vec<Case> {
     let of_group = vec![new("FailoverGroup", failover_group("2h"), "timeout must be between 1s and 1h")];
-    [of_site(), of_peer(), of_rule(), of_job(), of_drill(), of_migration(), of_group].into_iter().flatten().collect()
+    [of_site(), of_peer(), of_rule(), of_job(), of_drill(), of_migration(), of_group, of_teams()]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+fn of_teams() -> Vec<Case> {
+    let access = |change: Json, message| new("BucketAccess", with(bucket_access(), change), message);
+    vec![
+        new("BucketClass", bucket_class("25h"), "rpo must be between 1s and 24h"),
+        update("Bucket", bucket(), json!({"className": "other"}), "className is immutable"),
+        update("Bucket", bucket(), json!({"bucketName": "other"}), "bucketName is immutable"),
+        access(json!({"secretName": null}), "set secretName, serviceAccountName or keySecretRef"),
+        access(
+            json!({"serviceAccountName": "app"}),
+            "serviceAccountName uses no key; remove keySecretRef and rotation",
+        ),
+        access(json!({"rotation": {"overlap": "721h"}}), "overlap must be at most 720h"),
+    ]
 }
 
 fn of_migration() -> Vec<Case> {

@@ -123,6 +123,9 @@ fn status() -> Vec<Route> {
         Route::new(api::GET_SITE_REPLICATION, "GetSiteReplication", INFO)
             .about("Get what the site shares with each peer of its SiteReplications.")
             .optional::<bool>("fresh", "Compare the buckets with each peer first."),
+        Route::new(api::GET_TEAMS, "GetTeams", INFO)
+            .about("Get the state of the teams' Buckets and BucketAccesses, with their size and lag.")
+            .optional::<bool>("fresh", "Ask the store first."),
         Route::new(api::GET_TRANSPORT, "GetTransport", INFO)
             .about("Get the rate, round trip and limit of the network path to each connected peer."),
         Route::new(api::GET_SITES, "GetSites", INFO)

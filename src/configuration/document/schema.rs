@@ -131,7 +131,7 @@ fn check_text(schema: &Json, text: &str) -> Vec<String> {
 }
 
 /// A plain-language description of each pattern in the schemas, for error messages.
-const PATTERN_HINTS: [(&str, &str); 13] = [
+const PATTERN_HINTS: [(&str, &str); 16] = [
     ("^([0-9]{1,5}(h|m|s|ms)){1,4}$", "a duration such as 30s, 15m or 1h30m"),
     ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "a quantity such as 100Mi (quote it if it has no unit)"),
     ("^[1-9][0-9]{0,4}d$", "a number of days such as 30d"),
@@ -145,6 +145,9 @@ const PATTERN_HINTS: [(&str, &str); 13] = [
         r"^([a-z0-9][a-z0-9.-]+[a-z0-9]|([a-z0-9][a-z0-9.-]*)?\*)$",
         "a bucket name of at least 3 lower-case letters, digits, dots and hyphens, or the beginning of one followed by *",
     ),
+    (r"^[-a-z0-9]*\*?$", "a namespace, or the beginning of one followed by *"),
+    (r"^([a-z0-9.-]|\{namespace\})*$", "lower-case letters, digits, dots, hyphens and {namespace}"),
+    (r"^https?://[A-Za-z0-9._:\[\]-]+/?$", "a URL without a path, such as https://s3.example.org"),
     ("^[a-z0-9._-]+$", "lower-case letters, digits, dots, hyphens and underscores"),
     ("^https?://[^/?#@ ]+/[^?# ]+$", "a queue URL such as https://sqs.REGION.amazonaws.com/ACCOUNT/NAME"),
     ("^https?://[^?#@&= ]+/events(/[a-z0-9.-]+)?$", "a URL that ends in /events, or in /events/NAME for a Peer"),

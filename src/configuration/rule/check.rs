@@ -6,6 +6,7 @@
 //!
 //! It writes nothing, and cannot check runtime state such as whether a bucket exists or a peer is reachable.
 pub mod no_effect;
+mod teams;
 
 use super::accept::Doc;
 use super::extension::{self, Entry, Objection};
@@ -106,6 +107,7 @@ pub struct Skipped {
 struct Candidates {
     drafts: Vec<(usize, Draft)>,
     extensions: Vec<(usize, extension::Document)>,
+    claims: teams::Candidates,
     /// Jobs and drills with their namespaces.
     requests: Vec<(usize, Option<String>, Request)>,
 }
@@ -188,7 +190,9 @@ impl Checked {
         let name = meta("name").unwrap_or_default();
         let (at, namespace) = (self.documents.len(), meta("namespace").or(source.namespace().map(str::to_string)));
         let place = format!("{file}:{}", node.line);
-        let summary = if source.is_api_server() && REQUEST_KINDS.contains(&kind.as_str()) {
+        let summary = if teams::is_claim(file, &kind, source) {
+            candidates.claims.add(at, file, &node, source)
+        } else if source.is_api_server() && REQUEST_KINDS.contains(&kind.as_str()) {
             judge_request(&node).map(|request| {
                 let summary = summary_of_request(&request);
                 candidates.requests.push((at, namespace, request));
@@ -219,7 +223,7 @@ impl Checked {
     }
 
     /// Checks the documents against each other, then jobs and drills against the rules that would be in force.
-    fn check_together(&mut self, Candidates { drafts, extensions, requests }: Candidates, source: &Source) {
+    fn check_together(&mut self, Candidates { drafts, extensions, claims, requests }: Candidates, source: &Source) {
         let (indices, drafts): (Vec<usize>, Vec<Draft>) = drafts.into_iter().unzip();
         let named = drafts.iter().map(|d| d.namespace.as_deref());
         let named = named.chain(requests.iter().map(|(_, namespace, _)| namespace.as_deref()));
@@ -235,6 +239,7 @@ impl Checked {
         {
             self.report(extensions[position].0, field, reason, message);
         }
+        claims.admit(&documents, source, self);
         let index = Index::of(&rules);
         for (at, draft) in indices.into_iter().zip(&drafts) {
             if let Doc::Rule(rule) = &draft.value

@@ -4,6 +4,7 @@
 //! validate it like any other, and [`accepted`] reads it from a snapshot. Its CRD is optional on Kubernetes.
 use super::RuleSet;
 use super::accept::UnusableField;
+use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
 use super::judge::{Finding, StoredDocument, check_schema, finding, report_cel};
 use super::resource::{RULE_SET_KINDS, check_cel, crd};
@@ -18,7 +19,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// All extension kinds.
-pub(super) const KINDS: &[Entry] = &[Entry::of::<SiteGroup>(), Entry::of::<DeclaredGroup>()];
+pub(super) const KINDS: &[Entry] = &[Entry::of::<SiteGroup>(), Entry::of::<DeclaredGroup>(), Entry::of::<Class>()];
 
 /// The plain value of a kind of resource.
 pub(crate) trait Extension: Sized + 'static {
@@ -157,7 +158,7 @@ impl Document {
         self.json["spec"]["siteRef"]["name"].as_str().unwrap_or_default()
     }
 
-    fn value<E: Extension>(&self) -> Result<E, UnusableField> {
+    pub fn value<E: Extension>(&self) -> Result<E, UnusableField> {
         let resource = serde_json::from_value(self.json.clone())
             .map_err(|error| UnusableField { field: "spec", message: error.to_string() })?;
         let uid = self.json["metadata"]["uid"].as_str().unwrap_or_default().into();

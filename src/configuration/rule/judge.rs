@@ -3,10 +3,10 @@
 //! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
-use super::accept;
 use super::extension::declared_kinds;
 use super::resource::{API_VERSION, REQUEST_KINDS, Request, Resource, spec_schema};
 use super::validate::Draft;
+use super::{accept, claims};
 use crate::document::{Node, Value, schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -130,6 +130,10 @@ pub fn judge(
             format!("{kind} is supported only on Kubernetes, not in a rules directory"),
         ));
     }
+    if claims::KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
+        let message = format!("a {kind} belongs to a team; move it to teams/NAMESPACE/ in the rules directory");
+        return Err(finding(node, "kind", "KindUnsupported", message));
+    }
     let json = check_schema(node, kind, &Vec::from_iter(declared_kinds()))?;
     let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
     report_cel(node, resource.check_cel(last.map(|last| &last.resource)))?;
@@ -190,7 +194,8 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
     }
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
     let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
-    let schemas = SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).filter_map(schema).collect());
+    let schemas =
+        SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(claims::KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
     known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
 }

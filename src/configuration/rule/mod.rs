@@ -7,8 +7,10 @@
 pub mod accept;
 mod active;
 pub mod allow;
+pub(crate) mod bucket_class;
 pub mod changes;
 pub mod check;
+pub(crate) mod claims;
 pub(crate) mod derived;
 pub(crate) mod extension;
 pub(crate) mod failover_group;

@@ -13,6 +13,9 @@
     clippy::duplicated_attributes,
     reason = "every printcolumn has the same keys, and the lint takes them for duplicates"
 )]
+pub(crate) mod bucket;
+pub(crate) mod bucket_access;
+pub(crate) mod bucket_class;
 pub mod changes;
 pub mod crd;
 pub mod drill;

@@ -5,6 +5,7 @@
 //! changes. A file's resources are removed when a successful listing no longer contains the file.
 mod file;
 mod stamps;
+pub(crate) mod teams;
 
 use super::active::{self, Active};
 use super::refs::{MISSING_REASONS, Refs};
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Time between two looks at the folder. A changed file is read once two looks find it the same, because an editor may
 /// still be writing it.
-const POLL: Duration = Duration::from_millis(500);
+pub(crate) const POLL: Duration = Duration::from_millis(500);
 
 /// The active rule set and any validation problems.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,7 +1,7 @@
 //! [`Copies`]: the files in one node's `rules_dir` and `refs_dir`. Its methods block.
 use super::active::create_directory;
 use super::merge::{Action, Versions, decide};
-use super::tree::{Listing, RULES, SECRETS, Tree, in_file, mode_of};
+use super::tree::{Listing, RULES, SECRETS, Tree, in_file, is_of_team, mode_of};
 use super::{Change, File, Files, ID, digest_in};
 use crate::joining::managers::{self, LIST_PREFIX, Managers};
 use crate::rule::watch_directory::ACTIVE_DIR;
@@ -85,6 +85,11 @@ impl Copies {
     /// Reads the directories, and returns whether they have changed. If so, an editor or Git may still be writing.
     pub fn read(&mut self) -> io::Result<bool> {
         let listing = self.tree.read()?;
+        for (name, error) in &listing.unreadable {
+            if is_of_team(name) && !self.listing.unreadable.contains_key(name) {
+                tracing::warn!(%error, "Cannot read a team's file; its last version stays active.");
+            }
+        }
         Ok(std::mem::replace(&mut self.listing, listing) != self.listing)
     }
 
@@ -104,7 +109,8 @@ impl Copies {
         let names: BTreeSet<String> = self.listing.files.keys().chain(site.keys()).cloned().collect();
         let (mut next, mut managers) = (Seen { id, files: BTreeMap::new() }, Managers::default());
         let (mut changes, mut differing) = (Vec::from_iter(self.list_of_managed(site, &mut managers)), Vec::new());
-        let mut failures = Vec::from_iter(self.listing.unreadable.values().map(|why| format!("cannot read {why}")));
+        let unreadable = self.listing.unreadable.iter().filter(|(name, _)| !is_of_team(name));
+        let mut failures = Vec::from_iter(unreadable.map(|(_, why)| format!("cannot read {why}")));
         for name in names.into_iter().filter(|name| !name.contains(LIST_PREFIX)) {
             let Some(path) = self.tree.path_of(&name) else { continue };
             let now = Versions { copy: digest_in(&self.listing.files, &name), site: digest_in(site, &name) };

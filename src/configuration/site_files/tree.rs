@@ -2,7 +2,7 @@
 use super::{File, Files};
 use crate::document::TEXT_BYTES_MAX;
 use crate::joining::managers::LIST_PREFIX;
-use crate::rule::watch_directory::is_manifest;
+use crate::rule::watch_directory::{is_manifest, teams};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, Metadata};
 use std::io;
@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 use storage_engine::durable;
 
 pub const RULES: &str = "rules";
+/// The teams' manifests are inside the rules directory. With a prefix of their own, a node of an earlier release ignores them.
+const TEAMS: &str = "teams";
+const TEAM_SECRETS: &str = "refs/teams";
 pub const SECRETS: &str = "refs/secrets";
 /// The number of directory levels below a root. The bound also ends loops of links.
 const DEPTH_MAX: usize = 2;
@@ -33,7 +36,12 @@ pub struct Listing {
 
 /// Returns the permissions of a new file.
 pub fn mode_of(name: &str) -> u32 {
-    if name.starts_with(RULES) { 0o644 } else { durable::SECRET }
+    if name.starts_with(RULES) || name.starts_with(TEAMS) { 0o644 } else { durable::SECRET }
+}
+
+/// Whether a file belongs to a team, whose mistakes are no problem of the site.
+pub fn is_of_team(name: &str) -> bool {
+    name.starts_with(TEAMS) || name.starts_with(TEAM_SECRETS)
 }
 
 pub fn in_file(path: &Path) -> impl Fn(io::Error) -> io::Error {
@@ -47,6 +55,8 @@ impl Tree {
             (RULES, rules.to_owned()),
             (SECRETS, refs.join("secrets")),
             ("refs/configmaps", refs.join("configmaps")),
+            (TEAMS, rules.join(teams::DIRECTORY)),
+            (TEAM_SECRETS, refs.join(teams::DIRECTORY)),
         ];
         Tree { roots, known: HashMap::new() }
     }
@@ -78,6 +88,10 @@ impl Tree {
     fn read_directory(&mut self, prefix: &str, dir: &Path, depth: usize, listing: &mut Listing) -> io::Result<()> {
         let entries = match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if is_of_team(prefix) => {
+                listing.unreadable.insert(prefix.into(), in_file(dir)(error).to_string());
+                return Ok(());
+            }
             entries => entries.map_err(in_file(dir))?,
         };
         for entry in entries {
@@ -85,6 +99,7 @@ impl Tree {
             let own = path.file_name().unwrap_or_default().to_string_lossy();
             let is_shared = match prefix {
                 RULES => is_manifest(&path) || own.starts_with(LIST_PREFIX),
+                _ if prefix != TEAMS && prefix.starts_with(TEAMS) => is_manifest(&path),
                 _ => !own.starts_with('.') || own == ".gitignore",
             };
             let name = format!("{prefix}/{own}");
@@ -105,8 +120,9 @@ impl Tree {
         if let Some((_, file)) = self.known.get(name).filter(|(known, _)| *known == stamp) {
             return Ok(file.clone());
         }
-        if !found.is_file() || found.len() > TEXT_BYTES_MAX as u64 {
-            return Err(io::Error::other(format!("not a regular file, or larger than {TEXT_BYTES_MAX} bytes")));
+        let bytes_max = if is_of_team(name) { teams::FILE_BYTES_MAX } else { TEXT_BYTES_MAX as u64 };
+        if !found.is_file() || found.len() > bytes_max {
+            return Err(io::Error::other(format!("not a regular file, or larger than {bytes_max} bytes")));
         }
         let file = File::new(&fs::read(path)?);
         // Timestamps are coarse, so a file that has just been written may change again without a new one.

@@ -28,6 +28,7 @@ pub mod site_replication;
 pub(crate) mod sites;
 pub(crate) mod software;
 pub(crate) mod summary;
+pub(crate) mod teams;
 pub mod traffic;
 pub(crate) mod transport;
 pub mod verdict;

@@ -40,6 +40,9 @@ word_enum! {
         Migration = "Migration",
         SiteReplication = "SiteReplication",
         FailoverGroup = "FailoverGroup",
+        BucketClass = "BucketClass",
+        Bucket = "Bucket",
+        BucketAccess = "BucketAccess",
         Job = "ReplicationJob",
         Drill = "FailoverDrill",
     }

@@ -22,6 +22,7 @@ mod redundancy;
 pub mod report_gauges;
 mod scans;
 pub mod store;
+pub(crate) mod teams;
 pub mod trace;
 mod transport;
 

@@ -74,6 +74,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .serve(api::GET_STATUS, status)
         .serve(api::GET_SOFTWARE, software)
         .serve(api::GET_SITE_REPLICATION, site_replication)
+        .serve(api::GET_TEAMS, teams)
         .serve(api::GET_TRANSPORT, transports)
         .serve(api::MEASURE_TRANSPORT, measure_transport)
         .serve(api::GET_SITES, sites::get)
@@ -139,6 +140,10 @@ async fn site_replication(
     Query(query): Query<StatusQuery>,
 ) -> impl IntoResponse {
     Json(if query.fresh { replicator.members.compare_all(OTHERS_TIMEOUT).await } else { replicator.members.report() })
+}
+
+async fn teams(State(replicator): State<Arc<Replicator>>, Query(query): Query<StatusQuery>) -> impl IntoResponse {
+    Json(if query.fresh { replicator.teams.fresh_report(OTHERS_TIMEOUT).await } else { replicator.teams.report() })
 }
 
 async fn software(State(replicator): State<Arc<Replicator>>) -> Json<SoftwareReport> {

@@ -58,6 +58,7 @@ pub mod store_users;
 mod suspensions;
 mod tasks;
 pub(crate) mod team_keys;
+pub(crate) mod teams;
 mod transport;
 mod verifications;
 
@@ -134,6 +135,7 @@ pub struct Replicator {
     connections: Arc<Connections>,
     pub(crate) channel: Arc<SiteChannel>,
     pub(crate) members: Arc<Members>,
+    pub(crate) teams: Arc<teams::Teams>,
     links: Arc<Links>,
     status: LinkStatus,
     elsewhere: Arc<elsewhere::Elsewhere>,
@@ -227,6 +229,7 @@ impl Replicator {
             failover::Votes::new(groups.clone(), elsewhere.clone(), status.clone(), members.clone(), drills.clone());
         let failover = failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
         Replicator {
+            teams: Arc::new(teams::Teams::new(shared.clone(), status.clone(), elsewhere.clone(), members.clone())),
             job_runner: JobRunner { jobs: jobs.clone(), comparer: comparer.clone(), tasks: tasks.clone() },
             drill_runner: Arc::new(DrillRunner::new(DrillSetup {
                 site_id: site_id.clone(),
@@ -551,6 +554,7 @@ impl Replicator {
                 if let Some(protection) = &*self.protection.published.borrow() {
                     crate::telemetry::protection::register(gauges, protection);
                 }
+                crate::telemetry::teams::register(gauges, &self.teams.report());
                 crate::telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
             },
         )

@@ -1,5 +1,7 @@
 //! Generates the CRDs from the types in `rule/resource`. `isthmus tools crds` writes them to `crds/`, and a test fails if
 //! those files are out of date.
+use super::bucket::Bucket;
+use super::bucket_access::BucketAccess;
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
 use crate::rule::extension;
 pub(crate) use kube::CustomResourceExt;
@@ -16,7 +18,8 @@ pub fn crds() -> Vec<(String, Json)> {
         definition::<StoreUser>(),
         definition::<Migration>(),
     ];
-    released.into_iter().chain(extension::KINDS.iter().map(|entry| (entry.definition)())).collect()
+    let claims = [definition::<Bucket>(), definition::<BucketAccess>()];
+    released.into_iter().chain(extension::KINDS.iter().map(|entry| (entry.definition)())).chain(claims).collect()
 }
 
 /// Formats a CRD as YAML, with a header comment that marks it as generated.

@@ -203,6 +203,24 @@ pub(super) const SITE: Section = Section {
             "Spans that were `exported`, or `dropped` because the collector failed or was too slow. Present in \
              every role, if [tracing](operations/tracing.md) is enabled",
         ),
+        gauge(
+            &["team_buckets", "team_used_bytes"],
+            &["team", "class"],
+            "Number and size of a [team's buckets](guides/team-buckets.md), including retained ones. `team` is the \
+             namespace. On Kubernetes, only the leader reports on teams",
+        ),
+        gauge(
+            &["team_allocated_bytes", "team_quota_bytes"],
+            &["team", "class"],
+            "Sum of the quotas of a team's buckets, and the class's limit for it",
+        ),
+        gauge(&["team_lag_seconds"], &["team", "class"], "Worst lag of a team's buckets; absent if one is unknown"),
+        gauge(
+            &["team_unreplicated_buckets"],
+            &["team", "class"],
+            "A team's buckets that do not reach every peer within the RPO, or are declared differently there",
+        ),
+        gauge(&["team_resources_not_ready"], &["team"], "Buckets and BucketAccesses that have not taken effect"),
         gauge(&["kube_up"], &[], "1 if the Kubernetes API server can be watched. Kubernetes only"),
         gauge(&["drill_rpo_seconds", "drill_rto_seconds"], &["peer", "type"], "RPO and RTO measured by the last drill"),
         gauge(

@@ -40,6 +40,7 @@ pub struct Provisioner {
     /// The configured bucket of the audit log.
     pub(in crate::s3) audit_bucket: Option<String>,
     pub(in crate::s3) domains: Vec<String>,
+    pub(in crate::s3) listen: std::net::SocketAddr,
     /// The directory of the S3 listener's certificate.
     pub(in crate::s3) tls_directory: Option<std::path::PathBuf>,
     pub(in crate::s3) sharing: BucketSharing,

@@ -7,9 +7,14 @@ use crate::s3::minio::compatibility;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
 
 /// The name of the private API operation that returns the [`EndpointSettings`].
 pub const OPERATION: &str = "EndpointSettings";
+/// The size above which a CA bundle is not passed on. A list of all public CAs is below it.
+const CA_BYTES_MAX: usize = 256 << 10;
 
 /// What a client's configuration must match. It travels as JSON, so no name may change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +29,10 @@ pub struct EndpointSettings {
     pub certificate_names: Option<Vec<String>>,
     /// For each web identity issuer, a digest of its name, audiences and policies.
     pub issuers: BTreeMap<String, String>,
+    /// The configured address of the listener.
+    pub listen: Option<SocketAddr>,
+    /// The `ca.crt` beside the listener's certificate, if there is one.
+    pub ca_bundle: Option<String>,
 }
 
 impl Provisioner {
@@ -34,7 +43,9 @@ impl Provisioner {
     #[doc(hidden)]
     pub async fn endpoint(&self) -> Result<EndpointSettings, Error> {
         let mut certificate_names = None;
+        let mut ca_bundle = None;
         if let Some(directory) = &self.tls_directory {
+            ca_bundle = read_ca(&directory.join("ca.crt")).await?;
             let [file, _] = ServerCertificate::files_in(directory);
             certificate_names = Some(dns_names(&file).await.map_err(|error| Error::Unavailable(error.to_string()))?);
         }
@@ -44,8 +55,20 @@ impl Provisioner {
             accepts_any_region: is_like_minio.map_err(|error| Error::Unavailable(error.to_string()))?,
             domains: self.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect(),
             certificate_names,
+            listen: Some(self.listen),
+            ca_bundle,
             issuers: self.handler.accounts.now().web_identities.iter().map(issuer).collect(),
         })
+    }
+}
+
+/// Reads a CA bundle that is fit to be given to clients.
+async fn read_ca(file: &Path) -> Result<Option<String>, Error> {
+    use io::ErrorKind::{InvalidData, NotFound, PermissionDenied};
+    match tokio::fs::read_to_string(file).await {
+        Ok(pem) => Ok(Some(pem).filter(|pem| (1..=CA_BYTES_MAX).contains(&pem.len()) && !pem.contains("PRIVATE KEY"))),
+        Err(error) if matches!(error.kind(), NotFound | PermissionDenied | InvalidData) => Ok(None),
+        Err(error) => Err(Error::Unavailable(format!("cannot read {}: {error}", file.display()))),
     }
 }
 

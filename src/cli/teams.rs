@@ -1,0 +1,118 @@
+//! `isthmus bucket teams`, and the TEAMS line of `isthmus status`.
+use super::client::{api, call};
+use super::output;
+use super::socket::Error;
+use super::{RequestArgs, long_list};
+use crate::exit;
+use crate::report::teams::{ClaimReport, TeamAccess, TeamBucket, TeamUsage, TeamsReport};
+
+/// Prints the report. Exit code: 0 if everything is ready and replicated, 1 if not, 2 if that is unknown.
+pub(super) async fn run(request: &RequestArgs, namespace: Option<&str>) -> Result<u8, Error> {
+    let mut report = call(&request.socket, api::GET_TEAMS).query(&[("fresh", "true")]).send().await?;
+    if let Some(namespace) = namespace {
+        report.retain(namespace);
+        if report == TeamsReport::default() {
+            return Err(Error::refused(format!(
+                "the namespace {namespace} has no Bucket or BucketAccess at this site"
+            )));
+        }
+    }
+    let problems = problems(&report);
+    let (verdict, code) = match (&report.error, problems.is_empty()) {
+        (Some(_), _) => ("UNKNOWN", exit::UNKNOWN),
+        (None, true) => ("READY", exit::OK),
+        (None, false) => ("DEGRADED", exit::DEGRADED),
+    };
+    let format = request.output;
+    if format.is_data() {
+        output::data(format, &report);
+        return Ok(code);
+    }
+    say!("{verdict}  {}", summary(&report));
+    for line in long_list::lines(format, problems) {
+        say!("{line}");
+    }
+    let unready_first = |a: &ClaimReport, b: &ClaimReport| b.is_unready().cmp(&a.is_unready());
+    if !report.namespaces.is_empty() {
+        let head = ["NAMESPACE", "CLASS", "BUCKETS", "SIZE", "ALLOCATED", "LIMIT"];
+        let table =
+            long_list::table(format, &head, &report.namespaces, |a, b| b.used_bytes.cmp(&a.used_bytes), usage_row);
+        say_all!(format_args!("\n{table}\n"));
+    }
+    if !report.buckets.is_empty() {
+        let head = ["NAMESPACE", "NAME", "BUCKET", "STATUS", "SIZE", "QUOTA", "LAG"];
+        let table =
+            long_list::table(format, &head, &report.buckets, |a, b| unready_first(&a.claim, &b.claim), bucket_row);
+        say_all!(format_args!("\n{table}\n"));
+    }
+    if !report.accesses.is_empty() {
+        let head = ["NAMESPACE", "ACCESS", "STATUS", "KEY", "SECRET", "DETAIL"];
+        let table =
+            long_list::table(format, &head, &report.accesses, |a, b| unready_first(&a.claim, &b.claim), access_row);
+        say_all!(format_args!("\n{table}\n"));
+    }
+    Ok(code)
+}
+
+/// Formats the line for `isthmus status`, which is empty at a site without teams.
+pub(super) fn status_line(report: &TeamsReport) -> String {
+    if *report == TeamsReport::default() {
+        return String::new();
+    }
+    format!("\nTEAMS  {}; see isthmus bucket teams\n", crate::words::printable(&summary(report)))
+}
+
+fn summary(report: &TeamsReport) -> String {
+    report.error.clone().unwrap_or_else(|| {
+        let buckets = output::count(report.namespaces.iter().map(|it| it.buckets).sum::<u64>(), "bucket");
+        let namespaces = output::count(report.unready().len(), "namespace");
+        format!("{buckets} in {namespaces}, {}", output::count(problems(report).len(), "problem"))
+    })
+}
+
+fn problems(report: &TeamsReport) -> Vec<String> {
+    let line =
+        |kind: &str, it: &ClaimReport, message: &str| format!("× {kind} {}/{}: {message}", it.namespace, it.name);
+    let mut lines = Vec::from_iter(report.unreadable.iter().map(|(namespace, why)| format!("× {namespace}: {why}")));
+    for TeamBucket { claim, replication, bucket, .. } in &report.buckets {
+        let name = bucket.as_deref().unwrap_or_default();
+        lines.extend(claim.is_unready().then(|| line("Bucket", claim, &claim.message)));
+        lines.extend(replication.iter().filter(|it| !it.is_healthy).map(|it| format!("× {name}: {}", it.message)));
+    }
+    let accesses = report.accesses.iter().map(|it| &it.claim).filter(|claim| claim.is_unready());
+    lines.extend(accesses.map(|claim| line("BucketAccess", claim, &claim.message)));
+    lines
+}
+
+fn or_dash(cell: Option<String>) -> String {
+    cell.unwrap_or_else(|| "-".into())
+}
+
+fn usage_row(usage: &TeamUsage) -> Vec<String> {
+    vec![
+        usage.namespace.clone(),
+        usage.class.clone(),
+        usage.buckets.to_string(),
+        output::bytes(usage.used_bytes),
+        output::bytes(usage.allocated_bytes),
+        or_dash(usage.quota_bytes.map(output::bytes)),
+    ]
+}
+
+fn bucket_row(bucket: &TeamBucket) -> Vec<String> {
+    vec![
+        bucket.claim.namespace.clone(),
+        or_dash(Some(bucket.claim.name.clone()).filter(|name| !name.is_empty())),
+        or_dash(bucket.bucket.clone()),
+        bucket.claim.reason.clone(),
+        or_dash(bucket.size_bytes.map(output::bytes)),
+        or_dash(bucket.quota_bytes.map(output::bytes)),
+        or_dash(bucket.replication.as_ref().map(|_| bucket.lag_seconds.map_or("unknown".into(), output::seconds))),
+    ]
+}
+
+fn access_row(access: &TeamAccess) -> Vec<String> {
+    let TeamAccess { claim, access_key, secret_name } = access.clone();
+    let detail = or_dash((!claim.is_unready()).then(|| claim.message.clone()));
+    vec![claim.namespace, claim.name, claim.reason, or_dash(access_key), or_dash(secret_name), detail]
+}
