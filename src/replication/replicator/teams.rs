@@ -26,7 +26,7 @@ use plan::{Answers, Input, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::team_buckets::{Request, TeamBucket};
+use storage_engine::team_buckets::{Request, Response, TeamBucket};
 use storage_engine::worker::{self, Worker};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -203,7 +203,7 @@ impl Teams {
         keys: &TeamKeys,
     ) -> Result<Answers, Error> {
         let store = self.members.provisioning.get().ok_or(Error::Unsupported)?;
-        let before = match known.filter(|_| removes) {
+        let before = match known.filter(|_| removes && !input.is_empty()) {
             Some(known) => known,
             None => store.team_buckets(Request::List).await?.ok_or(Error::Unsupported)?.buckets,
         };
@@ -212,7 +212,11 @@ impl Teams {
             held.extend(before.iter().map(|bucket| bucket.team.namespace.clone()));
         }
         let (request, planned) = plan::buckets(input, &before, &held);
-        let response = store.team_buckets(request).await?.ok_or(Error::Unsupported)?;
+        let response = if input.is_empty() && before.is_empty() {
+            Response::default()
+        } else {
+            store.team_buckets(request).await?.ok_or(Error::Unsupported)?
+        };
         let desired = plan::keys(input, &response.buckets, held);
         let granted = keys.apply(desired).await?.ok_or(Error::Unsupported)?.accesses;
         let endpoint = if input.claims.accesses.is_empty() { None } else { store.endpoint_settings().await? };
