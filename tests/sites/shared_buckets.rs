@@ -1,4 +1,5 @@
 //! Tests of the buckets and settings that sites share: in a simulation, between stores in this process, and at real sites.
+mod claims;
 mod clients;
 mod conflicts;
 mod power_cuts;

@@ -11,6 +11,7 @@ use storage_engine::drive::memory::MemoryDrive;
 use storage_engine::node::StoreNode;
 use storage_engine::object::{DocumentKind, Error, NewObject, Objects, Versioning};
 use storage_engine::shared_buckets::{Binding, BucketState, Message, PeerStatus, Request, Response, Scope};
+use storage_engine::team_buckets;
 use storage_engine::version::Origin;
 
 /// The bucket that the helpers act on.
@@ -125,6 +126,10 @@ impl Store {
 
     pub async fn ask(&self, request: Request) -> Response {
         self.try_ask(request).await.unwrap()
+    }
+
+    pub async fn teams(&self, request: team_buckets::Request) -> team_buckets::Response {
+        self.node.provisioner().team_buckets(serde_json::from_value(json!(request)).unwrap()).await.unwrap()
     }
 
     pub async fn share(&self, scope: Scope) {
