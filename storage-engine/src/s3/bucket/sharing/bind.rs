@@ -20,6 +20,12 @@ use std::collections::BTreeMap;
 /// site that created its own first thus stays their home, and any later assignment wins over both.
 const CREATION_STAMP_MAX: u64 = 1 << 44;
 
+/// Checks that a new bucket could have a claim's settings. It does no I/O.
+pub fn check(handler: &S3Handler, claim: &Claim) -> Outcome {
+    let absent = Local { name: claim.bucket.clone(), ..Local::default() };
+    plan(handler, claim, &absent).map(drop).map_err(|why| Reason::InvalidSetting.because(why))
+}
+
 /// Gives an admitted claim its bucket and its settings. It writes nothing if they are in place.
 pub async fn bind(handler: &S3Handler, claim: &Claim) -> Outcome {
     match until_no_race(|| Box::pin(try_bind(handler, claim))).await {
@@ -62,12 +68,28 @@ async fn try_bind(handler: &S3Handler, claim: &Claim) -> Result<Outcome, Error> 
     if right.is_err() {
         return Ok(right);
     }
+    let change = plan(handler, claim, &local)?;
+    if let Some(held) = held.filter(|held| held.bucket.versioning == Versioning::Enabled) && claim.settings.versioning == Some(false) {
+        Box::pin(objects.check_suspension(&held.bucket)).await?;
+    }
+    if !change.is_empty(&local) {
+        change.commit(handler, &local).await?;
+        let verb = held.map_or("created", |held| if held.claim().is_some() { "updated" } else { "bound" });
+        record(handler, &team.namespace, &claim.id.name, format!("{verb} bucket {name}"));
+    }
+    Ok(Ok(()))
+}
+
+/// Returns the validated writes that a claim needs.
+fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Error> {
+    let (objects, name) = (&handler.objects, &claim.bucket);
+    let held = local.stored.held.as_ref();
+    let team = claim.team(objects.origin().as_str());
     let mut bucket = held.map_or_else(|| objects.new_bucket(name, Versioning::Unversioned), |held| held.bucket.clone());
     let versioning = if claim.settings.object_lock { Some(true) } else { claim.settings.versioning };
     if versioning == Some(true) {
         bucket.versioning = Versioning::Enabled;
     } else if versioning == Some(false) && bucket.versioning == Versioning::Enabled {
-        Box::pin(objects.check_suspension(&bucket)).await?;
         bucket.versioning = Versioning::Suspended;
     }
 
@@ -87,14 +109,9 @@ async fn try_bind(handler: &S3Handler, claim: &Claim) -> Result<Outcome, Error> 
     if history_days.is_some() || !sharing.is_selected {
         sharing.set_window(history_days, objects.clock_reading());
     }
-    let change = prepare(handler, &local, bucket, sharing, texts)?;
+    let change = prepare(handler, local, bucket, sharing, texts)?;
     change.check_keys(handler).map_err(|why| Error::Invalid(format!("cannot encrypt bucket {name}: {why}")))?;
-    if !change.is_empty(&local) {
-        change.commit(handler, &local).await?;
-        let verb = held.map_or("created", |held| if held.claim().is_some() { "updated" } else { "bound" });
-        record(handler, &team.namespace, &claim.id.name, format!("{verb} bucket {name}"));
-    }
-    Ok(Ok(()))
+Ok(change)
 }
 
 /// Returns the declared settings in the form in which sites share them.

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// One bucket name as it was last read.
+#[derive(Default)]
 pub struct Local {
     pub name: String,
     pub stored: StoredName,
