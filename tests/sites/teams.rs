@@ -1,4 +1,5 @@
 //! Tests of teams' buckets, whose resources are files. A [`Team`] is one namespace at one site.
+mod binding;
 mod check;
 mod manifests;
 

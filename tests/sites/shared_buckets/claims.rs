@@ -11,7 +11,12 @@ const CLASS: &str = "replicated";
 
 /// Returns the scope of a class with these namespaces and this prefix.
 fn class(namespaces: &str, prefix: &str) -> Scope {
-    let class = ClassScope { name: CLASS.into(), namespaces: vec![namespaces.into()], prefix: prefix.into(), allows_public: false };
+    let class = ClassScope {
+        name: CLASS.into(),
+        namespaces: vec![namespaces.into()],
+        prefix: prefix.into(),
+        allows_public: false,
+    };
     Scope { include: Vec::new(), class: Some(class), ..everything() }
 }
 
@@ -156,7 +161,8 @@ async fn different_revisions_stay_as_they_are_until_one_is_removed() {
     assert_no_writes(&[&fra, &ams, &waw], ten_minutes).await;
     assert_eq!([&values(&fra).await, &values(&ams).await, &values(&waw).await], [&first, &second, &second]);
     for (one, other) in [(&fra, &ams), (&ams, &fra)] {
-        one.expect(other, InSync, "keeps its own default retention, default encryption, quota, expiry rules, CORS").await;
+        one.expect(other, InSync, "keeps its own default retention, default encryption, quota, expiry rules, CORS")
+            .await;
         assert!(one.cleared(other).await.is_some());
         assert_eq!(held(one).await.unwrap().team.site, "fra");
     }

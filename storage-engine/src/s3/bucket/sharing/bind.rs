@@ -69,7 +69,9 @@ async fn try_bind(handler: &S3Handler, claim: &Claim) -> Result<Outcome, Error> 
         return Ok(right);
     }
     let change = plan(handler, claim, &local)?;
-    if let Some(held) = held.filter(|held| held.bucket.versioning == Versioning::Enabled) && claim.settings.versioning == Some(false) {
+    if let Some(held) = held.filter(|held| held.bucket.versioning == Versioning::Enabled)
+        && claim.settings.versioning == Some(false)
+    {
         Box::pin(objects.check_suspension(&held.bucket)).await?;
     }
     if !change.is_empty(&local) {
@@ -111,7 +113,7 @@ fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Err
     }
     let change = prepare(handler, local, bucket, sharing, texts)?;
     change.check_keys(handler).map_err(|why| Error::Invalid(format!("cannot encrypt bucket {name}: {why}")))?;
-Ok(change)
+    Ok(change)
 }
 
 /// Returns the declared settings in the form in which sites share them.

@@ -105,10 +105,13 @@ impl Claims {
         let mut outcomes = Vec::new();
         let mut due = Vec::new();
         for (position, claim) in claims.iter().enumerate() {
-let is_verified = self.verified.get(&claim.bucket) == Some(claim);
-// An invalid claim must take neither a name nor a part of the total from the later ones.
-let outcome = self.check_name(&claim.bucket).and_then(|()| if is_verified { Ok(()) } else { bind::check(&self.rounds.handler, claim) }).and_then(|()| admission.admit(claim));
-if outcome.is_ok() && !is_verified {
+            let is_verified = self.verified.get(&claim.bucket) == Some(claim);
+            // An invalid claim must take neither a name nor a part of the total from the later ones.
+            let outcome = self
+                .check_name(&claim.bucket)
+                .and_then(|()| if is_verified { Ok(()) } else { bind::check(&self.rounds.handler, claim) })
+                .and_then(|()| admission.admit(claim));
+            if outcome.is_ok() && !is_verified {
                 due.push(position);
             }
             outcomes.push(outcome);
