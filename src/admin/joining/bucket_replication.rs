@@ -148,6 +148,9 @@ async fn own_rules(joining: &Joining, bucket: &str) -> Result<(Vec<StoredResourc
             "SiteReplication {resource} replicates bucket {bucket}; change that resource, or exclude the bucket there"
         )));
     }
+    if !site_replication::class_peers_of(&joining.rules.borrow(), &joining.site, bucket).is_empty() {
+        return Err(Error::Conflict(format!("a BucketClass replicates bucket {bucket}; change its spec.peers")));
+    }
     let inventory = joining.inventory().await?;
     if let Some(manager) = inventory.managed_by {
         return Err(Error::Conflict(format!(

@@ -292,7 +292,7 @@ impl Half<'_> {
         }
         let (bucket, peer) = (self.bucket, &self.peer.name);
         Err(Error::Conflict(format!(
-            "a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand"
+            "a BucketClass or a SiteReplication sends bucket {bucket} to {peer}; change its options, or write a ReplicationRule by hand"
         )))
     }
 

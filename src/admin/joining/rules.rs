@@ -131,8 +131,8 @@ impl Joining {
 
 fn how_to_change(Rule { name, bucket, .. }: &Rule) -> String {
     format!(
-        "rule {name} comes from a SiteReplication; change its spec.template, add {bucket} to its spec.buckets.exclude, or \
-         write a ReplicationRule for the bucket, which replaces this one"
+        "rule {name} is derived; change the SiteReplication's spec.template, add {bucket} to its spec.buckets.exclude, or \
+         write a ReplicationRule for the bucket, which replaces this one. For a team's bucket, change its BucketClass"
     )
 }
 

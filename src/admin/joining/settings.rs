@@ -6,7 +6,7 @@ use crate::report::Kind;
 use crate::rule::RuleSet;
 use crate::rule::check::{Checked, Source, Text, check};
 use crate::rule::resource::API_VERSION;
-use crate::rule::site_replication::members;
+use crate::rule::site_replication::{class_peers_of, members};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -81,6 +81,11 @@ fn grants_without(joining: &Joining, name: &str, bucket: &str, spec: &Json) -> R
     if members.iter().any(|member| member.peer == name && member.grant(bucket, None).is_some()) {
         return Err(Error::Conflict(format!(
             "a SiteReplication lets {name} write to bucket {bucket}; add the bucket to its spec.buckets.exclude"
+        )));
+    }
+    if class_peers_of(&joining.rules.borrow(), &joining.site, bucket).iter().any(|peer| peer == name) {
+        return Err(Error::Conflict(format!(
+            "a BucketClass lets {name} write to bucket {bucket}; change its spec.peers"
         )));
     }
     let mut peer = joining.peer(name)?;

@@ -218,7 +218,7 @@ pub(super) async fn stop(args: &RequestArgs, peers: &[SitePeer]) -> Result<u8, E
         output::data(args.output, &stopped);
     } else {
         say!(
-            "STOPPED  site replication. Buckets and objects stay at every site, and ReplicationRule resources still apply."
+            "STOPPED  site replication. Buckets and objects stay at every site, and ReplicationRule and BucketClass resources still apply."
         );
         say_files("former members", &stopped.peers);
         say_files("changed here", &stopped.files);

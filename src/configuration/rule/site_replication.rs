@@ -267,6 +267,12 @@ pub(crate) fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Me
     all
 }
 
+/// Returns the Peers with which only a BucketClass replicates a bucket. The snapshot must have the derived rules.
+pub(crate) fn class_peers_of(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<String> {
+    let others = members_and_class_peers(snapshot, site).into_iter().filter(|it| it.rule(bucket, None).is_none());
+    others.map(|it| it.peer).filter(|peer| snapshot.rules.rules.contains_key(&rule_name(bucket, peer))).collect()
+}
+
 impl Member {
     fn new(group: &Arc<SiteGroup>, direction: PeerDirection, own: &SiteDoc, peer: &PeerDoc) -> Member {
         let spec = &group.spec;

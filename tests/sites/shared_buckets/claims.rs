@@ -225,6 +225,16 @@ async fn a_class_gives_its_peer_nothing_but_its_own_buckets() {
     ams.share(class("*", "")).await;
     expect(InSync, "each site keeps its own policy").await;
     assert_eq!(ams.get(Policy).await, "");
+    let mut permissive = class("*", "");
+    permissive.class.as_mut().unwrap().allows_public = true;
+    for _ in 0..2 {
+        ams.share(permissive.clone()).await;
+        expect(InSync, "").await;
+        assert!(ams.get(Policy).await.contains("s3:GetObject"));
+        ams.share(class("*", "")).await;
+        expect(InSync, "each site keeps its own policy").await;
+        assert_eq!(ams.get(Policy).await, "");
+    }
     bind(&ams, public()).await;
     assert!(ams.get(Policy).await.contains("s3:GetObject"));
     ams.advance(1000);

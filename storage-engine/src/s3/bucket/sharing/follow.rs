@@ -7,7 +7,7 @@ use crate::object::system::document::{RACES_MAX, is_race};
 use crate::object::{Bucket, Error, ListQuery, Versioning};
 use crate::s3::handler::S3Handler;
 use crate::seal::KeyError;
-use crate::shared_buckets::entry::{Setting, SharedBucket};
+use crate::shared_buckets::entry::{Register, Setting, SharedBucket};
 use crate::shared_buckets::merge::{self, Step, Usage};
 use crate::shared_buckets::notice::{Notice, Obstacle};
 use crate::shared_buckets::scope::{self, Rejection, Scope};
@@ -64,12 +64,16 @@ impl Case {
             ..self.local.notice.clone()
         };
         // A peer's claim cannot make the bucket public against the local claim or class.
-        let decides = notice.claimed.is_some() || scope.class.as_ref().is_some_and(|class| !class.allows_public);
+        let decides = notice.claimed.is_some() || self.forbids_public();
         let offered = peer.theirs.as_ref().and_then(|theirs| theirs.bucket.as_ref());
         if decides && offered.is_some_and(|offered| values::is_public_read(&self.local.name, offered)) {
             notice.declared.insert(Setting::Policy);
         }
         notice
+    }
+
+    fn forbids_public(&self) -> bool {
+        self.peers.iter().filter_map(|peer| peer.scope.as_ref()?.class.as_ref()).any(|class| !class.allows_public)
     }
 
     fn skipped(&self, scope: &Scope) -> Option<&'static str> {
@@ -199,7 +203,17 @@ impl Case {
         let was_shared = held.sharing.is_some() && !held.bucket.is_only_here;
         let is_selected = self.scopes().iter().any(|scope| scope.sends || was_shared);
         if is_selected && !own.is_deleted(&local.notice.tombstones) {
-            let change = self.change(handler, own);
+            let mut wanted = own.clone();
+            // No claim would close such a copy when its class stops allowing public access.
+            if held.claim().is_none()
+                && self.forbids_public()
+                && values::is_public_read(&local.name, own)
+                && let Some(policy) = wanted.settings.get_mut(&Setting::Policy)
+            {
+                let origin = handler.objects.origin().as_str().to_owned();
+                *policy = Register { hlc: policy.hlc.saturating_add(1), origin, ..Register::default() };
+            }
+            let change = self.change(handler, &wanted);
             return change.commit(handler, local).await.map(|()| !change.is_empty(local));
         }
         let Some(sharing) = local.sharing().filter(|sharing| sharing.is_selected) else { return Ok(false) };
