@@ -11,7 +11,7 @@ mod policy;
 mod registry;
 mod request;
 
-pub use entries::SOURCE;
+pub use entries::{SOURCE, is_source};
 pub(super) use entries::{revoke, scope_of};
 pub use exchange::{Message, Receipt};
 pub use request::{Applied, Class, Desired, Granted, Level, Login, Refusal, Request, Response, Wanted};

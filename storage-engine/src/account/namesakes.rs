@@ -1,4 +1,5 @@
 //! Finds namesakes: users of two sites who have the same name, but neither an ID nor a key in common. Pure.
+use super::grants;
 use super::history::digest;
 use super::managed::{ManagedAccounts, ManagedUser};
 use super::roster::Declaration;
@@ -94,7 +95,8 @@ impl UserDigests {
         declared: &Declaration,
         managed: &ManagedAccounts,
     ) -> Vec<UserDigests> {
-        let all = || declared.users.iter().map(|user| &user.name).chain(managed.users.keys()).cloned().collect();
+        let compared = managed.users.iter().filter(|(_, user)| !grants::is_source(&user.from)).map(|(name, _)| name);
+        let all = || declared.users.iter().map(|user| &user.name).chain(compared).cloned().collect();
         let mut batches: BTreeMap<usize, BTreeMap<String, UserDigest>> = BTreeMap::new();
         let mut items = 0;
         for name in names.unwrap_or_else(all) {

@@ -21,6 +21,11 @@ pub(super) fn source(peer: Option<&str>) -> String {
     peer.map_or_else(|| SOURCE.to_owned(), |peer| format!("{SOURCE} of {peer}"))
 }
 
+/// Whether the source of an account is a BucketAccess of any site.
+pub fn is_source(from: &Option<String>) -> bool {
+    from.as_ref().is_some_and(|from| from.starts_with(SOURCE))
+}
+
 fn is_of_grant(table: &Table, id: &Id) -> bool {
     id.name.contains('~') && table.source(id).is_some_and(|from| from.starts_with(SOURCE))
 }
@@ -32,8 +37,7 @@ pub(super) fn is_taken(table: &Table, declared: &Declaration, access_key: &str) 
 
 /// Returns the scope of a grant's policy, or `None` for any other policy.
 pub(in crate::account) fn scope_of(policy: &ManagedPolicy) -> serde_json::Result<Option<TeamScope>> {
-    let is_derived = policy.from.as_ref().is_some_and(|from| from.starts_with(SOURCE));
-    policy.unknown.get(FIELD).filter(|_| is_derived).map(TeamScope::deserialize).transpose()
+    policy.unknown.get(FIELD).filter(|_| is_source(&policy.from)).map(TeamScope::deserialize).transpose()
 }
 
 pub(super) fn read(table: &Table) -> Registry {

@@ -1,7 +1,7 @@
 //! Digests that let two stores compare their bucket settings, accounts and keys.
 use super::settings::{Fingerprint, FingerprintKind};
 use crate::access::Ownership;
-use crate::account::{AccountList, Roster, unqualified};
+use crate::account::{grants, AccountList, Roster, unqualified};
 use crate::object::DocumentKind;
 use crate::s3::request::text::{self, from_xml, to_xml};
 use base64::Engine;
@@ -82,7 +82,8 @@ pub fn fingerprints(
         let source = |name: &String| from.as_deref().or(sources.get(name).copied().flatten());
         json!(BTreeSet::from_iter(names.iter().map(|name| unqualified(name, source(name)))))
     };
-    for user in &accounts.users {
+    // Teams' accounts differ between sites by design, and each BucketAccess reports the peers that lack its key.
+    for user in accounts.users.iter().filter(|it| !grants::is_source(&it.declared_in)) {
         let is_active = !user.disabled && roster.users.by_name(&user.name).is_some();
         let rights = json!([
             user.unrestricted,
@@ -99,7 +100,7 @@ pub fn fingerprints(
     for group in &accounts.groups {
         add(FingerprintKind::Group, &group.name, Some(sorted(&group.policies, &group.declared_in)));
     }
-    for policy in &accounts.policies {
+    for policy in accounts.policies.iter().filter(|it| !grants::is_source(&it.declared_in)) {
         add(FingerprintKind::Policy, &policy.name, Some(policy.document.clone()));
     }
     for name in master_keys {
