@@ -1,5 +1,5 @@
 //! Accounts that any member of a site replication can change.
-mod sessions;
+pub(super) mod sessions;
 
 use super::{ACCESS_KEY, Layout, SECRET_KEY, Site, Sites};
 use crate::mc::Mc;

@@ -1,6 +1,8 @@
 //! Tests of teams' buckets, whose resources are files. A [`Team`] is one namespace at one site.
 mod binding;
 mod check;
+mod key_exchange;
+mod keys;
 mod manifests;
 
 use super::Site;

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 const BALANCER: &str = "s3.example.org";
 
 /// An access key, its secret key and its token.
-struct Session([String; 3]);
+pub struct Session([String; 3]);
 
 impl Session {
     async fn begin(site: &Site, headers: &str, form: &str) -> Session {
@@ -30,10 +30,14 @@ impl Session {
     }
 
     async fn of_user(site: &Site, access_key: &str) -> Session {
+        Session::of_key(site, access_key, SECRET).await
+    }
+
+    pub async fn of_key(site: &Site, access_key: &str, secret_key: &str) -> Session {
         let form = "Action=AssumeRole&Version=2011-06-15";
         let mut settings = SigningSettings::default();
         settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
-        let identity = Credentials::new(access_key, SECRET, None, None, "tests").into();
+        let identity = Credentials::new(access_key, secret_key, None, None, "tests").into();
         let params = aws_sigv4::sign::v4::SigningParams::builder().identity(&identity).settings(settings);
         let now = UNIX_EPOCH + Duration::from_millis(SystemClock.now_millis());
         let params = params.region("us-east-1").name("sts").time(now).build().unwrap().into();
@@ -44,14 +48,18 @@ impl Session {
         Session::begin(site, &headers.concat(), form).await
     }
 
-    async fn of_pod(site: &Site, issuer: &EcdsaKeyPair) -> Session {
+    pub async fn of_subject(site: &Site, issuer: &EcdsaKeyPair, subject: &str) -> Session {
         let claims =
-            json!({"iss": "issuer", "aud": "isthmus", "sub": "pod", "exp": SystemClock.now_millis() / 1000 + 600});
+            json!({"iss": "issuer", "aud": "isthmus", "sub": subject, "exp": SystemClock.now_millis() / 1000 + 600});
         let signed =
             [json!({"alg": "ES256"}), claims].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it.to_string())).join(".");
         let signature = BASE64_URL_SAFE_NO_PAD.encode(issuer.sign(&SystemRandom::new(), signed.as_bytes()).unwrap());
         let form = format!("Action=AssumeRoleWithWebIdentity&Version=2011-06-15&WebIdentityToken={signed}.{signature}");
         Session::begin(site, "", &form).await
+    }
+
+    pub fn client(&self, site: &Site) -> aws_sdk_s3::Client {
+        http::s3_client(&site.endpoint, &self.0[0], &self.0[1], Some(&self.0[2]))
     }
 
     /// Waits until signed requests, and one presigned URL, are accepted or refused at each site.
@@ -72,25 +80,27 @@ impl Session {
     }
 }
 
+pub fn new_issuer() -> EcdsaKeyPair {
+    EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap()
+}
+
+/// Gives a site that has not started a web identity for this issuer.
+pub fn trust(site: &Site, name: &str, issuer: &EcdsaKeyPair, subjects: serde_json::Value) {
+    let [x, y] = [1..33, 33..65].map(|part| BASE64_URL_SAFE_NO_PAD.encode(&issuer.public_key().as_ref()[part]));
+    let keys = json!({"keys": [{"kty": "EC", "crv": "P-256", "x": x, "y": y}]});
+    files::write(&site.dir.join("jwks.json"), keys.to_string());
+    let identities = json!([{"name": name, "issuer": "issuer", "audiences": ["isthmus"], "keys": "jwks.json", "subjects": subjects}]);
+    process::rewrite(&site.dir.join("site.yaml"), "\nstore:\n", &format!("\nstore:\n  web_identities: {identities}\n"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn sessions_are_valid_at_each_site_until_they_are_revoked_or_their_site_leaves() {
     let sites = Sites::write(&[Layout::OneProcess; 3]).await;
     let all @ [fra, ams, waw] = sites.first();
-    let issuer = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
-    let [x, y] = [1..33, 33..65].map(|part| BASE64_URL_SAFE_NO_PAD.encode(&issuer.public_key().as_ref()[part]));
-    let identities = json!([{"name": "cluster", "issuer": "issuer", "audiences": ["isthmus"], "keys": "jwks.json",
-        "subjects": [{"subject": "pod", "policies": ["readonly"]}]}]);
+    let issuer = new_issuer();
     for site in [fra, ams] {
-        files::write(
-            &site.dir.join("jwks.json"),
-            json!({"keys": [{"kty": "EC", "crv": "P-256", "x": x, "y": y}]}).to_string(),
-        );
-        process::rewrite(
-            &site.dir.join("site.yaml"),
-            "\nstore:\n",
-            &format!("\nstore:\n  web_identities: {identities}\n"),
-        );
+        trust(site, "cluster", &issuer, json!([{"subject": "pod", "policies": ["readonly"]}]));
     }
     futures::future::join_all(all.map(Site::start)).await;
     sites.connect_all().await;
@@ -105,8 +115,8 @@ async fn sessions_are_valid_at_each_site_until_they_are_revoked_or_their_site_le
     earlier.until_valid("a session from before the membership", &[fra], true).await;
     let ann = Session::of_user(fra, "ann").await;
     let bob = Session::of_user(waw, "bob").await;
-    let pod = Session::of_pod(fra, &issuer).await;
-    let own = Session::of_pod(ams, &issuer).await;
+    let pod = Session::of_subject(fra, &issuer, "pod").await;
+    let own = Session::of_subject(ams, &issuer, "pod").await;
     own.until_valid("a web session", &[fra, ams], true).await;
     own.until_valid("a session of an unknown issuer", &[waw], false).await;
     bob.until_valid("a user's session", &all, true).await;

@@ -1,7 +1,7 @@
 //! Digests that let two stores compare their bucket settings, accounts and keys.
 use super::settings::{Fingerprint, FingerprintKind};
 use crate::access::Ownership;
-use crate::account::{grants, AccountList, Roster, unqualified};
+use crate::account::{AccountList, Roster, grants, unqualified};
 use crate::object::DocumentKind;
 use crate::s3::request::text::{self, from_xml, to_xml};
 use base64::Engine;
