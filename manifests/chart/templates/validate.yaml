@@ -11,6 +11,7 @@
   {{- $bundled := dict "nodes" (include "isthmus.hasNodes" $) "buckets" .buckets "users" .users "admin" .admin.existingSecret
     "webIdentity" .webIdentity.subjects "ingress" .ingress.enabled "gateway" .gateway.enabled "store.config" .store.config
     "console" (include "isthmus.hasConsole" $) "pools" .pools "activeService" (.activeService).enabled "drills" (.drills).schedule
+    "teams" (.teams).enabled
     "s3" (or .s3.tls.existingSecret .s3.tls.extraNames (ne .s3.service.type "ClusterIP")) "tls.storeExistingSecret" .tls.storeExistingSecret }}
   {{- range $name, $value := $bundled }}
     {{- if $value }}
