@@ -225,6 +225,8 @@ async fn a_key_cannot_exceed_its_class_or_create_another() {
         status(client.create_bucket().bucket("team-ml-more").send().await),
     ];
     assert_eq!(refused, [403; 10]);
+    let created = client.create_bucket().bucket(DATA).send().await.unwrap_err().into_service_error();
+    assert!(created.is_bucket_already_owned_by_you(), "rclone relies on this answer: {created:?}");
 
     let keys = format!("{}:{}", secret.0[KEY_ID], secret.0[SECRET_KEY]);
     let mc = Mc::new(&fra.dir, &fra.endpoint, &keys).expect("mc is installed");

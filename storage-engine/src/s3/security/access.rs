@@ -373,7 +373,8 @@ impl Authorizer {
         let needs = needs(operation, &target, context.headers());
         let rules = match &target.bucket {
             Some(name) if operation != "CreateBucket" => Some(self.rules_of(name).await?),
-            _ => None,
+            Some(name) => Box::pin(self.check_not_granted(user.as_deref(), name)).await.map(|()| None)?,
+            None => None,
         };
         if let Some((rules, bucket)) = rules.as_ref().zip(target.bucket.as_ref()) {
             if let Some(counted) =
@@ -458,6 +459,17 @@ impl Authorizer {
             });
         }
         context.extensions_mut().insert(Sender { user, facts, rules, seen, is_at_home });
+        Ok(())
+    }
+
+    /// Tells a team that creates its own bucket that it exists. Clients such as rclone try that before they upload.
+    async fn check_not_granted(&self, user: Option<&User>, bucket: &str) -> S3Result<()> {
+        let policies = user.map_or(&[][..], |user| user.policies.as_slice());
+        let meant = policies.iter().find_map(|named| named.policy.team_scope.as_ref()?.buckets.get(bucket));
+        let Some(meant) = meant else { return Ok(()) };
+        if self.rules_of(bucket).await?.team.as_ref().is_some_and(|team| team.is_same(meant)) {
+            return Err(s3_error!(BucketAlreadyOwnedByYou, "The bucket already exists, and belongs to your team."));
+        }
         Ok(())
     }
 
