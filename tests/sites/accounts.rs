@@ -82,6 +82,37 @@ async fn until_conflicts(site: &Site, peer: &str, parts: &[&str]) {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: four nodes, and needs mc"]
+async fn a_user_creates_a_key_at_one_member_and_a_rotation_at_another_ends_it() {
+    let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::FourNodes]).await;
+    let all @ [fra, ams] = sites.first();
+    add_data(&all).await;
+    share(fra, &["ams"]);
+    share(ams, &["fra"]);
+    add_user(fra, "ann", "ann", SECRET_KEY, &["readwrite"]).await;
+    let reads = json!({"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::data/*"]});
+    std::fs::write(ams.dir.join("reads.json"), json!({"Version": "2012-10-17", "Statement": [reads]}).to_string())
+        .unwrap();
+    let mc = Mc::new(&ams.dir, &ams.endpoint, &format!("ann:{SECRET_KEY}")).expect("mc is installed");
+    mc.until("ls s/data", &["key"]).await;
+    let create = format!("admin accesskey create s --access-key app --secret-key {SECRET_KEY} --policy reads.json");
+    mc.expect(&[(&create, 0, "app")]).await;
+    let until_all = async |expected: bool| {
+        for site in all {
+            wait::eventually(async || {
+                let found = may_read(&site.client("app", SECRET_KEY)).await;
+                ensure!(found == Some(expected), "the key reads at {}: {found:?}", site.name);
+                Ok(())
+            })
+            .await;
+        }
+    };
+    until_all(true).await;
+    fra.run("key rotate ann --overlap 0s", 0).await;
+    until_all(false).await;
+}
+
 /// The sites form a chain, so `ams` relays.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
