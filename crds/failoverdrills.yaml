@@ -257,6 +257,8 @@ spec:
             - message: abort cannot be changed back to false
               rule: "!oldSelf.abort || self.abort"
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a FailoverDrill.
             properties:
               completionTime:

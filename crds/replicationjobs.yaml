@@ -119,6 +119,8 @@ spec:
                 self.peer == oldSelf.peer) && has(self.prefix) == has(oldSelf.prefix) &&
                 (!has(self.prefix) || self.prefix == oldSelf.prefix)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a ReplicationJob.
             properties:
               completionTime:

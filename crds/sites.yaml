@@ -284,6 +284,8 @@ spec:
             - trustDomain
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a Site.
             properties:
               certificateNotAfter:

@@ -95,6 +95,8 @@ spec:
                 type: string
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a StoreUser.
             properties:
               conditions:

@@ -126,6 +126,8 @@ spec:
             - siteRef
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a FailoverGroup.
             properties:
               activeSite:

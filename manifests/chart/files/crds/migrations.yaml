@@ -195,6 +195,8 @@ spec:
             - siteRef
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a Migration.
             properties:
               buckets:

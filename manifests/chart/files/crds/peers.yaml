@@ -465,6 +465,8 @@ spec:
             - message: s3 must be set if and only if type is S3
               rule: (self.type == 'S3') == has(self.s3)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a Peer.
             properties:
               attachedRules:

@@ -399,6 +399,8 @@ spec:
             - message: set either destinations or source
               rule: has(self.source) != has(self.destinations)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a ReplicationRule.
             properties:
               backlogBytes:

@@ -258,6 +258,8 @@ spec:
             - siteRef
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of a SiteReplication.
             properties:
               conditions:
