@@ -172,7 +172,7 @@ impl Teams {
             return (failed(Verdict::new(ClaimState::Pending, "NotListed", why)), None);
         }
         let is_repeat = before.as_ref() == Some(input);
-        // Another replicator of the site may have newer files, whose additions this one must not keep removing.
+        // Another replicator of the site may have newer files, whose additions and rotations this one must not keep undoing.
         let removes = !(is_repeat && files.is_some() && self.shared.claims.has_other_holders());
         let answers = match self.apply(input, buckets, removes, keys).await {
             Ok(answers) => answers,
@@ -217,7 +217,10 @@ impl Teams {
         } else {
             store.team_buckets(request).await?.ok_or(Error::Unsupported)?
         };
-        let desired = plan::keys(input, &response.buckets, held);
+        let mut desired = plan::keys(input, &response.buckets, held);
+        if !removes {
+            plan::leave_granted(&mut desired, &self.outcome.borrow().report.accesses);
+        }
         let granted = keys.apply(desired).await?.ok_or(Error::Unsupported)?.accesses;
         let endpoint = if input.claims.accesses.is_empty() { None } else { store.endpoint_settings().await? };
         Ok(Answers {

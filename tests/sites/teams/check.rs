@@ -20,7 +20,7 @@ fn a_bucket_is_checked_against_its_class_and_its_directory() {
         (own, bucket("lifecycle: [{id: a}]"), "InvalidSpec spec.lifecycle"),
         (own, bucket("lifecycle: [{id: a, noncurrentExpirationDays: 1}]"), "NotAllowedByClass spec.lifecycle"),
         (own, bucket("versioning: Suspended"), "NotAllowedByClass spec.versioning"),
-        (own, bucket("").replace("data", &"a".repeat(60)), "NotAllowedByClass spec.bucketName"),
+        (own, bucket("").replace(": data", &format!(": {}", "a".repeat(60))), "NotAllowedByClass spec.bucketName"),
         (own, bucket("").replace("standard", "other"), "ClassNotFound spec.className"),
         (own, bucket("").replace("Bucket", "StoreUser"), "UnknownKind kind"),
         (own, bucket("").repeat(2), "DuplicateName metadata.name"),

@@ -91,8 +91,9 @@ impl Access<'_> {
                 "the S3 listener has no fixed port; set endpoint.url in the BucketClass",
             ));
         }
-        let lacking = Vec::from_iter(granted.pending_peers.keys().map(String::as_str)).join(", ");
-        let joint = if lacking.is_empty() { "" } else { ", but is not yet confirmed by " };
+        let lacking =
+            Vec::from_iter(granted.pending_peers.iter().map(|(peer, why)| format!("{peer} ({why})"))).join(", ");
+        let joint = if lacking.is_empty() { "" } else { ", but is not confirmed by " };
         Ok(Verdict::new(ClaimState::Ready, "Granted", format!("the access is granted at this site{joint}{lacking}")))
     }
 

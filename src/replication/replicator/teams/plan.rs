@@ -1,7 +1,7 @@
 //! Decides what to ask of the store for the claims. Pure.
 use super::settings;
 use crate::report::Kind;
-use crate::report::teams::{ClaimReport, ClaimState};
+use crate::report::teams::{ClaimReport, ClaimState, TeamAccess};
 use crate::rule::accept::parse_duration;
 use crate::rule::bucket_class::Class;
 use crate::rule::claims::{Claim, ClaimId, Claims};
@@ -214,6 +214,13 @@ pub(super) fn keys(input: &Input, buckets: &[TeamBucket], held: BTreeSet<String>
         desired.accesses.insert(id.to_string(), wanted);
     }
     desired
+}
+
+/// Leaves the BucketAccesses that were ready in the last pass as the store has them.
+pub(super) fn leave_granted(desired: &mut Desired, last: &[TeamAccess]) {
+    for TeamAccess { claim, .. } in last.iter().filter(|it| it.claim.state == ClaimState::Ready) {
+        desired.accesses.insert(ClaimId::new(&claim.namespace, &claim.name).to_string(), None);
+    }
 }
 
 fn levels(id: &ClaimId, spec: &BucketAccessSpec, bound: &Bound<'_>) -> BTreeMap<String, Level> {
