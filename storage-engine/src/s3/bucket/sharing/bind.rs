@@ -144,7 +144,7 @@ fn declared_values(claim: &Claim, bucket: &Bucket) -> Result<BTreeMap<Setting, O
     Ok(all.into_iter().filter_map(|(setting, text)| Some((setting, text?))).collect())
 }
 
-/// Validates the writes of those settings whose values differ.
+/// Validates the writes of those settings whose values differ, or were never written and so could not reach a peer.
 fn prepare(
     handler: &S3Handler,
     local: &Local,
@@ -159,7 +159,7 @@ fn prepare(
         let held = wanted.settings.get(&setting).cloned().unwrap_or_default();
         let digest = values::digest_of(setting, text.as_deref());
         // The digest of expiry rules leaves out their IDs.
-        if held.digest == digest && (setting != Setting::Expiry || held.text == text) {
+        if wanted.settings.contains_key(&setting) && held.digest == digest && (setting != Setting::Expiry || held.text == text) {
             continue;
         }
         let hlc = if setting == Setting::Team && local.stored.held.is_none() {
