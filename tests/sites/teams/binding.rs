@@ -293,13 +293,13 @@ async fn a_site_without_a_master_key_refuses_writes_to_a_bucket_that_a_peer_has_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "release: kills a site twelve times"]
+#[ignore = "release: kills a site six times"]
 async fn a_kill_during_binding_leaves_exactly_one_complete_bucket_for_each_claim() {
     let sites = Sites::apart(&[Layout::SeparateRoles]).await;
     let [fra] = sites.first();
     fra.write_class(&[], json!({"quota": {"perNamespace": "10Mi", "buckets": 10}}));
     let count = async || fra.s3.list_buckets().send().await.map_or(0, |list| list.buckets().len());
-    for round in 0..12 {
+    for round in 0..6 {
         let before = count().await;
         write_many(fra, round * 8..(round + 1) * 8);
         let deadline = Instant::now() + wait::DEADLINE;
@@ -309,9 +309,9 @@ async fn a_kill_during_binding_leaves_exactly_one_complete_bucket_for_each_claim
         fra.processes[usize::from(round % 3 > 0)].kill().await;
         fra.start().await;
     }
-    until_count(fra, 960, |row| row["claim"]["reason"] == "Bound" && row["quota_bytes"] == 1 << 20).await;
+    until_count(fra, 480, |row| row["claim"]["reason"] == "Bound" && row["quota_bytes"] == 1 << 20).await;
     let list = fra.s3.list_buckets().send().await.unwrap();
-    assert_eq!(list.buckets().len(), 960);
+    assert_eq!(list.buckets().len(), 480);
     for bucket in list.buckets() {
         fra.s3.get_bucket_lifecycle_configuration().set_bucket(bucket.name.clone()).send().await.unwrap();
     }

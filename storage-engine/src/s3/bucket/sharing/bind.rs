@@ -159,7 +159,10 @@ fn prepare(
         let held = wanted.settings.get(&setting).cloned().unwrap_or_default();
         let digest = values::digest_of(setting, text.as_deref());
         // The digest of expiry rules leaves out their IDs.
-        if wanted.settings.contains_key(&setting) && held.digest == digest && (setting != Setting::Expiry || held.text == text) {
+        if wanted.settings.contains_key(&setting)
+            && held.digest == digest
+            && (setting != Setting::Expiry || held.text == text)
+        {
             continue;
         }
         let hlc = if setting == Setting::Team && local.stored.held.is_none() {
