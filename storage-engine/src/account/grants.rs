@@ -22,7 +22,7 @@ use super::{ACCOUNTS_CAPACITY_BYTES, Accounts, Declaration, NewKey, Roster, Secr
 use crate::entropy;
 use crate::object::Error;
 use crate::sync::Mutex;
-use registry::{GrantId, Registry, Site};
+use registry::{GrantId, Registry, Context};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -84,9 +84,9 @@ pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Resp
         }
         Request::Answer { peer, message } => {
             if !message.is_empty() {
-                let take = |registry: &mut Registry, site: &Site<'_>| {
+                let take = |registry: &mut Registry, context: &Context<'_>| {
                     if message.follows(&View::of(accounts).receipt_for(&peer)) {
-                        message.apply(registry, &peer, site);
+                        message.apply(registry, &peer, context);
                     }
                 };
                 update(accounts, Some(&peer), &take).await?;
@@ -112,7 +112,7 @@ async fn apply(accounts: &Accounts, desired: &Desired) -> Result<Applied, Error>
             Err(error) => return Err(error),
         }
     }
-    let refusals = update(accounts, None, &|registry, site| issue::apply(registry, desired, &teams, site)).await?;
+    let refusals = update(accounts, None, &|registry, context| issue::apply(registry, desired, &teams, context)).await?;
     let view = View::of(accounts);
     let peers = view.registry.settings.recipients.clone();
     let mut receipts = accounts.grants.receipts.lock();
@@ -146,10 +146,10 @@ async fn apply(accounts: &Accounts, desired: &Desired) -> Result<Applied, Error>
 async fn update<T>(
     accounts: &Accounts,
     peer: Option<&str>,
-    change: &(dyn Fn(&mut Registry, &Site<'_>) -> T + Sync),
+    change: &(dyn Fn(&mut Registry, &Context<'_>) -> T + Sync),
 ) -> Result<T, Error> {
     let run = |before: &Registry, declared: &Declaration, table: &Table| {
-        let site = Site {
+        let context = Context {
             now_millis: accounts.objects.now_millis(),
             is_full: table.size_bytes > FULL_BYTES,
             has_issuer: declared.web_identities.iter().any(|it| it.name == policy::LOCAL_ISSUER),
@@ -157,8 +157,8 @@ async fn update<T>(
             random_key: &|| (entropy::access_key(registry::KEY_PREFIX), Secret(entropy::secret_key())),
         };
         let mut after = before.clone();
-        let result = change(&mut after, &site);
-        after.prune(site.now_millis);
+        let result = change(&mut after, &context);
+        after.prune(context.now_millis);
         (after, result)
     };
     {

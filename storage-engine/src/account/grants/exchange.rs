@@ -3,7 +3,7 @@
 //! The peer's [`Receipt`] lists what it accepts and what it has. A [`Message`] has the difference, and applies only while that
 //! receipt is current, so messages can be lost, repeated or reordered.
 use super::registry::{
-    DIGEST_CHARS, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, Registry, Revoked, Site, digest, namespace_of,
+    DIGEST_CHARS, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, Registry, Revoked, Context, digest, namespace_of,
 };
 use crate::account::Roster;
 use crate::account::entry::to_json;
@@ -122,7 +122,7 @@ impl Message {
     }
 
     /// Applies the changes of `peer`. A grant that is refused still ends its predecessor, which may have allowed more.
-    pub(super) fn apply(&self, registry: &mut Registry, peer: &str, site: &Site<'_>) {
+    pub(super) fn apply(&self, registry: &mut Registry, peer: &str, context: &Context<'_>) {
         let mut count = registry.of_site(Some(peer)).len();
         for (resource, grant) in self.changes.iter().take(CHANGES_MAX) {
             let id = GrantId::new(Some(peer), resource);
@@ -130,8 +130,8 @@ impl Message {
             let is_allowed = |grant: &&Grant| is_valid(resource, grant) && registry.settings.allows(&id, &grant.class);
             let Some(mut grant) = grant.as_ref().filter(is_allowed).cloned() else { continue };
             match before {
-                Some(before) => keep_orphaned_keys(&before, &mut grant, site.now_millis),
-                None if site.is_full || count >= GRANTS_MAX => continue,
+                Some(before) => keep_orphaned_keys(&before, &mut grant, context.now_millis),
+                None if context.is_full || count >= GRANTS_MAX => continue,
                 None => count += 1,
             }
             registry.grants.insert(id, Arc::new(grant));

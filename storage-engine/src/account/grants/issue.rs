@@ -1,6 +1,6 @@
 //! Brings the grants of this site in line with its resources: issues, narrows, rotates and revokes them. Pure.
 use super::registry::{
-    BucketGrant, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, NAMESPACE_GRANTS_MAX, Registry, Settings, Site, digest,
+    BucketGrant, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, NAMESPACE_GRANTS_MAX, Registry, Settings, Context, digest,
     namespace_of,
 };
 use super::request::{Desired, Login, Refusal, Wanted};
@@ -13,15 +13,15 @@ pub fn apply(
     registry: &mut Registry,
     desired: &Desired,
     teams: &BTreeMap<String, Team>,
-    site: &Site<'_>,
+    context: &Context<'_>,
 ) -> BTreeMap<String, Refusal> {
-    set_classes(&mut registry.settings, desired, site);
+    set_classes(&mut registry.settings, desired, context);
     registry.grants.retain(|GrantId { peer, resource }, grant| match desired.accesses.get(resource) {
         _ if peer.is_some() => true,
         Some(wanted) => wanted.as_ref().is_none_or(|wanted| wanted.uid == grant.uid),
         None => desired.kept_namespaces.contains(namespace_of(resource)),
     });
-    registry.prune(site.now_millis);
+    registry.prune(context.now_millis);
 
     let mut total = 0;
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
@@ -29,7 +29,7 @@ pub fn apply(
         total += 1;
         *counts.entry(namespace_of(resource).to_owned()).or_default() += 1;
     }
-    let mut issuer = Issuer { settings: &registry.settings, teams, site, holders: BTreeMap::new() };
+    let mut issuer = Issuer { settings: &registry.settings, teams, context, holders: BTreeMap::new() };
     registry.grants.iter().for_each(|(id, grant)| issuer.note_keys(id, grant));
     let mut refusals = BTreeMap::new();
     for (resource, wanted) in &desired.accesses {
@@ -44,7 +44,7 @@ pub fn apply(
             None if grant.buckets.is_empty() || result.as_ref().is_err_and(|it| *it != Refusal::BucketNotReady) => {
                 false
             }
-            None if site.is_full || total >= GRANTS_MAX || *count >= NAMESPACE_GRANTS_MAX => {
+            None if context.is_full || total >= GRANTS_MAX || *count >= NAMESPACE_GRANTS_MAX => {
                 result = Err(Refusal::TooManyAccesses);
                 false
             }
@@ -64,21 +64,21 @@ pub fn apply(
     refusals
 }
 
-fn set_classes(settings: &mut Settings, desired: &Desired, site: &Site<'_>) {
+fn set_classes(settings: &mut Settings, desired: &Desired, context: &Context<'_>) {
     if !desired.keeps_other_classes {
         settings.classes.clear();
     }
     settings.classes.extend(desired.classes.clone());
     settings.recipients.extend(desired.classes.values().flat_map(|class| class.peers.clone()));
     if settings.store.is_empty() && !settings.classes.is_empty() {
-        settings.store = digest(&(site.random_key)());
+        settings.store = digest(&(context.random_key)());
     }
 }
 
 struct Issuer<'a> {
     settings: &'a Settings,
     teams: &'a BTreeMap<String, Team>,
-    site: &'a Site<'a>,
+    context: &'a Context<'a>,
     /// The resource that has each access key, at this site or at a peer.
     holders: BTreeMap<String, String>,
 }
@@ -125,13 +125,13 @@ impl Issuer<'_> {
     }
 
     fn set_login(&self, id: &GrantId, grant: &mut Grant, login: &Login) -> Result<(), Refusal> {
-        let blank = Key { created_millis: self.site.now_millis, ..Key::default() };
+        let blank = Key { created_millis: self.context.now_millis, ..Key::default() };
         grant.service_account = None;
         match login {
             Login::Unchanged => return Err(Refusal::KeyNotReadable),
             Login::Generated { serial } => {
                 if grant.current_key().is_none_or(|key| key.serial != Some(*serial)) {
-                    let (access_key, secret_key) = (self.site.random_key)();
+                    let (access_key, secret_key) = (self.context.random_key)();
                     self.rotate(grant, Some(Key { access_key, secret_key, serial: Some(*serial), ..blank }));
                 }
             }
@@ -142,7 +142,7 @@ impl Issuer<'_> {
                     self.rotate(grant, Some(key));
                 }
             }
-            Login::ServiceAccount(_) if !self.site.has_issuer => return Err(Refusal::NoWebIdentity),
+            Login::ServiceAccount(_) if !self.context.has_issuer => return Err(Refusal::NoWebIdentity),
             Login::ServiceAccount(name) => {
                 grant.service_account = Some(name.clone());
                 self.rotate(grant, None);
@@ -155,7 +155,7 @@ impl Issuer<'_> {
         let has_other_holder = self.holders.get(&key.access_key).is_some_and(|holder| *holder != id.resource);
         if !key.is_valid() {
             Err(Refusal::InvalidKey)
-        } else if has_other_holder || (self.site.is_taken)(&key.access_key) {
+        } else if has_other_holder || (self.context.is_taken)(&key.access_key) {
             Err(Refusal::KeyInUse)
         } else if self.settings.is_revoked(class, key) {
             Err(Refusal::KeyRevoked)
@@ -167,7 +167,7 @@ impl Issuer<'_> {
     /// Starts the overlap of the current key, and adds its successor.
     fn rotate(&self, grant: &mut Grant, successor: Option<Key>) {
         for key in &mut grant.keys {
-            key.replaced_millis.get_or_insert(self.site.now_millis);
+            key.replaced_millis.get_or_insert(self.context.now_millis);
         }
         if let Some(successor) = successor {
             grant.keys.retain(|key| key.access_key != successor.access_key);

@@ -89,7 +89,7 @@ pub struct Key {
 }
 
 /// What a change of the registry needs from the store.
-pub struct Site<'a> {
+pub struct Context<'a> {
     pub now_millis: u64,
     pub is_full: bool,
     /// Whether the store accepts the ServiceAccount tokens of its cluster.
