@@ -13,6 +13,7 @@ use crate::joining::token::Token;
 use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
+use storage_engine::account::{AccountRequest, grants};
 
 /// Timeout of a change to resources. The other site may have to call back, and both wait until their resources are applied.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
@@ -189,6 +190,7 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
     say!("LEFT  {peer}. No objects were deleted.\n");
     say_files("removed here", &files);
     all::warn_of_relays(std::slice::from_ref(&args.peer), &members);
+    warn_of_team_keys(args).await;
     match trouble {
         None => say_files(&format!("removed at {peer}"), &there),
         Some(why) => {
@@ -196,6 +198,19 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
         }
     }
     code
+}
+
+/// Says that a removed peer still knows valid keys, which the applications of a lost site depend on.
+async fn warn_of_team_keys(args: &LeaveArgs) {
+    let answer = call(&args.request.socket, api::CHANGE_ACCOUNTS).json(&AccountRequest::List).read().await.ok();
+    let users = answer.and_then(|answer| answer.accounts).unwrap_or_default().users;
+    let peer = &args.peer;
+    if users.iter().any(|user| grants::is_source(&user.declared_in)) {
+        say!(
+            "If a BucketClass lists {peer}, the teams' keys that {peer} knows stay valid here. To end them, remove {peer} \
+             from the class, and rotate this site's keys of that class."
+        );
+    }
 }
 
 /// Prints the files after a label such as `written here`. Prints nothing if there are none.

@@ -22,7 +22,7 @@ use super::{ACCOUNTS_CAPACITY_BYTES, Accounts, Declaration, NewKey, Roster, Secr
 use crate::entropy;
 use crate::object::Error;
 use crate::sync::Mutex;
-use registry::{GrantId, Registry, Context};
+use registry::{Context, GrantId, Registry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -112,7 +112,8 @@ async fn apply(accounts: &Accounts, desired: &Desired) -> Result<Applied, Error>
             Err(error) => return Err(error),
         }
     }
-    let refusals = update(accounts, None, &|registry, context| issue::apply(registry, desired, &teams, context)).await?;
+    let refusals =
+        update(accounts, None, &|registry, context| issue::apply(registry, desired, &teams, context)).await?;
     let view = View::of(accounts);
     let peers = view.registry.settings.recipients.clone();
     let mut receipts = accounts.grants.receipts.lock();

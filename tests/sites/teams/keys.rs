@@ -141,7 +141,7 @@ async fn the_survivor_accepts_lists_and_revokes_the_key_of_a_lost_site() {
 
     let of_ams = successor(ams.team("team-ml"), &of_ams).await;
     fra.kill().await;
-    ams.run("peer remove fra", 0).await;
+    assert!(ams.run("peer remove fra", 1).await.contains("stay valid here"));
     ams.restart().await;
     assert_eq!(ams.team("team-ml").secret("app").await, of_ams);
     until_may("the key of a site that only the class lists", &replacement, &[ams], DATA, READ_WRITE).await;
@@ -306,4 +306,20 @@ async fn kills_leave_one_bucket_and_one_key_for_each_resource() {
         assert_eq!(site.run("key list", 0).await.matches("team-ml~").count(), names.len());
         assert_eq!(site.s3.list_buckets().send().await.unwrap().buckets().len(), names.len());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: four nodes"]
+async fn keys_and_revocations_flow_while_the_first_node_is_down() {
+    let sites = Sites::start_as(&[Layout::OneProcess, Layout::FourNodes]).await;
+    let [fra, ams] = sites.first();
+    let [first, of_ams] = apply_at_both(fra, ams).await;
+    ams.processes[0].kill().await;
+    let team = fra.team("team-ml");
+    team.access("app", ALL_OF_DATA, json!({"rotation": {"serial": 1}}));
+    let second = successor(team, &first).await;
+    let revoke = async || ams.processes[1].cli(&["key", "remove", second.0[KEY_ID].as_str()]).await.status.success();
+    wait::until("the new key can be revoked at node2", revoke).await;
+    until_may("the revoked key", &second, &[fra], DATA, NOTHING).await;
+    until_may("the key from before the outage", &of_ams, &[fra], DATA, READ_WRITE).await;
 }

@@ -3,7 +3,7 @@
 //! The peer's [`Receipt`] lists what it accepts and what it has. A [`Message`] has the difference, and applies only while that
 //! receipt is current, so messages can be lost, repeated or reordered.
 use super::registry::{
-    DIGEST_CHARS, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, Registry, Revoked, Context, digest, namespace_of,
+    Context, DIGEST_CHARS, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, Registry, Revoked, digest, namespace_of,
 };
 use crate::account::Roster;
 use crate::account::entry::to_json;

@@ -1,6 +1,6 @@
 //! Brings the grants of this site in line with its resources: issues, narrows, rotates and revokes them. Pure.
 use super::registry::{
-    BucketGrant, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, NAMESPACE_GRANTS_MAX, Registry, Settings, Context, digest,
+    BucketGrant, Context, GRANTS_MAX, Grant, GrantId, KEYS_MAX, Key, NAMESPACE_GRANTS_MAX, Registry, Settings, digest,
     namespace_of,
 };
 use super::request::{Desired, Login, Refusal, Wanted};
