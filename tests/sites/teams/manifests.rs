@@ -108,6 +108,12 @@ async fn the_mistakes_of_one_team_affect_neither_another_team_nor_the_site() {
     fra.until_succeeds("status --workers").await;
     fra.until_succeeds("bucket teams team-ml").await;
 
+    for (kind, name) in [("BucketAccess", "app"), ("Bucket", "artifacts")] {
+        files::write(&careful.file(kind, name), "");
+    }
+    careful.until_reason("Bucket", "artifacts", "Kept").await;
+    assert!(has(&revoked, BUCKET, "model").await, "an empty file revokes nothing");
+
     // The other team's deletions still apply, and keep its data.
     fs::remove_dir_all(fra.dir.join("rules/teams/team-ml")).unwrap();
     wait::until("the credentials are removed", async || !careful.secret_file("app").exists()).await;

@@ -131,8 +131,10 @@ fn read(path: &Path, namespace: &str) -> io::Result<Claims> {
         return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes; split the file")));
     }
     let mut file = Claims::default();
-    let mut problem = None;
-    let parsed = document::parse(&read_text(path)?);
+    let text = read_text(path)?;
+    // A failed export leaves an empty file, and a key that has been revoked never returns.
+    let mut problem = text.trim().is_empty().then(|| (1, "the file is empty; restore it, or delete it".to_owned()));
+    let parsed = document::parse(&text);
     for node in parsed.map_err(|error| problem = Some((error.line, error.message))).unwrap_or_default() {
         let id = node.get("metadata").and_then(|it| it.text("name")).map(|name| ClaimId::new(namespace, name));
         match (node.text("kind").and_then(Kind::parse), id) {
