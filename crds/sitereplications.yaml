@@ -328,8 +328,6 @@ spec:
               peersReady:
                 description: Peers with which replication works, out of all peers, such as `1/2`.
                 type: string
-            required:
-            - peersReady
             type: object
         required:
         - spec

@@ -265,6 +265,10 @@ fn further_components_are_printed_as_kustomize_renders_them() {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let mut all = parse(&String::from_utf8_lossy(&output.stdout), "the output");
         all.retain(|object| object["kind"] != "Secret" && object["kind"] != "CustomResourceDefinition");
+        // Kustomize does not know that these kinds have no namespace. The API server ignores the field.
+        for policy in all.iter_mut().filter(|object| object["apiVersion"] == "admissionregistration.k8s.io/v1") {
+            policy["metadata"]["namespace"] = Json::Null;
+        }
         sorted(all)
     };
     let line = "--site fra --teams --replace-unready";

@@ -194,6 +194,7 @@ pub struct SiteReplicationStatus {
     #[schemars(schema_with = "conditions")]
     pub conditions: Vec<Condition>,
     /// Peers with which replication works, out of all peers, such as `1/2`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub peers_ready: String,
     /// Status of each peer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
