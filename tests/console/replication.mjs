@@ -68,7 +68,7 @@ await run({
     await fra.follow("Restore previous");
     await until("the restored version", async () => (await ams.read(bucket, key)) === "good");
     await fra.confirm("Delete version");
-    await fra.sees("ams still has 1 version");
+    await fra.sees(/ams still has 1 version[^(]*\(…\w{8}\)/);
     await fra.inspect("object-kept");
   },
 
