@@ -169,9 +169,8 @@ impl User {
     }
 
     pub async fn install_crds(&self) {
-        for (_, definition) in crd::crds() {
-            let name = definition["metadata"]["name"].as_str().expect("a name");
-            self.apply("", "CustomResourceDefinition", name, definition.clone()).await;
+        for (file, definition) in crd::crds() {
+            self.apply_file("", &Path::new(env!("CARGO_MANIFEST_DIR")).join("crds").join(file)).await;
             let kind = definition["spec"]["names"]["kind"].as_str().expect("a kind");
             wait::eventually(async || self.get("", kind, "").await).await;
         }
