@@ -34,7 +34,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
             let places = status::locations(&request.socket).await;
             let mut head = vec!["DRIVE", "STATE", "DONE", "ETA", "FREE", "ERROR"];
             let mut rows: Vec<_> = store.drives.iter().map(|drive| row(&store, drive)).collect();
-            if !places.drives.is_empty() {
+            if places.drives.iter().any(|place| !place.node.is_empty()) {
                 head.splice(5..5, ["NODE", "PATH"]);
                 for (row, drive) in rows.iter_mut().zip(&store.drives) {
                     let place =

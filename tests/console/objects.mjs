@@ -293,7 +293,8 @@ await run({
     await admin.logIn();
     await admin.go("/storage");
     await admin.sees("Too little history to say when the store will be full");
-    await admin.sees("Drive 2000");
+    await admin.row(/Drive 3.*drives\/3/).waitFor();
+    await admin.row(/Drive 2000.*fra\/more/).waitFor();
     await admin.sees("2 active");
     await admin.inspect("pools");
   },

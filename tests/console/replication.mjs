@@ -141,7 +141,7 @@ await run({
     await fra.click("Edit");
     await fra.fill({ "Lag objective": "soon" });
     await fra.click("Save rule");
-    await fra.sees("recoveryPointObjective");
+    await fra.sees("The lag objective is");
     const form = { name: await fra.page.locator("td strong").textContent(), bandwidth_limit: "50Mi", old_delete_markers: "false" };
     assert.equal((await fra.send("POST", "/rules/edit", null, { form })).status(), 204);
     await fra.fill({ "Lag objective": "7m", "Key prefix": "a b&c/" });

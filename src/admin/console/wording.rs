@@ -21,6 +21,9 @@ const REWRITES: &[(&str, &str)] = &[
     ("run `isthmus failover force [^`]*`", "force a failover"),
     ("run `isthmus failover active-active`", "make all sites active"),
     (r"run: isthmus peer allow (\S+) drills", "open Sites and choose Allow drills for $1"),
+    ("with --scope site --through URL", "with a drill of the whole site, from the command line"),
+    (r"^ReplicationRule/\S+ spec\.recoveryPointObjective:", "The lag objective"),
+    (r"^ReplicationRule/\S+ spec\.bandwidthLimit:", "The bandwidth limit"),
     ("see `isthmus status` there", "see the overview there"),
 ];
 

@@ -94,6 +94,7 @@ impl ConfiguredPools {
     /// Attaches the remaining pools at startup, and fails if the store lacks one. If too few drives answer to read the map,
     /// [`ConfiguredPools::run`] does that later.
     pub(super) async fn complete(&self, objects: &Objects) -> Result<(), StartError> {
+        self.at_start.iter().for_each(|pool| objects.set_directories(pool.id, pool.drives.clone()));
         let Ok(states) = objects.load_pools().await else {
             // Without its first pool, another one might later take itself for the whole store.
             let first = &self.at_start[0];
@@ -169,6 +170,7 @@ impl ConfiguredPools {
             Need::Close => drop(objects.remove_pool(id).await),
             Need::Open | Need::OpenOrFormat => {
                 descriptors::share_among(objects.store_drives().len() + pool.drives.len());
+                objects.set_directories(id, pool.drives.clone());
                 let pool = pool.clone();
                 let opened = blocking(move || directories::open_pool(&pool, store, need == Need::OpenOrFormat)).await;
                 let failed = |why: String| StartError::Pools(format!("cannot use pool {id}: {why}"));

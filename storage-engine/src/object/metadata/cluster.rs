@@ -1,9 +1,11 @@
 //! What the object layer knows about the nodes of a store that spans several.
-use super::locations::Locations;
+use super::locations::{DriveLocation, Locations};
 use crate::object::pool::Sets;
+use crate::sync::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 /// The nodes of a store, as this node sees them now.
@@ -102,11 +104,17 @@ pub(crate) struct Cluster {
     sets: Arc<Sets>,
     /// Set only if the store spans several nodes.
     pub(crate) view: OnceLock<Arc<dyn ClusterView>>,
+    /// The directories of each pool of a store on one machine, in the order of its drives.
+    directories: Mutex<BTreeMap<u8, Vec<PathBuf>>>,
 }
 
 impl Cluster {
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
-        Cluster { sets, view: Default::default() }
+        Cluster { sets, view: Default::default(), directories: Mutex::new(BTreeMap::new()) }
+    }
+
+    pub(crate) fn set_directories(&self, pool: u8, directories: Vec<PathBuf>) {
+        self.directories.lock().insert(pool, directories);
     }
 
     /// Sets the view of the store's nodes. Only the first call has an effect.
@@ -123,6 +131,13 @@ impl Cluster {
     pub fn locations(&self) -> Locations {
         let mut locations = self.view.get().map(|cluster| cluster.locations()).unwrap_or_default();
         for set in self.sets.in_use() {
+            let of_pool = self.directories.lock().get(&set.id.pool).cloned().unwrap_or_default();
+            let of_set = of_pool.iter().skip(usize::from(set.id.index) * set.drives.len()).take(set.drives.len());
+            locations.drives.extend(of_set.enumerate().map(|(slot, directory)| DriveLocation {
+                drive: set.drive_number(slot) as u32,
+                path: Some(directory.display().to_string()),
+                ..DriveLocation::default()
+            }));
             let mut by_device: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
             for (device, slot) in set.drives.iter().filter_map(|drive| Some((drive.health().device?, drive.slot()))) {
                 by_device.entry(device).or_default().push(set.drive_number(slot) as u32);

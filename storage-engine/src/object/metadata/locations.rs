@@ -10,7 +10,7 @@ pub const OPERATION: &str = "Locations";
 #[serde(default)]
 #[non_exhaustive]
 pub struct Locations {
-    /// The drives of a store on several nodes. It is empty on one machine.
+    /// The drives of the store.
     pub drives: Vec<DriveLocation>,
     /// Each group of drives in one erasure set that share a file system.
     pub shared_file_systems: Vec<Vec<u32>>,
@@ -24,6 +24,7 @@ pub struct Locations {
 #[non_exhaustive]
 pub struct DriveLocation {
     pub drive: u32,
+    /// Empty on one machine.
     pub node: String,
     /// Absent if the node has not answered since the reporting node started.
     pub path: Option<String>,

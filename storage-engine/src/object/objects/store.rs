@@ -57,6 +57,8 @@ impl Objects {
         pub fn set_cluster(cluster: Arc<dyn ClusterView>);
         /// Returns the state of the store's nodes, or `None` if it runs on one machine.
         pub fn cluster_report() -> Option<ClusterReport>;
+        /// Records the directories of a pool on one machine, for reports.
+        pub(crate) fn set_directories(pool: u8, directories: Vec<std::path::PathBuf>);
         /// Returns where the drives are, without accessing one.
         pub fn locations() -> Locations;
     }
