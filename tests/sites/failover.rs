@@ -43,13 +43,6 @@ async fn try_put(client: &Client, key: &str) -> bool {
     client.put_object().bucket(BUCKET).key(key).body(key.as_bytes().to_vec().into()).send().await.is_ok()
 }
 
-async fn allow_anybody(site: &Site) {
-    let objects = format!("arn:aws:s3:::{BUCKET}/*");
-    let statement = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": objects});
-    let policy = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
-    site.s3.put_bucket_policy().bucket(BUCKET).policy(policy).send().await.unwrap();
-}
-
 /// Starts two sites that replicate [`BUCKET`] both ways, by ordinary rules with these further fields. Anybody may write to it.
 async fn pair(layouts: [Layout; 2], fields: Json) -> Sites {
     let sites = Sites::start_as(&layouts).await;
@@ -58,7 +51,7 @@ async fn pair(layouts: [Layout; 2], fields: Json) -> Sites {
         site.create_bucket(BUCKET).await;
         let enabled = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
         site.s3.put_bucket_versioning().bucket(BUCKET).versioning_configuration(enabled).send().await.unwrap();
-        allow_anybody(site).await;
+        site.allow_anybody(BUCKET).await;
         let grant = format!("inbound: [{{bucket: {BUCKET}, deletes: Enabled}}]");
         process::rewrite(&site.dir.join(format!("rules/peer-{}.yaml", peer.name)), "inbound: []", &grant);
     }

@@ -13,6 +13,8 @@ use serde_json::{Value as Json, json};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 /// The processes of a site.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -285,6 +287,26 @@ impl Site {
 
     pub async fn create_bucket(&self, bucket: &str) {
         self.s3.create_bucket().bucket(bucket).send().await.expect(bucket);
+    }
+
+    /// Begins a request on a connection that it wants to keep, and waits until the site asks for its body.
+    pub async fn begin(&self, line: &str, body_bytes: usize) -> TcpStream {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.s3_port)).await.unwrap();
+        let head = format!(
+            "{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {body_bytes}\r\nExpect: 100-continue\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let mut answer = [0; 25];
+        stream.read_exact(&mut answer).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&answer), "HTTP/1.1 100 Continue\r\n\r\n");
+        stream
+    }
+
+    pub async fn allow_anybody(&self, bucket: &str) {
+        let objects = format!("arn:aws:s3:::{bucket}/*");
+        let statement = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": objects});
+        let policy = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
+        self.s3.put_bucket_policy().bucket(bucket).policy(policy).send().await.unwrap();
     }
 
     pub async fn has_bucket(&self, bucket: &str) -> bool {

@@ -14,6 +14,7 @@ use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::{BucketVersioningStatus, CompletedMultipartUpload, CompletedPart, VersioningConfiguration};
 use serde_json::json;
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 const BUCKET: &str = "media";
@@ -161,6 +162,26 @@ async fn an_upload_that_began_before_a_switch_completes_at_the_new_active_site()
     fra.kill().await;
     let read = ams.s3.head_object().bucket(BUCKET).key("delayed").send().await.unwrap();
     assert_eq!((read.e_tag, read.version_id), (completed.e_tag, completed.version_id));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: pauses a process"]
+async fn a_forwarded_part_outlasts_a_replicator_that_gets_no_cpu() {
+    let (sites, upload) = shared(&[OneProcess, SeparateRoles]).await;
+    let [_, ams] = sites.first();
+    ams.allow_anybody(BUCKET).await;
+    let body = vec![7; 2 << 20];
+    let mut part = ams.begin(&format!("PUT /media/early?partNumber=1&uploadId={}", upload.id), body.len()).await;
+    ams.signal("-STOP").await;
+    // After 3 s without a poll, the store takes its replicator to be gone.
+    let resume = async {
+        tokio::time::sleep(Duration::from_millis(4_500)).await;
+        ams.signal("-CONT").await;
+    };
+    let (sent, ()) = tokio::join!(part.write_all(&body), resume);
+    let mut response = [0; 1024];
+    let length = part.read(&mut response).await.unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200"), "{sent:?}: {}", String::from_utf8_lossy(&response[..length]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,7 +11,6 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 use test_support::postgres;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// Switches between two sites while a client writes to one until it is refused. Returns how long each command took, and the
 /// longest time without an acknowledged write.
@@ -117,7 +116,7 @@ async fn a_switch_is_undone_at_its_deadline_and_a_slow_upload_does_not_slip_past
     })
     .await;
 
-    let mut upload = begin(fra, "PUT /orders/slow", 4).await;
+    let mut upload = fra.begin("PUT /orders/slow", 4).await;
     fra.run("failover switch ams", 0).await;
     upload.write_all(b"data").await.unwrap();
     let mut response = String::new();
@@ -128,18 +127,6 @@ async fn a_switch_is_undone_at_its_deadline_and_a_slow_upload_does_not_slip_past
     );
     assert!(!fra.has(BUCKET, "slow").await);
     fra.put("scratch", "outside-the-group").await;
-}
-
-/// Begins a request on a connection that it wants to keep, and waits until the site asks for its body.
-async fn begin(site: &Site, line: &str, body_bytes: usize) -> TcpStream {
-    let mut stream = TcpStream::connect(("127.0.0.1", site.s3_port)).await.unwrap();
-    let head =
-        format!("{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {body_bytes}\r\nExpect: 100-continue\r\n\r\n");
-    stream.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = [0; 25];
-    stream.read_exact(&mut answer).await.unwrap();
-    assert_eq!(String::from_utf8_lossy(&answer), "HTTP/1.1 100 Continue\r\n\r\n");
-    stream
 }
 
 /// Starts a switch, without waiting for its end.
@@ -166,7 +153,7 @@ async fn one_site_ends_up_active_after_opposite_moves_and_kills() {
 
     // A request in flight keeps the switch in its fence, which the store then lifts without its replicator.
     fra.run("failover switch fra", 0).await;
-    let stalled = begin(fra, "PUT /orders/one?tagging", 4).await;
+    let stalled = fra.begin("PUT /orders/one?tagging", 4).await;
     start(fra, "to=ams&timeout_millis=8000").await;
     until_group(fra, |group| group["role"] == "leaving").await;
     fra.processes[0].kill().await;
@@ -199,7 +186,7 @@ async fn another_replicator_finishes_the_switch_of_one_that_is_killed() {
     for bucket in buckets {
         fra.create_bucket(bucket).await;
     }
-    super::allow_anybody(fra).await;
+    fra.allow_anybody(BUCKET).await;
     for replicator in [&fra.processes[0], &second] {
         replicator.until_status("it runs a link", |it| it.links.iter().any(|link| link.is_pushed_here())).await;
     }
@@ -212,7 +199,7 @@ async fn another_replicator_finishes_the_switch_of_one_that_is_killed() {
         fra.put(bucket, "last").await;
     }
     let tags = "<Tagging><TagSet><Tag><Key>late</Key><Value>yes</Value></Tag></TagSet></Tagging>";
-    let mut stalled = begin(fra, "PUT /orders/last?tagging", tags.len()).await;
+    let mut stalled = fra.begin("PUT /orders/last?tagging", tags.len()).await;
     start(fra, "to=ams&timeout_millis=120000").await;
     until_group(fra, |group| group["role"] == "leaving").await;
     fra.processes[0].kill().await;
