@@ -51,7 +51,8 @@ pub(super) fn describe(gap: &Gap, peer: &str) -> String {
         (_, Difference::Disabled) => "enable or renew it there".into(),
         (Some(GapKind::Bucket), _) => format!("run isthmus replicate {bucket} --to {peer}"),
         (Some(GapKind::BucketSetting), _) if is_copyable => {
-            format!("run isthmus replicate {bucket} --to {peer} --copy-settings={}", name.to_lowercase())
+            let command = format!("isthmus replicate {bucket} --to {peer} --copy-settings={}", name.to_lowercase());
+            format!("make its Bucket resources equal if it has any, or run {command}")
         }
         (Some(GapKind::User | GapKind::Group | GapKind::Policy | GapKind::AccessKey), Difference::Missing) => {
             format!("create it there, or share accounts with isthmus replicate --all --with {peer}")
@@ -127,7 +128,7 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
     declared.extend(groups.map(|it| (GapKind::Group.word(), it.name.as_str())));
     let policies = accounts.policies.iter().filter(|it| it.declared_in.is_some());
     declared.extend(policies.map(|it| (GapKind::Policy.word(), it.name.as_str())));
-    let agreed = member.map(MemberReport::agreed);
+    let agreed = member.filter(|member| !member.resources.is_empty()).map(MemberReport::agreed);
     let counts = |gap: &Gap| match GapKind::parse(&gap.kind) {
         Some(GapKind::Bucket) => true,
         Some(GapKind::BucketSetting) => {

@@ -156,6 +156,7 @@ async fn a_bucket_of_three_sites_outlives_its_resources_and_its_class() {
     until_replication(there, "private", "BucketConflict").await;
     sites.until_in_sync().await;
     assert!(fra.status().await.unwrap().links.iter().all(|it| it.bucket == BUCKET && it.rpo_seconds == Some(120.0)));
+    fra.until_prints("peer verify ams", &["DIFFERENT", "GAP  quota of bucket team-ml-data"]).await;
     waw.until_prints(&format!("bucket lifecycle {BUCKET}"), &["isthmus-history-window"]).await;
     assert_refused(waw, &format!("bucket quota --size 1GiB {BUCKET}"), "a Bucket resource at").await;
 
