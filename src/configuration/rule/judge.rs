@@ -134,7 +134,7 @@ pub fn judge(
         let message = format!("a {kind} belongs to a team; move it to teams/NAMESPACE/ in the rules directory");
         return Err(finding(node, "kind", "KindUnsupported", message));
     }
-    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds()))?;
+    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(claims::KINDS)))?;
     let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
     report_cel(node, resource.check_cel(last.map(|last| &last.resource)))?;
     let counted = || last.map_or(1, |last| last.generation + u64::from(last.resource != resource));
