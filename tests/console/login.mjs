@@ -120,6 +120,7 @@ await run({
     const link = await carol.copied("Link");
     assert.ok(link.startsWith(settings.s3_url));
     assert.equal(await (await carol.context.request.get(link)).text(), "hello");
+    await carol.click("Close");
     await carol.follow("My keys");
     await carol.sees("A key would outlast your single sign-on.");
     assert.equal((await carol.send("POST", "/keys/create")).status(), 404);
