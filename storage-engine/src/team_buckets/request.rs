@@ -12,7 +12,13 @@ pub const OPERATION: &str = "TeamBuckets";
 #[non_exhaustive]
 pub enum Request {
     /// Binds these claims, leaves those in `kept` as they are, and unbinds all others. Earlier claims have priority.
-    Apply { claims: Vec<Claim>, kept: BTreeSet<ClaimId> },
+    Apply {
+        claims: Vec<Claim>,
+        kept: BTreeSet<ClaimId>,
+        /// The buckets that lose the policy of [`Declared::public_read`], even if their claims are refused or gone.
+        #[serde(default)]
+        private: BTreeSet<String>,
+    },
     /// Changes nothing.
     List,
     /// Gives an existing bucket to a namespace of this site. Only administrators may ask for this.

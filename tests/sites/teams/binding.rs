@@ -1,7 +1,7 @@
 //! The life of a team's bucket at real sites: rival claims, deleted resources, crashes, and lost or passive sites.
 use super::{CLASS, Team};
 use crate::local::cores;
-use crate::process::{self, files};
+use crate::process::{self, files, http};
 use crate::sites::{Layout, Site, Sites};
 use crate::wait;
 use anyhow::{Context, ensure};
@@ -135,6 +135,38 @@ async fn only_an_administrator_moves_a_bucket_and_only_its_resource_changes_decl
     rival.until_reason("Bucket", "b-c", "BucketConflict").await;
     bind(owner, "renamed", json!({"bucketName": bucket})).await;
     assert_eq!(fra.keys(bucket).await, ["locked"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn public_access_can_be_withdrawn_from_refused_and_retained_buckets() {
+    let sites = Sites::start(1).await;
+    let [fra] = sites.first();
+    let quota = json!({"perNamespace": "4Mi", "perBucketDefault": "1Mi"});
+    fra.write_class(&[], json!({"quota": quota, "allow": {"publicAccess": true}}));
+    let team = fra.team("team-ml");
+    let names = ["closed", "large", "misspelt", "retained"];
+    futures::future::join_all(names.map(|name| bind(team, name, json!({"publicRead": true})))).await;
+    for name in names {
+        fra.put(&format!("team-ml-{name}"), "key").await;
+    }
+    let anonymous = async |name: &str| {
+        http::send(&fra.endpoint, &format!("GET /team-ml-{name}/key"), "").await.unwrap().status
+    };
+    team.bucket("closed", json!({"quota": "2Mi"}));
+    team.bucket("large", json!({"publicRead": true, "quota": "2Mi"}));
+    team.bucket("misspelt", json!({"publicRead": true, "qouta": "1Mi"}));
+    team.remove("Bucket", "retained");
+    until_retained(fra, "team-ml-retained").await;
+    team.until_reason("Bucket", "closed", "QuotaExceeded").await;
+    for name in names {
+        assert_eq!(anonymous(name).await, if name == "closed" { 403 } else { 200 }, "{name}");
+    }
+
+    fra.write_class(&[], json!({"quota": quota}));
+    for name in names {
+        wait::until(name, async || anonymous(name).await == 403).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

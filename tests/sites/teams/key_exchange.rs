@@ -55,7 +55,7 @@ impl Store {
             ..Claim::default()
         };
         let claims = namespaces.iter().flat_map(|it| [claim(it, "shared"), claim(it, "local")]).collect();
-        let request = team_buckets::Request::Apply { claims, kept: Default::default() };
+        let request = team_buckets::Request::Apply { claims, kept: Default::default(), private: Default::default() };
         let response = self.node.provisioner().team_buckets(request).await.unwrap();
         assert!(response.outcomes.iter().all(Result::is_ok), "{response:?}");
     }

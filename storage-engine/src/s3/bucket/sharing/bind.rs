@@ -40,6 +40,11 @@ pub async fn unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<()
     until_no_race(|| Box::pin(try_unbind(handler, name, is_gone))).await
 }
 
+/// Removes the policy with which a claim has made a bucket public. Any other policy stays.
+pub async fn make_private(handler: &S3Handler, name: &str) -> Result<(), Error> {
+    until_no_race(|| Box::pin(try_make_private(handler, name))).await
+}
+
 /// Gives a bucket to a team, or to none. The claim of another team loses it.
 pub async fn assign(handler: &S3Handler, name: &str, team: Option<&Team>) -> Result<(), Error> {
     until_no_race(|| Box::pin(try_assign(handler, name, team))).await
@@ -194,6 +199,25 @@ async fn try_unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<()
     sharing.unbind();
     objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await?;
     record(handler, &team.namespace, &claim.name, format!("retained bucket {name}"));
+    Ok(())
+}
+
+async fn try_make_private(handler: &S3Handler, name: &str) -> Result<(), Error> {
+    let local = Local::read(handler, name).await?;
+    let is_public = local.notice.bucket.as_ref().is_some_and(|own| values::is_public_read(name, own));
+    let Some(held) = local.stored.held.as_ref().filter(|_| is_public) else { return Ok(()) };
+    let Some(team) = held.team() else { return Ok(()) };
+    let mut sharing = local.sharing().cloned().unwrap_or_default();
+    if let Some(claim) = &mut sharing.claim {
+        claim.declared.remove(&Setting::Policy);
+    } else if held.declared_in(Setting::Policy).is_some() {
+        // The exchange with that peer decides. Its claim would undo a change that is made here.
+        return Ok(());
+    }
+    let change = prepare(handler, &local, held.bucket.clone(), sharing, [(Setting::Policy, None)].into())?;
+    change.commit(handler, &local).await?;
+    let claim = held.claim().map_or("-", |claim| claim.name.as_str());
+    record(handler, &team.namespace, claim, format!("ended public access to bucket {name}"));
     Ok(())
 }
 

@@ -16,13 +16,15 @@ pub struct Claims {
     rounds: Arc<Rounds>,
     /// By bucket, the claim that it was found to match. Such a claim needs no read until either changes.
     verified: BTreeMap<String, Claim>,
-    /// The number of the last change in the activity log that `verified` reflects.
+    /// The buckets that were found to be private, although no verified claim says so.
+    private: BTreeSet<String>,
+    /// The number of the last change in the activity log that `verified` and `private` reflect.
     cursor: u64,
 }
 
 impl Claims {
     pub fn new(rounds: Arc<Rounds>) -> Claims {
-        Claims { rounds, verified: BTreeMap::new(), cursor: 0 }
+        Claims { rounds, verified: BTreeMap::new(), private: BTreeSet::new(), cursor: 0 }
     }
 
     pub fn answer(&mut self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
@@ -31,9 +33,10 @@ impl Claims {
             let mut outcomes = Vec::new();
             match request {
                 Request::List => {}
-                Request::Apply { claims, kept } => {
+                Request::Apply { claims, kept, private } => {
                     let inventory = self.unbind_others(&site, &claims, &kept).await?;
                     outcomes = self.bind(Admission::new(&site, inventory), &claims).await;
+                    self.make_private(private).await;
                 }
                 Request::Assign { bucket, class, namespace } => {
                     self.check_name(&bucket).map_err(|refusal| Error::Invalid(refusal.message))?;
@@ -131,13 +134,37 @@ impl Claims {
         outcomes
     }
 
+    async fn make_private(&mut self, mut names: BTreeSet<String>) {
+        names.retain(|name| !self.private.contains(name) && self.verified.get(name).is_none_or(|it| it.settings.public_read));
+        let (rounds, due) = (self.rounds.clone(), Vec::from_iter(names));
+        for some in due.chunks(AT_ONCE) {
+            let _turn = rounds.turn.lock().await;
+            let work: Vec<_> = some.iter().map(|name| bind::make_private(&rounds.handler, name)).collect();
+            let done = join_all(work).await;
+            for (name, result) in some.iter().zip(done) {
+                match result {
+                    Ok(()) => _ = self.private.insert(name.clone()),
+                    Err(error) => tracing::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry."),
+                }
+            }
+        }
+    }
+
     /// Forgets the buckets that have changed. That includes the changes of `bind`, so a client's write that raced with one is
     /// found by the next request.
     fn forget_changed(&mut self) {
         let activity = &self.rounds.handler.objects.0.sets.activity;
         match activity.settings_after(std::mem::replace(&mut self.cursor, activity.last())) {
-            Some(changes) => changes.iter().for_each(|(_, name)| drop(self.verified.remove(&**name))),
-            None => self.verified.clear(),
+            Some(changes) => {
+                for (_, name) in &changes {
+                    self.verified.remove(&**name);
+                    self.private.remove(&**name);
+                }
+            }
+            None => {
+                self.verified.clear();
+                self.private.clear();
+            }
         }
     }
 
