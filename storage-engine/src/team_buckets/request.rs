@@ -83,6 +83,7 @@ pub struct Declared {
     /// Whether SSE-S3 is the default.
     pub encryption: Option<bool>,
     /// The lifecycle configuration as S3 XML, or the empty text for none. The bucket keeps its transitions.
+    /// `None` removes the rules if the claim has declared them until now.
     pub lifecycle: Option<String>,
     /// The CORS configuration as S3 XML, or the empty text for none.
     pub cors: Option<String>,

@@ -108,11 +108,31 @@ async fn an_unchanged_or_invalid_claim_writes_nothing_even_after_a_restart() {
     assert_eq!(apply(&fra, [suspended]).await, ["InvalidSetting"]);
 
     let before = values(&fra).await;
-    bind(&fra, claim("web", BUCKET)).await;
+    bind(&fra, declaring(Declared { lifecycle: revision(1).settings.lifecycle, ..Declared::default() })).await;
     assert_eq!((values(&fra).await, fra.get(Policy).await), (before, String::new()));
     fra.set(Cors, None).await;
     bind(&fra, declaring(Declared { lifecycle: Some(String::new()), ..Declared::default() })).await;
     assert_eq!(fra.get(Lifecycle).await, "");
+}
+
+#[tokio::test]
+async fn lifecycle_rules_end_when_the_last_claim_stops_declaring_them() {
+    let (fra, ams) = (open("fra").await, open("ams").await);
+    bind(&fra, revision(1)).await;
+    bind(&ams, revision(1)).await;
+    exchange(&fra, &ams).await;
+    for (store, remain) in [(&fra, true), (&ams, false)] {
+        bind(store, claim("web", BUCKET)).await;
+        exchange(&fra, &ams).await;
+        let rules = [fra.get(Lifecycle).await, ams.get(Lifecycle).await];
+        assert!(rules.iter().all(|it| it.contains("<ID>old</ID>") == remain), "after {}: {rules:?}", store.name);
+    }
+
+    // A claim that never declared the rules leaves them alone.
+    bind(&fra, revision(1)).await;
+    apply(&fra, []).await;
+    bind(&fra, claim("web", BUCKET)).await;
+    assert!(fra.get(Lifecycle).await.contains("<ID>old</ID>"));
 }
 
 #[tokio::test]

@@ -132,7 +132,7 @@ spec:
                 - null
                 type: string
               lifecycle:
-                description: "The lifecycle rules. An empty list removes them. Default: unchanged."
+                description: "The lifecycle rules. An empty list removes them, and so does deleting this field. Default: unchanged."
                 items:
                   description: A lifecycle rule.
                   properties:

@@ -149,7 +149,7 @@ pub struct BucketSpec {
     /// Encrypts new objects with SSE-S3. The store needs a master key. Default: unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Switch>,
-    /// The lifecycle rules. An empty list removes them. Default: unchanged.
+    /// The lifecycle rules. An empty list removes them, and so does deleting this field. Default: unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["id"]))]

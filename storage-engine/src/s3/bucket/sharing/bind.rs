@@ -106,6 +106,10 @@ fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Err
     if local.notice.bucket.as_ref().is_some_and(|own| values::is_public_read(name, own)) {
         texts.entry(Setting::Policy).or_insert(None);
     }
+    // Rules that were deleted from the manifest must not go on deleting objects.
+    if held.and_then(|held| held.claim()).is_some_and(|former| former.declared.contains(&Setting::Expiry)) {
+        texts.entry(Setting::Expiry).or_insert(None);
+    }
     // Only a bucket's home decides whether other sites' namespaces share it.
     if held.and_then(|held| held.team()).is_none_or(|held| held.site == team.site) {
         texts.insert(Setting::Team, Some(json!(team).to_string()));
