@@ -10,9 +10,8 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use storage_engine::account::{AccountList, AccountRequest};
 
-/// The bucket settings that site replication leaves to each site, wholly or in part. The members compare the expiry rules
-/// of a lifecycle configuration themselves.
-const LOCAL_SETTINGS: [&str; 4] = ["notifications", "inventories", "request metrics", "lifecycle"];
+/// The bucket settings that site replication leaves to each site.
+const LOCAL_SETTINGS: [&str; 3] = ["notifications", "inventories", "request metrics"];
 
 /// Asks the site what the peer lacks besides versions.
 pub(super) async fn ask(request: &RequestArgs, peer: &str) -> Readiness {
@@ -129,11 +128,13 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
     let policies = accounts.policies.iter().filter(|it| it.declared_in.is_some());
     declared.extend(policies.map(|it| (GapKind::Policy.word(), it.name.as_str())));
     let agreed = member.filter(|member| !member.resources.is_empty()).map(MemberReport::agreed);
+    let of_teams = BTreeSet::from_iter(member.iter().flat_map(|member| &member.differing_team_buckets));
     let counts = |gap: &Gap| match GapKind::parse(&gap.kind) {
         Some(GapKind::Bucket) => true,
-        Some(GapKind::BucketSetting) => {
-            agreed.is_none_or(|it| it.settings && !LOCAL_SETTINGS.contains(&gap.name.as_str()))
-        }
+        Some(GapKind::BucketSetting) if LOCAL_SETTINGS.contains(&gap.name.as_str()) => agreed.is_none(),
+        Some(GapKind::BucketSetting) if gap.bucket.as_ref().is_some_and(|bucket| of_teams.contains(bucket)) => true,
+        // Transitions are each site's own, and the members compare the expiry rules themselves.
+        Some(GapKind::BucketSetting) => agreed.is_none_or(|it| it.settings && gap.name != "lifecycle"),
         Some(GapKind::User | GapKind::Group | GapKind::Policy | GapKind::AccessKey) => {
             agreed.is_none_or(|it| it.accounts) && !declared.contains(&(gap.kind.as_str(), gap.name.as_str()))
         }

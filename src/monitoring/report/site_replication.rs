@@ -56,6 +56,8 @@ pub struct MemberReport {
     pub skipped: Vec<BucketNote>,
     /// The shared buckets with a setting that has another effect here than at the peer.
     pub warnings: Vec<BucketNote>,
+    /// The buckets among `warnings` that a class shares.
+    pub differing_team_buckets: Vec<String>,
     /// The shared buckets that a ReplicationRule sends to the peer instead of the template.
     pub overridden: Vec<String>,
 }

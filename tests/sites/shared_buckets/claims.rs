@@ -57,7 +57,9 @@ fn revision(number: u32) -> Claim {
 
 /// Applies exactly these claims, and returns their reason codes.
 async fn apply(store: &Store, claims: impl IntoIterator<Item = Claim>) -> Vec<&'static str> {
-    let response = store.teams(Request::Apply { claims: Vec::from_iter(claims), kept: Default::default(), private: Default::default() }).await;
+    let response = store
+        .teams(Request::Apply { claims: Vec::from_iter(claims), kept: Default::default(), private: Default::default() })
+        .await;
     eprintln!("at {}: {:?}", store.name, response.outcomes);
     response.outcomes.into_iter().map(|outcome| outcome.map_or_else(|it| it.reason.name(), |()| "Bound")).collect()
 }

@@ -150,9 +150,8 @@ async fn public_access_can_be_withdrawn_from_refused_and_retained_buckets() {
     for name in names {
         fra.put(&format!("team-ml-{name}"), "key").await;
     }
-    let anonymous = async |name: &str| {
-        http::send(&fra.endpoint, &format!("GET /team-ml-{name}/key"), "").await.unwrap().status
-    };
+    let anonymous =
+        async |name: &str| http::send(&fra.endpoint, &format!("GET /team-ml-{name}/key"), "").await.unwrap().status;
     team.bucket("closed", json!({"quota": "2Mi"}));
     team.bucket("large", json!({"publicRead": true, "quota": "2Mi"}));
     team.bucket("misspelt", json!({"publicRead": true, "qouta": "1Mi"}));
@@ -290,6 +289,12 @@ async fn a_class_works_at_a_standby_and_beside_a_site_replication() {
     assert!(!ams.until_member("fra", |member| !member.skipped.is_empty()).await.is_in_sync());
     fra.share(&["ams"], json!({}));
     fra.until_bucket("ordinary", true).await;
+    let expiring = |days: u32| json!({"lifecycle": [{"id": "old", "expirationDays": days}]});
+    fra.team("team-ml").bucket("data", expiring(7));
+    ams.team("team-ml").bucket("data", expiring(8));
+    fra.until_prints("peer verify ams", &["DIFFERENT", "GAP  lifecycle of bucket team-ml-data"]).await;
+    ams.team("team-ml").bucket("data", expiring(7));
+    fra.until_prints("peer verify ams", &["EQUAL"]).await;
     for site in [fra, ams] {
         site.remove_resource("SiteReplication", "all");
     }

@@ -38,7 +38,10 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
         report.shared.extend(status.binding.as_ref().map(|_| bucket.clone()));
         let list = match status.state {
             BucketState::InSync if status.detail.is_empty() => continue,
-            BucketState::InSync => &mut report.warnings,
+            BucketState::InSync => {
+                report.differing_team_buckets.extend(status.is_of_class.then(|| bucket.clone()));
+                &mut report.warnings
+            }
             BucketState::Conflict | BucketState::Blocked if status.is_of_class => &mut report.team_conflicts,
             BucketState::Pending | BucketState::Blocked => {
                 oldest = Some(status.since_millis.min(oldest.unwrap_or(u64::MAX)));

@@ -164,7 +164,8 @@ pub(super) fn buckets(input: &Input, before: &[TeamBucket], held: &BTreeSet<Stri
 
 /// Whether the class or the Bucket rules out public access. That holds even if the Bucket is refused for another reason.
 fn must_be_private(input: &Input, bucket: &TeamBucket) -> bool {
-    let claim = bucket.claim.as_ref().and_then(|name| input.claims.buckets.get(&ClaimId::new(&bucket.team.namespace, name)));
+    let claim =
+        bucket.claim.as_ref().and_then(|name| input.claims.buckets.get(&ClaimId::new(&bucket.team.namespace, name)));
     claim.is_some_and(|claim| claim.spec.as_ref().is_ok_and(|spec| !spec.public_read))
         || input.classes.get(&bucket.team.class).is_some_and(|class| !class.spec.allow.public_access)
 }

@@ -135,7 +135,9 @@ impl Claims {
     }
 
     async fn make_private(&mut self, mut names: BTreeSet<String>) {
-        names.retain(|name| !self.private.contains(name) && self.verified.get(name).is_none_or(|it| it.settings.public_read));
+        names.retain(|name| {
+            !self.private.contains(name) && self.verified.get(name).is_none_or(|it| it.settings.public_read)
+        });
         let (rounds, due) = (self.rounds.clone(), Vec::from_iter(names));
         for some in due.chunks(AT_ONCE) {
             let _turn = rounds.turn.lock().await;
@@ -144,7 +146,9 @@ impl Claims {
             for (name, result) in some.iter().zip(done) {
                 match result {
                     Ok(()) => _ = self.private.insert(name.clone()),
-                    Err(error) => tracing::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry."),
+                    Err(error) => {
+                        tracing::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry.")
+                    }
                 }
             }
         }
