@@ -138,8 +138,7 @@ async fn a_standby_replicates_and_stays_fenced_after_a_restart_and_a_wipe() {
     fra.until_has(BUCKET, "later").await;
     assert_eq!(http::get(fra.admin_port, "/readyz").unwrap().0, 200);
     assert_eq!(http::get(fra.s3_port, "/minio/health/ready").unwrap().0, 200);
-    let metrics = http::get(fra.admin_port, "/metrics").unwrap().1;
-    assert!(metrics.contains(r#"group="site",role="standby"} 1"#), "{metrics}");
+    fra.until_metrics(&[r#"group="site",role="standby"} 1"#]).await;
     fra.run("user add blue", 0).await;
     assert!(fra.run("failover deny", 64).await.contains("has standbys"));
     assert_wiped_site_waits(fra, ams).await;

@@ -22,8 +22,8 @@ async fn nothing_flows_until_both_sites_agree_and_then_the_rule_commands_work() 
     fra.put("media", "before").await;
     fra.share(&["ams"], json!({}));
     fra.until_member("ams", |it| it.state == MemberState::AwaitingConsent).await;
-    assert_contains(&fra.run("status", 1).await, &["run at ams: isthmus replicate --all --with fra"]);
-    assert_eq!(metric(fra, "site_degraded", "MemberNotReady").await, Some(1.0));
+    fra.until_degraded("run at ams: isthmus replicate --all --with fra").await;
+    wait::until("a metric says so", async || metric(fra, "site_degraded", "MemberNotReady").await == Some(1.0)).await;
     assert!(!ams.has_bucket("media").await);
 
     ams.share(&["fra"], json!({}));
@@ -31,7 +31,7 @@ async fn nothing_flows_until_both_sites_agree_and_then_the_rule_commands_work() 
     ams.put("media", "back").await;
     fra.until_has("media", "back").await;
     fra.until_succeeds("status").await;
-    assert_eq!(metric(fra, "member_buckets", "shared").await, Some(1.0));
+    wait::until("one bucket is shared", async || metric(fra, "member_buckets", "shared").await == Some(1.0)).await;
     assert_contains(&fra.run("rule list", 0).await, &["site:media:ams", "SiteReplication"]);
     for line in ["rule remove site:media:ams", "rule set media --rpo 5m"] {
         assert_contains(&fra.run(line, 64).await, &["SiteReplication"]);
@@ -77,9 +77,8 @@ async fn a_member_that_is_down_delays_nobody_and_gets_the_versions_of_a_site_tha
     fra.create_bucket("media").await;
     fra.put("media", "one").await;
     waw.until_has("media", "one").await;
-    let member = fra.until_member("ams", |it| it.pending.len() == 1).await;
-    assert_eq!(member.state, MemberState::Unreachable);
-    assert_contains(&fra.run("status", 1).await, &["1 bucket pending for ams"]);
+    fra.until_member("ams", |it| it.pending.len() == 1 && it.state == MemberState::Unreachable).await;
+    fra.until_degraded("1 bucket pending for ams").await;
 
     fra.kill().await;
     ams.start().await;

@@ -228,6 +228,26 @@ impl Site {
         .await
     }
 
+    /// Waits until `isthmus status` exits with 1, and names this cause.
+    pub async fn until_degraded(&self, cause: &str) {
+        wait::eventually(async || {
+            let (code, text) = self.try_run("status").await;
+            ensure!(code == 1 && text.contains(cause), "at {}: expected {cause:?}; exit code {code}\n{text}", self.name);
+            Ok(())
+        })
+        .await;
+    }
+
+    /// Waits until the metrics at the admin port have all these parts.
+    pub async fn until_metrics(&self, parts: &[&str]) {
+        wait::eventually(async || {
+            let text = http::send(local(self.admin_port), "GET /metrics", "").await?.text();
+            ensure!(parts.iter().all(|part| text.contains(part)), "at {}: expected {parts:?} in\n{text}", self.name);
+            Ok(())
+        })
+        .await;
+    }
+
     fn resource_file(&self, kind: &str, name: &str) -> PathBuf {
         self.dir.join(format!("rules/{kind}-{name}.yaml"))
     }

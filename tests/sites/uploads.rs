@@ -155,6 +155,7 @@ async fn an_upload_that_began_before_a_switch_completes_at_the_new_active_site()
 
     // The response starts after 5 s, but does not end while only the standby has the object.
     fra.run("rule suspend site:media:ams", 0).await;
+    fra.until_status("the link is suspended", |it| it.links.iter().all(|link| link.state == "suspended")).await;
     let mut completion = Box::pin(delayed.fill(ams).await.send());
     assert!(tokio::time::timeout(Duration::from_secs(6), &mut completion).await.is_err());
     fra.run("rule resume site:media:ams", 0).await;
@@ -249,6 +250,7 @@ async fn reads_are_proxied_one_hop_only_for_unknown_objects_and_never_for_verifi
     }
     assert_eq!(fra.keys(BUCKET).await, ["both"]);
     // A repair would send nothing if the comparison counted what fra can fetch.
+    ams.until_status("both links run", |it| it.links.iter().filter(|link| link.state == "live").count() == 2).await;
     let (_, verdict) = ams.try_run("rule verify to-fra --existing --repair").await;
     wait::until(&verdict, async || fra.keys(BUCKET).await == ["both", "near"]).await;
 }

@@ -2,6 +2,7 @@
 use super::{Layout, Site, Sites};
 use crate::own_site::pair::assert_contains;
 use crate::process::{self, files};
+use crate::wait;
 use aws_sdk_s3::types::VersioningConfiguration;
 use serde_json::{Value as Json, json};
 
@@ -34,8 +35,15 @@ async fn both_ways(one: &Site, other: &Site, bucket: &str) {
     tokio::join!(send(one, bucket, other, spec.clone()), send(other, bucket, one, spec));
 }
 
-fn words(text: &str) -> String {
-    Vec::from_iter(text.split_whitespace()).join(" ")
+/// Waits until the view of all sites has these parts, whatever the width of its columns.
+async fn until_view(site: &Site, parts: &[&str]) {
+    wait::eventually(async || {
+        let (_, text) = site.try_run("status --all").await;
+        let view = Vec::from_iter(text.split_whitespace()).join(" ");
+        anyhow::ensure!(parts.iter().all(|part| view.contains(part)), "expected {parts:?} in:\n{text}");
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,15 +67,14 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
     fra.run("rule verify media-to-ams", 0).await;
     let plan = fra.until_prints("failover plan waw", &["1 VERSION  (", never]).await;
     assert!(!plan.contains("READY"), "{plan}");
-    let metrics = process::http::send(format!("127.0.0.1:{}", fra.admin_port), "GET /metrics", "").await.unwrap();
-    assert_contains(&metrics.text(), &[r#"unrelayed_versions{site="fra",peer="waw"} 1"#, r#"reason="NotRelayed""#]);
+    fra.until_metrics(&[r#"unrelayed_versions{site="fra",peer="waw"} 1"#, r#"reason="NotRelayed""#]).await;
 
     both_ways(ams, waw, "media").await;
     waw.until_has("media", "of-ams").await;
     fra.run("rule verify media-to-waw", 0).await;
     fra.until_prints("failover plan waw", &["NOTHING", "READY", "isthmus failover switch waw"]).await;
-    let view = words(&fra.until_succeeds("status --all").await);
-    assert_contains(&view, &["HEALTHY 3 sites", "fra ams 1", "ams fra 1", "ams waw 1", "waw ams 1"]);
+    fra.until_succeeds("status --all").await;
+    until_view(fra, &["HEALTHY 3 sites", "fra ams 1", "ams fra 1", "ams waw 1", "waw ams 1"]).await;
     assert!(!fra.try_run("status --all -o json").await.1.contains("private"), "fra does not share that bucket");
 
     // A version that is only delayed is missing for a failover, but is no fault of this site.
@@ -80,8 +87,7 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
 
     // The versions of a former peer are found too.
     ams.kill().await;
-    let view = words(&fra.until_prints("status --all", &["ams is unknown"]).await);
-    assert_contains(&view, &["ams unknown unknown", "ams fra 1 unknown unknown"]);
+    until_view(fra, &["ams is unknown", "ams unknown unknown", "ams fra 1 unknown unknown"]).await;
     for site in [fra, waw] {
         std::fs::remove_file(site.dir.join("rules/peer-ams.yaml")).unwrap();
     }
@@ -110,11 +116,10 @@ async fn a_plan_counts_unprotected_data_and_waits_for_the_reverse_direction() {
         fra.put(bucket, key).await;
     }
     let found = ["new (1 version, 1B)", "inbox (1 version, 2B)", "1 version (3B) of bucket logs will not be sent"];
-    let plan = fra.until_prints("failover plan ams", &["3 VERSIONS  (6B)", "isthmus replicate new --with ams"]).await;
-    assert_contains(&plan, &found);
+    let plan = [&found[..], &["3 VERSIONS  (6B)", "isthmus replicate new --with ams"]].concat();
+    fra.until_prints("failover plan ams", &plan).await;
     fra.until_prints("status", &[&found[..], &["HEALTHY", "2 buckets not replicated (inbox, new)"]].concat()).await;
-    let metrics = process::http::send(format!("127.0.0.1:{}", fra.admin_port), "GET /metrics", "").await.unwrap();
-    assert_contains(&metrics.text(), &[r#"unprotected_buckets{site="fra"} 2"#, r#"unprotected_bytes{site="fra"} 3"#]);
+    fra.until_metrics(&[r#"unprotected_buckets{site="fra"} 2"#, r#"unprotected_bytes{site="fra"} 3"#]).await;
 
     ams.run("rule suspend media-to-fra", 0).await;
     fra.until_prints("failover plan ams", &["from ams to this site is stalled", "ams is degraded (Suspended)"]).await;
@@ -185,8 +190,7 @@ async fn members_show_their_settings_accounts_roles_and_excluded_buckets() {
     ams.run("failover allow fra --exclude scratch", 0).await;
     fra.run("failover allow ams --exclude scratch", 0).await;
     fra.until_succeeds("failover switch --peer ams").await;
-    let view = words(&ams.until_prints("status --all", &["HEALTHY", "standby", "ROLE  group site"]).await);
-    assert_contains(&view, &["ams (this site) healthy active", "fra healthy standby"]);
+    until_view(ams, &["HEALTHY", "ROLE group site", "ams (this site) healthy active", "fra healthy standby"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,7 +209,9 @@ async fn the_brake_counts_delete_markers_against_current_objects() {
             fra.s3.delete_object().bucket("media").key(format!("k{number}")).send().await.unwrap();
         }
     };
+    wait::until("the objects arrive", async || ams.keys("media").await.len() == 20).await;
     delete(0..9).await;
+    wait::until("the deletes arrive", async || ams.keys("media").await.len() == 11).await;
     fra.until_prints("rule backlog", &["EMPTY"]).await;
     assert_eq!(ams.keys("media").await.len(), 11, "fewer than half of the objects may be deleted");
     delete(9..20).await;

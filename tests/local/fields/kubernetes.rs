@@ -6,6 +6,8 @@ use crate::local::events::until;
 use crate::local::proxy::Fault;
 use crate::local::site::{BUCKET, Fleet, Site, TRUST_DOMAIN};
 use crate::process::{free_ports, spawn, tail};
+use crate::wait;
+use anyhow::Context;
 use axum::body::Bytes;
 use axum::http::{Method, Request, Uri};
 use http_body_util::BodyExt;
@@ -129,8 +131,8 @@ pub async fn until_reason(site: &Site, api: &Mock, (kind, name): (&str, &str), c
         let all = api.get(kind, name)["status"]["conditions"].take();
         all.as_array()?.iter().find(|c| c["type"] == condition && c["reason"] == reason).cloned()
     };
-    until(&format!("{condition} of {kind} {name} has the reason {reason}"), site, async || find().is_some()).await;
-    find().expect("it was just found")
+    let lacking = || format!("{}: {condition} lacks the reason {reason}: {}", site.name, api.get(kind, name));
+    wait::eventually(async || find().with_context(lacking)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
