@@ -232,7 +232,11 @@ impl Site {
     pub async fn until_degraded(&self, cause: &str) {
         wait::eventually(async || {
             let (code, text) = self.try_run("status").await;
-            ensure!(code == 1 && text.contains(cause), "at {}: expected {cause:?}; exit code {code}\n{text}", self.name);
+            ensure!(
+                code == 1 && text.contains(cause),
+                "at {}: expected {cause:?}; exit code {code}\n{text}",
+                self.name
+            );
             Ok(())
         })
         .await;
