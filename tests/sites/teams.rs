@@ -39,7 +39,9 @@ impl Site {
 
     /// Returns the report after a new pass. That may not have the latest files yet.
     pub async fn teams(&self) -> Result<Json> {
-        socket::get(&self.socket(), "/teams?fresh=true").await
+        let report: Json = socket::get(&self.socket(), "/teams?fresh=true").await?;
+        ensure!(!report["error"].to_string().contains("still applying"), "the pass at {} has not ended", self.name);
+        Ok(report)
     }
 }
 
