@@ -17,6 +17,8 @@ async fn writes(clusters: &Clusters) -> BTreeSet<String> {
         let metrics = metrics.as_str().unwrap();
         assert!(counter.is_match(metrics), "the API server counts no writes");
         found.extend(counter.find_iter(metrics).map(|line| format!("{}: {}", site.name, line.as_str())));
+        // A site without a leader writes nothing either, so a change of leadership also ends the period.
+        found.insert(format!("{} has mentioned its leader {} times", site.name, site.log().matches("leader").count()));
         for file in std::fs::read_dir(site.dir.join("drives/0/log")).unwrap().flatten() {
             found.insert(format!("{:?}: {:?}", file.path(), file.metadata().and_then(|it| it.modified())));
         }
