@@ -21,6 +21,7 @@ effects:
       externalStore: [{endpoint: "http://rgw:8080"}, "port: 8080"]
       networkPolicy.eventsFrom: [[{ipBlock: {cidr: 10.1.0.0/24}}], 10.1.0.0/24]
       replicator.replaceUnready: [true, "isthmus-peers\n  podManagementPolicy: Parallel"]
+      teams.enabled: [true, /openid/v1/jwks]
       nodes: [4, "isthmus-store-3:9002"]
       drives.count: [6, /drives/5/drive]
       pools: [{"2": {drives: {size: 1Ti}}}, /pools/2/3/drive]
