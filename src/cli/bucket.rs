@@ -272,6 +272,12 @@ impl Bucket {
     async fn assign(&self, class: &str, namespace: &str) -> Result<u8, Error> {
         let query = [("bucket", self.name.as_str()), ("class", class), ("namespace", namespace)];
         call(&self.request.socket, api::ASSIGN_BUCKET).through(&self.remote).query(&query).send().await?;
+        // Only the replicator knows the classes. The assignment holds even if it cannot be asked.
+        let teams = call(&self.request.socket, api::GET_TEAMS).through(&self.remote).query(&[("fresh", "true")]);
+        if let Some(why) = teams.send().await.unwrap_or_default().class_problem(&self.name) {
+            eprintln!("Bucket {} is assigned, but the team cannot use it: {why}.", self.name);
+            return Ok(exit::DEGRADED);
+        }
         Ok(self.done(&format!("assigned to namespace {namespace} in class {class}")))
     }
 

@@ -3,6 +3,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The reasons for which no class serves a namespace.
+pub(crate) const CLASS_NOT_FOUND: &str = "ClassNotFound";
+pub(crate) const NAMESPACE_NOT_ALLOWED: &str = "NamespaceNotAllowed";
+
 /// The state of all Buckets and BucketAccesses, ordered by namespace and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -112,6 +116,12 @@ impl TeamsReport {
             *counts.entry(claim.namespace.as_str()).or_insert(0) += u64::from(claim.is_unready());
         }
         counts
+    }
+
+    /// Returns why a bucket's class does not serve the bucket's namespace.
+    pub fn class_problem(&self, bucket: &str) -> Option<&str> {
+        let verdict = self.buckets.iter().find(|it| it.bucket.as_deref() == Some(bucket))?.replication.as_ref()?;
+        [CLASS_NOT_FOUND, NAMESPACE_NOT_ALLOWED].contains(&verdict.reason.as_str()).then_some(&verdict.message)
     }
 
     /// Drops what belongs to other namespaces.

@@ -116,7 +116,8 @@ async fn only_an_administrator_moves_a_bucket_and_only_its_resource_changes_decl
     rival.access("app", &[("reports", "ReadWrite")], json!({}));
 
     assert_refused(fra, "bucket assign reports --class standard --namespace Team/A", "lower-case").await;
-    fra.run("bucket assign reports --class standard --namespace team-a", 0).await;
+    fra.until_prints("bucket assign reports --class standart --namespace team-a", &["standart does not exist"]).await;
+    fra.until_succeeds("bucket assign reports --class standard --namespace team-a").await;
     let client = rival.secret("app").await.client(fra);
     client.put_object().bucket("reports").key("q1").send().await.unwrap();
     fra.run("bucket unassign reports", 0).await;
@@ -203,6 +204,7 @@ async fn a_bucket_of_three_sites_outlives_its_resources_and_its_class() {
         site.until_status("no links", |report| report.links.is_empty()).await;
     }
     fra.put(BUCKET, "without-class").await;
+    fra.until_prints("bucket teams", &["DEGRADED", "team-ml-data: BucketClass standard does not exist"]).await;
     write_classes(&sites, class);
     bind(waw.team("team-ml"), "data", json!({})).await;
     for site in &sites.all {

@@ -37,6 +37,9 @@ pub(super) fn buckets(
         let is_shared = class.is_some_and(|class| class.spec.shared_namespaces);
         let is_ours = stored.team.is_same(&Team { site: answers.site.clone(), is_shared, ..stored.team.clone() });
         let replicated = class.filter(|class| !class.peers.is_empty());
+        let without_class = input.class_for(&stored.team.class, &stored.team.namespace).err().map(|verdict| {
+            Replicated { is_healthy: false, reason: verdict.reason.into(), message: verdict.message }
+        });
         let row = TeamBucket {
             claim: of_stored(input, answers, stored, is_ours),
             class: stored.team.class.clone(),
@@ -44,7 +47,7 @@ pub(super) fn buckets(
             size_bytes: Some(stored.used_bytes),
             quota_bytes: stored.quota_bytes,
             lag_seconds: replicated.and_then(|class| peers.lag(&stored.bucket, class)),
-            replication: replicated.map(|class| peers.verdict(&stored.bucket, class)),
+            replication: without_class.or_else(|| replicated.map(|class| peers.verdict(&stored.bucket, class))),
         };
         if is_ours {
             let total = totals.entry((&stored.team.namespace, &stored.team.class)).or_insert_with(|| TeamUsage {
