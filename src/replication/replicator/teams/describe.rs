@@ -37,9 +37,10 @@ pub(super) fn buckets(
         let is_shared = class.is_some_and(|class| class.spec.shared_namespaces);
         let is_ours = stored.team.is_same(&Team { site: answers.site.clone(), is_shared, ..stored.team.clone() });
         let replicated = class.filter(|class| !class.peers.is_empty());
-        let without_class = input.class_for(&stored.team.class, &stored.team.namespace).err().map(|verdict| {
-            Replicated { is_healthy: false, reason: verdict.reason.into(), message: verdict.message }
-        });
+        let without_class = input
+            .class_for(&stored.team.class, &stored.team.namespace)
+            .err()
+            .map(|verdict| Replicated { is_healthy: false, reason: verdict.reason.into(), message: verdict.message });
         let row = TeamBucket {
             claim: of_stored(input, answers, stored, is_ours),
             class: stored.team.class.clone(),
