@@ -7,19 +7,8 @@ use std::sync::atomic::AtomicU64;
 
 type Gauges = Family<Vec<(&'static str, String)>, Gauge<f64, AtomicU64>>;
 
-const TOTALS: [(&str, &str, fn(&TeamUsage) -> Option<f64>); 6] = [
-    ("team_buckets", "Buckets of the team, including retained ones", |it| Some(it.buckets as f64)),
-    ("team_used_bytes", "Size of the team's buckets", |it| Some(it.used_bytes as f64)),
-    ("team_allocated_bytes", "Sum of the quotas of the team's buckets", |it| Some(it.allocated_bytes as f64)),
-    ("team_quota_bytes", "Limit for the sum of the quotas", |it| it.quota_bytes.map(|bytes| bytes as f64)),
-    ("team_lag_seconds", "Worst replication lag of the team's buckets", |it| it.lag_seconds),
-    ("team_unreplicated_buckets", "Buckets whose replication is not healthy", |it| {
-        Some(it.unreplicated_buckets as f64)
-    }),
-];
-
 pub(crate) fn register(all: &mut Registry, report: &TeamsReport) {
-    for (name, help, value) in TOTALS {
+    let mut gauges = |name: &str, help: &str, value: fn(&TeamUsage) -> Option<f64>| {
         let family = Gauges::default();
         for usage in &report.namespaces {
             if let Some(value) = value(usage) {
@@ -29,7 +18,15 @@ pub(crate) fn register(all: &mut Registry, report: &TeamsReport) {
             }
         }
         all.register(name, help, family);
-    }
+    };
+    gauges("team_buckets", "Buckets of the team, including retained ones", |it| Some(it.buckets as f64));
+    gauges("team_used_bytes", "Size of the team's buckets", |it| Some(it.used_bytes as f64));
+    gauges("team_allocated_bytes", "Sum of the quotas of the team's buckets", |it| Some(it.allocated_bytes as f64));
+    gauges("team_quota_bytes", "Limit for the sum of the quotas", |it| it.quota_bytes.map(|bytes| bytes as f64));
+    gauges("team_lag_seconds", "Worst replication lag of the team's buckets", |it| it.lag_seconds);
+    gauges("team_unreplicated_buckets", "Buckets whose replication is not healthy", |it| {
+        Some(it.unreplicated_buckets as f64)
+    });
     let unready = Gauges::default();
     for (namespace, count) in report.unready() {
         unready.get_or_create(&vec![("team", label(namespace))]).set(count as f64);
