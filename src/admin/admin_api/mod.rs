@@ -5,6 +5,7 @@
 //! MinIO's admin clients. `admission` limits a body before `plan` parses it, and `socket` audits the socket's commands.
 mod accounts;
 mod admission;
+mod assignment;
 mod error;
 mod escalation;
 pub mod execute;

@@ -6,7 +6,7 @@ use super::plan::{Plan, Work, plan};
 use super::redact::INSPECT_OBJECTS;
 use super::route::Route;
 use super::routes::ROUTES;
-use super::{ApiError, ErrorCode, PREFIX, accounts, escalation, openapi, quota, relayed};
+use super::{ApiError, ErrorCode, PREFIX, accounts, assignment, escalation, openapi, quota, relayed};
 use crate::admin_routes::ResolvedBucket;
 use crate::report::StoreReport;
 use crate::store::audit::TARGET_CHARS_MAX;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use storage_engine::account::AccountRequest;
 use storage_engine::s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
-use storage_engine::{shared_buckets, team_buckets};
+use storage_engine::shared_buckets;
 
 /// Returns the JSON response to a request.
 pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError> {
@@ -127,15 +127,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
                 )),
             }
         }
-        Work::AssignBucket(wanted) => {
-            let bucket = wanted.bucket.clone();
-            let request = match wanted.class.clone().zip(wanted.namespace.clone()) {
-                Some((class, namespace)) => team_buckets::Request::Assign { bucket, class, namespace },
-                None => team_buckets::Request::Unassign { bucket },
-            };
-            call.provisioner.team_buckets(request).await?;
-            to_json(&wanted)
-        }
+        Work::AssignBucket(wanted) => to_json(&Box::pin(assignment::apply(call, wanted)).await?),
         Work::OpenApi => Ok(openapi::DOCUMENT.clone()),
     }
 }

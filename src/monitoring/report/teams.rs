@@ -1,4 +1,4 @@
-//! The report on the teams' Buckets and BucketAccesses. It is no part of the site's health.
+//! The report on the teams' Buckets and BucketAccesses. It does not affect the site's health.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,6 +101,21 @@ pub(crate) struct TeamUsage {
     pub unreplicated_buckets: u64,
 }
 
+/// Whether a bucket's class exists and allows the bucket's namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "result")]
+pub(crate) enum ClassCheck {
+    Allowed,
+    /// The team cannot use the bucket until the class is corrected.
+    Refused {
+        message: String,
+    },
+    /// The replicator, which knows the classes, could not check this one.
+    Unknown {
+        message: String,
+    },
+}
+
 impl ClaimReport {
     /// Whether the resource exists and has not taken effect.
     pub fn is_unready(&self) -> bool {
@@ -118,10 +133,17 @@ impl TeamsReport {
         counts
     }
 
-    /// Returns why a bucket's class does not serve the bucket's namespace.
-    pub fn class_problem(&self, bucket: &str) -> Option<&str> {
-        let verdict = self.buckets.iter().find(|it| it.bucket.as_deref() == Some(bucket))?.replication.as_ref()?;
-        [CLASS_NOT_FOUND, NAMESPACE_NOT_ALLOWED].contains(&verdict.reason.as_str()).then_some(&verdict.message)
+    /// Returns whether a bucket's class serves the bucket's namespace.
+    pub fn check_class(&self, bucket: &str) -> ClassCheck {
+        let row = self.buckets.iter().find(|it| it.bucket.as_deref() == Some(bucket));
+        match (&self.error, row.map(|row| &row.replication)) {
+            (Some(error), _) => ClassCheck::Unknown { message: error.clone() },
+            (None, None) => ClassCheck::Unknown { message: "the replicator that answered serves no teams".into() },
+            (None, Some(Some(it))) if [CLASS_NOT_FOUND, NAMESPACE_NOT_ALLOWED].contains(&it.reason.as_str()) => {
+                ClassCheck::Refused { message: it.message.clone() }
+            }
+            (None, Some(_)) => ClassCheck::Allowed,
+        }
     }
 
     /// Drops what belongs to other namespaces.

@@ -2,7 +2,7 @@
 use super::{CLASS, Team};
 use crate::local::cores;
 use crate::process::{self, files, http};
-use crate::sites::{Layout, Site, Sites};
+use crate::sites::{ACCESS_KEY, Layout, SECRET_KEY, Site, Sites};
 use crate::wait;
 use anyhow::{Context, ensure};
 use serde_json::{Value as Json, json};
@@ -117,6 +117,17 @@ async fn only_an_administrator_moves_a_bucket_and_only_its_resource_changes_decl
 
     assert_refused(fra, "bucket assign reports --class standard --namespace Team/A", "lower-case").await;
     fra.until_prints("bucket assign reports --class standart --namespace team-a", &["standart does not exist"]).await;
+    fra.processes[0].kill().await;
+    let mut assign = process::command();
+    assign.args("bucket assign reports --class standart --namespace team-a --site".split(' ')).arg(&fra.endpoint);
+    let unchecked =
+        assign.env("ISTHMUS_ACCESS_KEY", ACCESS_KEY).env("ISTHMUS_SECRET_KEY", SECRET_KEY).output().unwrap();
+    let text = process::text(&unchecked);
+    assert!(
+        unchecked.status.code() == Some(2) && text.contains("is assigned, but its class was not checked"),
+        "{text}"
+    );
+    fra.start().await;
     fra.until_succeeds("bucket assign reports --class standard --namespace team-a").await;
     let client = rival.secret("app").await.client(fra);
     client.put_object().bucket("reports").key("q1").send().await.unwrap();
@@ -285,7 +296,7 @@ async fn a_class_works_at_a_standby_and_beside_a_site_replication() {
     ams.until_succeeds("failover switch ams").await;
     assert_eq!(ams.keys(BUCKET).await, ["first"]);
 
-    // The class is no consent to more.
+    // The class does not let the peer share other buckets.
     ams.create_bucket("ordinary").await;
     ams.share(&["fra"], json!({}));
     assert!(!ams.until_member("fra", |member| !member.skipped.is_empty()).await.is_in_sync());
