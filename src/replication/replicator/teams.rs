@@ -227,6 +227,7 @@ impl Teams {
             refusals: planned.refusals(response.outcomes),
             buckets: response.buckets,
             site: response.site,
+            maybe_public: response.maybe_public,
             granted,
             endpoint: endpoint.unwrap_or_default(),
         })

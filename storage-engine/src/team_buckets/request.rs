@@ -1,7 +1,7 @@
 //! The requests about the buckets of teams, and their response. They travel as JSON, so no name may change.
 use super::Team;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of the private API operation that carries a [`Request`].
 pub const OPERATION: &str = "TeamBuckets";
@@ -37,6 +37,8 @@ pub struct Response {
     pub buckets: Vec<TeamBucket>,
     /// The origin of this store.
     pub site: String,
+    /// The buckets that the request could not make private, with the errors.
+    pub maybe_public: BTreeMap<String, String>,
 }
 
 /// The name of a Bucket resource.

@@ -307,3 +307,20 @@ async fn an_empty_bucket_is_deleted_with_its_last_claim() {
     assert_eq!([held(&fra).await, held(&ams).await, held(&waw).await], [None, None, None]);
     assert!(fra.status(&ams).await.buckets.is_empty() && waw.status(&fra).await.buckets.is_empty());
 }
+
+#[tokio::test]
+async fn a_bucket_that_cannot_be_made_private_is_reported() {
+    let store = Store::mirrored("fra", 2).await;
+    bind(&store, declaring(Declared { public_read: true, ..Declared::default() })).await;
+    let close = || Request::Apply {
+        claims: Vec::new(),
+        kept: [claim("web", BUCKET).id].into(),
+        private: [BUCKET.into()].into(),
+    };
+    // One of two drives is enough to read, but not to write.
+    store.set_offline(true);
+    assert_eq!(Vec::from_iter(store.teams(close()).await.maybe_public.into_keys()), [BUCKET]);
+    store.set_offline(false);
+    crate::wait::until("the retry succeeds", async || store.teams(close()).await.maybe_public.is_empty()).await;
+    assert_eq!(store.get(Policy).await, "");
+}

@@ -25,8 +25,8 @@ pub struct Store {
     clock: Arc<ManualClock>,
     settings: Settings,
     dir: tempfile::TempDir,
-    /// The drive, if it is simulated.
-    drive: Option<Arc<MemoryDrive>>,
+    /// The drives, if they are simulated.
+    drives: Vec<Arc<MemoryDrive>>,
 }
 
 /// Returns the scope that shares everything in both directions.
@@ -74,31 +74,43 @@ impl Store {
 
     async fn start(name: &'static str, clock: Arc<ManualClock>, settings: Settings, dir: tempfile::TempDir) -> Store {
         let node = Box::pin(StoreNode::open(&settings, clock.clone(), Origin::new(name))).await.unwrap();
-        let store = Store { name, objects: node.objects(), node, clock, settings, dir, drive: None };
+        let store = Store { name, objects: node.objects(), node, clock, settings, dir, drives: Vec::new() };
         store.share(everything()).await;
         store
     }
 
     /// Opens a store whose power can be cut.
     pub async fn simulated(name: &'static str) -> Store {
-        Store::start_on(name, Arc::new(ManualClock::at(START_MILLIS)), Arc::new(MemoryDrive::new(0))).await
+        Store::mirrored(name, 1).await
     }
 
-    async fn start_on(name: &'static str, clock: Arc<ManualClock>, drive: Arc<MemoryDrive>) -> Store {
+    /// Opens a store with this many simulated drives, each of which has a full copy.
+    pub async fn mirrored(name: &'static str, count: usize) -> Store {
+        let drives = (0..count).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
+        Store::start_on(name, Arc::new(ManualClock::at(START_MILLIS)), drives).await
+    }
+
+    async fn start_on(name: &'static str, clock: Arc<ManualClock>, drives: Vec<Arc<MemoryDrive>>) -> Store {
         let dir = tempfile::tempdir().unwrap();
         let settings = Settings::new(vec![dir.path().join("drive")], ([127, 0, 0, 1], 0).into());
-        let drives = vec![drive.clone() as Arc<dyn Drive>];
-        let node = StoreNode::over(drives, 0, &settings, Default::default(), clock.clone(), Origin::new(name));
-        let store = Store { name, objects: node.objects(), node, clock, settings, dir, drive: Some(drive) };
+        let set = drives.iter().map(|drive| drive.clone() as Arc<dyn Drive>).collect();
+        let node =
+            StoreNode::over(set, drives.len() - 1, &settings, Default::default(), clock.clone(), Origin::new(name));
+        let store = Store { name, objects: node.objects(), node, clock, settings, dir, drives };
         store.share(everything()).await;
         store
     }
 
-    /// Starts the store again with only what its drive had synced.
+    /// Starts the store again with only what its drives had synced.
     pub async fn cut_power(&mut self) {
-        let drive = Arc::new(self.drive.as_ref().expect("a simulated drive").crash());
+        let drives = self.drives.iter().map(|drive| Arc::new(drive.crash())).collect();
         self.advance(1_000);
-        *self = Box::pin(Store::start_on(self.name, self.clock.clone(), drive)).await;
+        *self = Box::pin(Store::start_on(self.name, self.clock.clone(), drives)).await;
+    }
+
+    /// Takes the first simulated drive offline, or brings it back.
+    pub fn set_offline(&self, is_offline: bool) {
+        self.drives[0].set_offline(is_offline);
     }
 
     pub async fn restart(self) -> Store {

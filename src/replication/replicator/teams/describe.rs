@@ -42,7 +42,7 @@ pub(super) fn buckets(
             .err()
             .map(|verdict| Replicated { is_healthy: false, reason: verdict.reason.into(), message: verdict.message });
         let row = TeamBucket {
-            claim: of_stored(input, answers, stored, is_ours),
+            claim: with_exposure(of_stored(input, answers, stored, is_ours), &stored.bucket, &answers.maybe_public),
             class: stored.team.class.clone(),
             bucket: Some(stored.bucket.clone()),
             size_bytes: Some(stored.used_bytes),
@@ -99,6 +99,17 @@ fn of_stored(input: &Input, answers: &Answers, stored: &store::TeamBucket, is_ou
         }
     };
     verdict.on(&id, claim)
+}
+
+/// Adds a failure to withdraw public access. It makes even a retained bucket count as not ready, so that the alert fires.
+fn with_exposure(report: ClaimReport, bucket: &str, maybe_public: &BTreeMap<String, String>) -> ClaimReport {
+    let Some(error) = maybe_public.get(bucket) else { return report };
+    let exposure = format!("bucket {bucket} may still be public, because the store cannot change it: {error}");
+    if report.is_unready() {
+        ClaimReport { message: format!("{exposure}; {}", report.message), ..report }
+    } else {
+        ClaimReport { state: ClaimState::Pending, reason: "StoreUnavailable".into(), message: exposure, ..report }
+    }
 }
 
 /// What is known about replication, by bucket and peer.
@@ -177,5 +188,38 @@ impl<'a> Peers<'a> {
                 None
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retained_bucket_that_may_still_be_public_is_not_ready() {
+        let input = Input {
+            is_listed: true,
+            claims: Default::default(),
+            classes: BTreeMap::new(),
+            may_lack_classes: false,
+            store_host: String::new(),
+        };
+        let team = Team { namespace: "web".into(), ..Team::default() };
+        let stored = |name: &str| store::TeamBucket { bucket: name.into(), team: team.clone(), ..Default::default() };
+        let answers = Answers {
+            refusals: BTreeMap::new(),
+            buckets: vec![stored("open"), stored("closed")],
+            site: String::new(),
+            maybe_public: [("open".into(), "no write quorum".into())].into(),
+            granted: BTreeMap::new(),
+            endpoint: Default::default(),
+        };
+        let report = buckets(&input, &answers, &SiteReplicationReport::default(), &[]);
+        assert_eq!(report.unready(), [("web", 1)].into());
+        assert_eq!(
+            report.buckets[0].claim.message,
+            "bucket open may still be public, because the store cannot change it: no write quorum"
+        );
+        assert_eq!(report.buckets[1].claim.reason, "Retained");
     }
 }

@@ -60,6 +60,8 @@ pub(super) struct Answers {
     pub buckets: Vec<TeamBucket>,
     /// The origin of the store.
     pub site: String,
+    /// The buckets that the store could not make private, with the errors.
+    pub maybe_public: BTreeMap<String, String>,
     /// By `namespace/name`.
     pub granted: BTreeMap<String, Granted>,
     pub endpoint: EndpointSettings,
@@ -250,5 +252,31 @@ fn login(id: &ClaimId, spec: &BucketAccessSpec, claims: &Claims) -> Login {
         }
         (_, Some(_), _) => Login::Unchanged,
         (None, None, _) => Login::Generated { serial: spec.rotation.as_ref().map_or(0, |it| it.serial.unsigned_abs()) },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rule::extension::{Extension, Metadata};
+    use crate::rule::resource::bucket_class::BucketClass;
+    use serde_json::json;
+
+    #[test]
+    fn the_store_is_asked_for_the_days_of_the_history_window_of_the_class() {
+        let spec = json!({"siteRef": {"name": "fra"}, "namespaces": ["team-ml"], "historyWindow": "30d"});
+        let resource = BucketClass::new("standard", serde_json::from_value(spec).unwrap());
+        let metadata = Metadata { name: "standard".into(), uid: String::new(), generation: 1 };
+        let Ok(class) = Class::accept(resource, metadata) else { panic!("the class is refused") };
+        let input = Input {
+            is_listed: true,
+            claims: Arc::default(),
+            classes: BTreeMap::from([(class.name.clone(), class)]),
+            may_lack_classes: false,
+            store_host: String::new(),
+        };
+        let bucket: BucketSpec = serde_json::from_value(json!({"className": "standard"})).unwrap();
+        let claim = admit(&input, &ClaimId::new("team-ml", "artifacts"), &bucket, None);
+        assert_eq!(claim.map(|claim| claim.history_days).map_err(|verdict| verdict.message), Ok(Some(30)));
     }
 }

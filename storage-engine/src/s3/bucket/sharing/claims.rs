@@ -31,12 +31,13 @@ impl Claims {
         Box::pin(async move {
             let site = self.rounds.handler.objects.origin().as_str().to_owned();
             let mut outcomes = Vec::new();
+            let mut maybe_public = BTreeMap::new();
             match request {
                 Request::List => {}
                 Request::Apply { claims, kept, private } => {
                     let inventory = self.unbind_others(&site, &claims, &kept).await?;
                     outcomes = self.bind(Admission::new(&site, inventory), &claims).await;
-                    self.make_private(private).await;
+                    maybe_public = self.make_private(private).await;
                 }
                 Request::Assign { bucket, class, namespace } => {
                     self.check_name(&bucket).map_err(|refusal| Error::Invalid(refusal.message))?;
@@ -45,7 +46,7 @@ impl Claims {
                 Request::Unassign { bucket } => self.assign(&bucket, None).await?,
             }
             let inventory = self.inventory().await?;
-            Ok(Response { outcomes, buckets: inventory.into_values().flatten().collect(), site })
+            Ok(Response { outcomes, buckets: inventory.into_values().flatten().collect(), site, maybe_public })
         })
     }
 
@@ -134,7 +135,9 @@ impl Claims {
         outcomes
     }
 
-    async fn make_private(&mut self, mut names: BTreeSet<String>) {
+    /// Returns the errors by bucket.
+    async fn make_private(&mut self, mut names: BTreeSet<String>) -> BTreeMap<String, String> {
+        let mut errors = BTreeMap::new();
         names.retain(|name| {
             !self.private.contains(name) && self.verified.get(name).is_none_or(|it| it.settings.public_read)
         });
@@ -147,11 +150,13 @@ impl Claims {
                 match result {
                     Ok(()) => _ = self.private.insert(name.clone()),
                     Err(error) => {
-                        tracing::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry.")
+                        tracing::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry.");
+                        errors.insert(name.clone(), error.to_string());
                     }
                 }
             }
         }
+        errors
     }
 
     /// Forgets the buckets that have changed. That includes the changes of `bind`, so a client's write that raced with one is
