@@ -24,11 +24,21 @@ use tokio::time::Instant;
 const TYPE_PREFIX: &str = "bucketaccess.isthmus.dev/";
 /// The pause before a write is repeated that failed for a temporary reason.
 const RETRY: Duration = Duration::from_secs(2);
+/// How many checks in a row the API server may fail before a Secret no longer counts as written.
+const FAILED_CHECKS_MAX: u32 = 2;
+
+/// A Secret that this term has written.
+#[derive(Clone)]
+struct Written {
+    resource_version: String,
+    /// The checks that have failed since the Secret was last seen.
+    failed_checks: u32,
+}
 
 /// The last attempt to write or check a Secret.
 struct Attempt {
     credentials: Credentials,
-    resource_version: Result<String, SecretError>,
+    result: Result<Written, SecretError>,
     at: Instant,
 }
 
@@ -49,9 +59,9 @@ impl Secrets {
                 writes.push(Box::pin(attempt(client.clone(), access, credentials, None)));
                 continue;
             };
-            let is_temporary = matches!(last.resource_version, Err(SecretError::Unavailable(_)));
+            let is_temporary = matches!(last.result, Err(SecretError::Unavailable(_)));
             if last.at.elapsed() >= if is_temporary { RETRY } else { interval } {
-                let written = last.resource_version.as_ref().ok().cloned();
+                let written = last.result.as_ref().ok().cloned();
                 repeats.push(Box::pin(attempt(client.clone(), access, credentials, written)));
             }
             self.0.insert(uid, last);
@@ -66,7 +76,7 @@ impl Secrets {
 
     /// Returns whether the Secret that was last passed to [`Secrets::write`] exists, or `None` before the first attempt.
     pub fn result(&self, uid: &str) -> Option<Result<(), &SecretError>> {
-        self.0.get(uid).map(|last| last.resource_version.as_ref().map(|_| ()))
+        self.0.get(uid).map(|last| last.result.as_ref().map(|_| ()))
     }
 }
 
@@ -74,12 +84,12 @@ async fn attempt(
     client: Client,
     access: Access,
     credentials: Credentials,
-    written: Option<String>,
+    written: Option<Written>,
 ) -> (String, Attempt) {
     let api: Api<Secret> = Api::namespaced(client, &access.id.namespace);
     let name = &credentials.secret_name;
     let result = put(&api, name, &secret(&access, &credentials), written).await;
-    let resource_version = result.map_err(|Failure { code, message }| match code {
+    let result = result.map_err(|Failure { code, message }| match code {
         Some(422) if message.contains(TYPE_PREFIX) && message.contains("immutable") => SecretError::InUse(name.clone()),
         Some(400 | 403 | 404 | 422) => SecretError::Refused(message),
         _ => {
@@ -87,17 +97,22 @@ async fn attempt(
             SecretError::Unavailable(message)
         }
     });
-    (access.object.uid.clone(), Attempt { credentials, resource_version, at: Instant::now() })
+    (access.object.uid.clone(), Attempt { credentials, result, at: Instant::now() })
 }
 
-/// Creates or replaces a Secret unless it still has the resourceVersion `written`. Returns its resourceVersion.
-async fn put(api: &Api<Secret>, name: &str, secret: &Secret, written: Option<String>) -> Result<String, Failure> {
+/// Creates or replaces a Secret unless it is still the one that was `written`.
+async fn put(api: &Api<Secret>, name: &str, secret: &Secret, written: Option<Written>) -> Result<Written, Failure> {
     let how = |dry_run| PostParams { dry_run, field_manager: Some(MANAGER.into()) };
     if let Some(written) = written {
         match send(api.replace(name, &how(true), secret)).await {
-            Ok(current) if current.metadata.resource_version.as_ref() == Some(&written) => return Ok(written),
-            // An outage says nothing about the Secret.
-            Err(Failure { code: None | Some(429 | 500..), .. }) => return Ok(written),
+            Ok(current) if current.metadata.resource_version.as_ref() == Some(&written.resource_version) => {
+                return Ok(Written { failed_checks: 0, ..written });
+            }
+            // Without the API server no status can be written, and its return must not make every BucketAccess unready.
+            Err(Failure { code: None, .. }) => return Ok(written),
+            Err(Failure { code: Some(429 | 500..), .. }) if written.failed_checks < FAILED_CHECKS_MAX => {
+                return Ok(Written { failed_checks: written.failed_checks + 1, ..written });
+            }
             _ => {}
         }
     }
@@ -105,7 +120,7 @@ async fn put(api: &Api<Secret>, name: &str, secret: &Secret, written: Option<Str
         Err(Failure { code: Some(404), .. }) => send(api.create(&how(false), secret)).await,
         replaced => replaced,
     };
-    Ok(stored?.metadata.resource_version.unwrap_or_default())
+    Ok(Written { resource_version: stored?.metadata.resource_version.unwrap_or_default(), failed_checks: 0 })
 }
 
 fn secret(access: &Access, credentials: &Credentials) -> Secret {
@@ -127,5 +142,36 @@ fn secret(access: &Access, credentials: &Credentials) -> Secret {
         type_: Some(format!("{TYPE_PREFIX}{}", access.id.name)),
         data: Some(data.collect()),
         ..Secret::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::{Request, Response};
+    use kube::client::Body;
+    use serde_json::json;
+    use std::convert::Infallible;
+
+    /// Returns the Secrets of an API server that answers every request with this status.
+    fn answering(code: u16) -> Api<Secret> {
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"resourceVersion": "7"}});
+        let failure = json!({"kind": "Status", "status": "Failure", "message": "a webhook is down", "code": code});
+        let body = if code == 200 { secret } else { failure }.to_string();
+        let service = tower::service_fn(move |_: Request<Body>| {
+            let response = Response::builder().status(code).body(Body::from(body.clone().into_bytes()));
+            std::future::ready(Ok::<_, Infallible>(response.unwrap()))
+        });
+        Api::default_namespaced(Client::new(service, "web"))
+    }
+
+    #[tokio::test]
+    async fn a_secret_counts_as_written_until_three_checks_in_a_row_have_failed() {
+        let mut written = None;
+        for code in [200, 500, 429, 200, 503, 500] {
+            written = Some(put(&answering(code), "app", &Secret::default(), written).await.unwrap());
+        }
+        let failure = put(&answering(500), "app", &Secret::default(), written).await.err().unwrap();
+        assert_eq!(failure.message, "a webhook is down");
     }
 }
