@@ -280,6 +280,9 @@ teams:
   # Lets teams request buckets from their own namespaces, within a BucketClass. Installs ClusterRoles and an admission
   # policy, which needs Kubernetes 1.30 or later.
   enabled: false
+  # Lets the pods of every namespace connect to S3 while teams are enabled, because a NetworkPolicy cannot follow a class's
+  # patterns. If this is false, list or label each team's namespace as networkPolicy.s3Namespaces describes.
+  admitAllNamespaces: true
 
 crds:
   # Installs and upgrades the CRDs. Set it to false if another release in the cluster does.

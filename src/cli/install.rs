@@ -42,7 +42,8 @@ pub struct Args {
     /// run `kubectl -n isthmus delete statefulset isthmus-replicator --cascade=orphan`.
     #[arg(long)]
     replace_unready: bool,
-    /// Serve the Bucket and BucketAccess resources of other namespaces, which needs permissions in the whole cluster.
+    /// Serve the Bucket and BucketAccess resources of other namespaces, which needs permissions in the whole cluster
+    /// and opens the S3 port to all namespaces.
     #[arg(long)]
     teams: bool,
     /// Run the store on this many nodes: 1, or at least 4 to survive the loss of one. It cannot be changed later.
@@ -149,7 +150,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
         write(tree, &site, &further)?;
         all.retain(|document| document["kind"] == "Namespace" || document["kind"] == "Secret");
     }
-    say_what_it_needs(&site, &keys, &dir);
+    say_what_it_needs(&site, &keys, &dir, args.teams);
     Ok(all.iter().map(|document| format!("---\n{}", yaml(document))).collect())
 }
 
@@ -173,13 +174,17 @@ fn write(tree: &Path, site: &ClusterSite, further: &[&str]) -> anyhow::Result<()
 }
 
 /// Prints the endpoint, credentials and prerequisites to standard error.
-fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path) {
+fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path, serves_teams: bool) {
     let made = if keys.are_new { "were created in" } else { "were read from" };
     let (name, dir, image) = (&site.site, dir.display(), &site.image);
     eprintln!("Site {name}: the keys {made} {dir}. Keep that directory; you need it to run this command again.");
     eprintln!("  image       {image}; the nodes must have it or be able to pull it");
-    eprintln!("  S3          https://isthmus-s3.isthmus.svc:9000, for namespaces with this label:");
-    eprintln!("              kubectl label namespace NAMESPACE replication.isthmus.dev/s3-client=true");
+    if serves_teams {
+        eprintln!("  S3          https://isthmus-s3.isthmus.svc:9000, for all namespaces");
+    } else {
+        eprintln!("  S3          https://isthmus-s3.isthmus.svc:9000, for namespaces with this label:");
+        eprintln!("              kubectl label namespace NAMESPACE replication.isthmus.dev/s3-client=true");
+    }
     eprintln!("  access key  {USER}, with the secret key in {}", keys.secret_key.display());
     match &keys.ca {
         Some(ca) => eprintln!("  CA          {}", ca.display()),

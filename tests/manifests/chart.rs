@@ -85,6 +85,23 @@ fn the_chart_has_the_version_of_the_binary() {
 
 #[test]
 #[ignore = "needs Helm"]
+fn the_cluster_wide_objects_for_teams_refer_to_each_other_and_to_the_release() {
+    let objects = render("storage", &["teams: {enabled: true}"]);
+    let policy = "isthmus-team-secrets-storage";
+    assert_eq!(find(&objects, "ValidatingAdmissionPolicy", policy)["spec"]["failurePolicy"], "Fail");
+    assert_eq!(find(&objects, "ValidatingAdmissionPolicyBinding", policy)["spec"]["policyName"], policy);
+    let binding = find(&objects, "ClusterRoleBinding", "isthmus-teams-storage");
+    assert_eq!(binding["roleRef"]["name"], find(&objects, "ClusterRole", "isthmus-teams-storage")["metadata"]["name"]);
+    let account = json!({"kind": "ServiceAccount", "name": "isthmus-replicator", "namespace": "storage"});
+    assert_eq!(binding["subjects"], json!([account]));
+    for (role, into) in [("editor", "edit"), ("viewer", "view")] {
+        let labels = &find(&objects, "ClusterRole", &format!("isthmus-bucket-{role}-storage"))["metadata"]["labels"];
+        assert_eq!(labels[format!("rbac.authorization.k8s.io/aggregate-to-{into}")], "true");
+    }
+}
+
+#[test]
+#[ignore = "needs Helm"]
 fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
     let values = [
         "{users: [{name: app, policies: [readonly]}], peers: {host: '::1'}, s3: {tls: {extraNames: [a.org]}}}",

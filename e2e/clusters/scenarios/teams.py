@@ -3,7 +3,6 @@
 import yaml
 
 from harness import installer, mlflow
-from harness.cluster import S3_CLIENT_LABEL
 from harness.expect import expect, expect_refusal, log, wait
 from harness.faults import cluster_lost, partitioned
 from harness.kube import Namespace, is_ready
@@ -32,7 +31,6 @@ def set_up(site: Site, peer: Site) -> None:
     spec = yaml.safe_load((mlflow.EXAMPLE / "class.yaml").read_text())["spec"]
     site.kube.apply_custom("BucketClass", "replicated", spec | {"peers": [{"name": peer.name}]})
     team(site).create()
-    team(site).kubectl("label", "--overwrite", "namespace", team(site).name, f"{S3_CLIENT_LABEL}=true")
     mlflow.apply(team(site), "team.yaml")
 
 

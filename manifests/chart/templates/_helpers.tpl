@@ -170,14 +170,17 @@ storageClassName: {{ quote . }}
 ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}, {port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
 {{- end }}
 
-{{/* The ingress rule for S3 clients. Takes the values of networkPolicy. */}}
+{{/* The ingress rule for S3 clients. Takes the chart's values. */}}
 {{- define "isthmus.s3Clients" -}}
 - from:
     - namespaceSelector: {matchLabels: {replication.isthmus.dev/s3-client: "true"}}
-    {{- range .s3Namespaces }}
+    {{- if and (.teams).enabled (.teams).admitAllNamespaces }}
+    - namespaceSelector: {}
+    {{- end }}
+    {{- range .networkPolicy.s3Namespaces }}
     - {{ include "isthmus.namespace" . }}
     {{- end }}
-    {{- range .s3Cidrs }}
+    {{- range .networkPolicy.s3Cidrs }}
     - ipBlock: {cidr: {{ quote . }}}
     {{- end }}
   ports: [{port: 9000}]

@@ -68,7 +68,7 @@ spec:
   podSelector: {matchLabels: {{ $relays }}}
   policyTypes: [Ingress, Egress]
   ingress:
-    {{- include "isthmus.s3Clients" .Values.networkPolicy | nindent 4 }}
+    {{- include "isthmus.s3Clients" .Values | nindent 4 }}
     - from: [{podSelector: {matchLabels: {{ include "isthmus.pods" "drill" }}}}]
       ports: [{port: 9000}]
   egress:

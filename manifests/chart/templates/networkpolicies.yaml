@@ -21,7 +21,7 @@ spec:
   podSelector: {{ $store }}
   policyTypes: [Ingress, Egress]
   ingress:
-    {{- include "isthmus.s3Clients" $policy | nindent 4 }}
+    {{- include "isthmus.s3Clients" .Values | nindent 4 }}
     {{- range $component, $isUsed := dict "relay" (.Values.activeService).enabled "drill" (.Values.drills).schedule }}
     {{- if $isUsed }}
     - from: [{podSelector: {matchLabels: {{ include "isthmus.pods" $component }}}}]

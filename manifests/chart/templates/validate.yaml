@@ -70,6 +70,14 @@
     {{- end }}
   {{- end }}
 {{- end }}
+{{- /* Nor does it start with two web identities of one name or issuer. */}}
+{{- if include "isthmus.hasWebIdentity" $ }}
+  {{- range (.store.config | default dict).web_identities }}
+    {{- if or (eq (toString .name) "cluster") (eq (toString .issuer) $.Values.webIdentity.issuer) }}
+      {{- fail (printf "teams.enabled or webIdentity.subjects already defines the cluster's web identity: move %q from store.config.web_identities to webIdentity" (toString .name)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- $buckets := list }}
 {{- range .buckets }}
   {{- if has .name $buckets }}

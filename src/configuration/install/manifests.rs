@@ -52,6 +52,7 @@ const FILES: &[(&str, &str)] = &files! {
     "components/standby/config/replicator.yaml"
     "components/standby/kustomization.yaml"
     "components/teams/kustomization.yaml"
+    "components/teams/networkpolicy.yaml"
     "components/teams/rbac.yaml"
 };
 

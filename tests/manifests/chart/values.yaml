@@ -9,6 +9,9 @@ effects:
       drills.schedule: ["@weekly", 'schedule: "@weekly"']
       drills.args: [[waw], '"run","waw"']
       drills.caConfigMap: [mine, 'configMap: {name: "mine"']
+  - given: {teams: {enabled: true}}
+    set:
+      teams.admitAllNamespaces: [false, "no namespaceSelector: {}"]
   - given: {}
     set:
       site: [ams, 'siteID: "ams"']
@@ -183,6 +186,7 @@ effects:
 refusals:
   - ['drills: {schedule: "@daily"}', drills.args]
   - ["site: ''", site is required]
+  - ["{teams: {enabled: true}, store: {config: {web_identities: [{name: cluster, issuer: 'https://a', audiences: [a]}]}}}", already defines]
   - ["site: Fra", site]
   - ["site: no", string]
   - ["site: 123", string]
