@@ -31,7 +31,13 @@ pub struct Started {
 impl Started {
     /// Types `isthmus serve ARGS` in `dir` and reads what it prints.
     pub async fn by(dir: &Path, args: &[&str]) -> Started {
+        Started::with_environment(dir, args, &[]).await
+    }
+
+    /// Like [`Started::by`], with environment variables that also apply to every restart.
+    async fn with_environment(dir: &Path, args: &[&str], environment: &[(&str, &str)]) -> Started {
         let process = Process::new(dir, &[&["site"], args].concat()).with_short_polls();
+        environment.iter().for_each(|(name, value)| process.set(name, value));
         process.clear_log();
         process.spawn();
         until("the site prints how to use it", async || process.log().contains("python3 -c")).await;
@@ -60,6 +66,9 @@ async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
     let first = Started::by(dir.path(), &line).await;
     let put = first.client().put_object().bucket("photos").key("a").body(b"first".to_vec().into());
     put.send().await.expect("the first object");
+    let encrypted = first.client().put_object().bucket("photos").key("b").server_side_encryption("AES256".into());
+    let refused = encrypted.send().await.expect_err("a site without --encryption has no master key");
+    assert_eq!(refused.raw_response().unwrap().status().as_u16(), 501);
     let secret = first.said("secret key").to_string();
 
     let again = isthmus(dir.path(), &["site", "fra"]);
@@ -80,6 +89,18 @@ async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
 
     let check = isthmus(dir.path(), &["check", "--config", "fra/site.yaml"]);
     assert_eq!(check.status.code(), Some(0), "{}", String::from_utf8_lossy(&check.stdout));
+}
+
+#[tokio::test]
+async fn a_site_that_was_created_with_encryption_stores_sse_s3_objects() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = Started::by(dir.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos", "--encryption"]).await;
+    let client = site.client();
+    let put = client.put_object().bucket("photos").key("a").body(b"secret".to_vec().into());
+    put.server_side_encryption("AES256".into()).send().await.expect("the site has a master key");
+    let read = client.get_object().bucket("photos").key("a").send().await.unwrap();
+    assert_eq!(read.server_side_encryption().map(|it| it.as_str()), Some("AES256"));
+    assert_eq!(read.body.collect().await.unwrap().to_vec(), b"secret");
 }
 
 /// Makes a user in the running site below `dir`, and asks what it may do.

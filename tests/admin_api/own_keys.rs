@@ -136,20 +136,29 @@ async fn the_cli_and_the_console_manage_keys_up_to_the_limit() {
     fs::write(&limit, policy(allow(&["s3:GetObject"])).to_string()).unwrap();
     fs::write(&secret, NEW_SECRET).unwrap();
     let app = ann.with_keys("app", NEW_SECRET, None);
-    for (line, part, status) in [
-        (format!("add --access-key app --secret-key-file {secret} --name etl --policy-file {limit}"), NEW_SECRET, 403),
-        ("set app --no-policy --expires 2999-01-01T00:00:00Z".into(), "changed", 200),
-        ("list --own".into(), "etl", 200),
-        ("disable app".into(), "disabled", 403),
-        ("enable app".into(), "enabled", 200),
-        ("remove app".into(), "removed", 403),
-        (format!("set ann --secret-key-file {secret}"), "changed", 403),
-    ] {
+    // Runs a command as `ann`, and checks its output and the status that a request of `app` gets afterwards.
+    let run = async |line: &str, part: &str, status: u16| {
         let keys = [("ISTHMUS_ACCESS_KEY", "ann"), ("ISTHMUS_SECRET_KEY", SECRET)];
         let (code, text) = isthmus(&format!("key {line} --site {}", ann.endpoint), &keys);
         assert!(code == 0 && text.contains(part), "{line}: {code} {text}");
         assert_eq!(s3(&app, "GET", "/photos").await, status, "{line}");
-    }
+    };
+    let expiry_and_description = async || {
+        let (_, own) = ann.call("GET /keys").await;
+        let key = own["keys"].as_array().unwrap().iter().find(|key| key["access_key"] == "app").unwrap();
+        json!([key["ends_millis"], key["description"]])
+    };
+    let create = format!("add --access-key app --secret-key-file {secret} --name etl --policy-file {limit}");
+    run(&create, NEW_SECRET, 403).await;
+    run("set app --no-policy --expires 2999-01-01T00:00:00Z", "changed", 200).await;
+    assert_eq!(expiry_and_description().await, json!([32_472_144_000_000_u64, null]));
+    run("set app --no-expiry --description nightly", "changed", 200).await;
+    assert_eq!(expiry_and_description().await, json!([null, "nightly"]));
+    run("list --own", "etl", 200).await;
+    run("disable app", "disabled", 403).await;
+    run("enable app", "enabled", 200).await;
+    run("remove app", "removed", 403).await;
+    run(&format!("set ann --secret-key-file {secret}"), "changed", 403).await;
     assert_eq!(s3(&ann, "GET", "/photos").await, 403);
     let (code, text) = isthmus(&format!("key add --name laptop --site {}/fra", site.dir.path().display()), &[]);
     assert_eq!(code, 0, "{text}");

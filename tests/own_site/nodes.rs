@@ -18,6 +18,12 @@ async fn start(dir: &Path, machine: &str, line: &str) -> Started {
     Started::by(&dir.join(machine), &line.split(' ').collect::<Vec<_>>()).await
 }
 
+/// Like [`start`], with `ISTHMUS_ZONE` set to `zone`.
+async fn start_with_zone_variable(dir: &Path, machine: &str, line: &str, zone: &str) -> Started {
+    fs::create_dir_all(dir.join(machine)).unwrap();
+    Started::with_environment(&dir.join(machine), &Vec::from_iter(line.split(' ')), &[("ISTHMUS_ZONE", zone)]).await
+}
+
 /// Returns the arguments of the commands that the first node has printed.
 async fn printed(first: &Started) -> Vec<String> {
     let log = || first.process.log();
@@ -50,9 +56,11 @@ async fn succeeds(dir: &Path, line: &str) {
 async fn four_nodes(dir: &Path) -> [Started; 4] {
     let line = format!("fra --listen 127.0.0.1:0 --bucket photos --encryption --zone a --nodes {}", addresses());
     let first = start(dir, "1", &line).await;
-    let lines =
-        printed(&first).await.into_iter().zip(["a", "b", "b"]).map(|(line, zone)| format!("{line} --zone {zone}"));
-    let [second, third, fourth] = start_others(dir, &Vec::from_iter(lines)).await;
+    let lines = printed(&first).await;
+    let second = start(dir, "2", &format!("{} --zone a", lines[0])).await;
+    // The option takes precedence over the variable.
+    let third = start_with_zone_variable(dir, "3", &format!("{} --zone b", lines[1]), "c").await;
+    let fourth = start_with_zone_variable(dir, "4", &lines[2], "b").await;
     succeeds(dir, "status --socket 1").await;
     [first, second, third, fourth]
 }

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use storage_engine::access::user_policy_warnings;
 use storage_engine::account::{AccountAnswer, AccountList, ListedUser};
 
+// This repeats variants of `KeyVerb`, which is a released, exhaustive enum and so cannot get new variants or fields.
 #[derive(Subcommand, Debug)]
 pub(in crate::cli) enum KeyCommand {
     /// Create another access key for yourself or a user, and print the secret key once.

@@ -25,6 +25,7 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     let [first, second, third, fourth] = four_nodes(dir).await;
     let (ams, node2, node3) = (peer(dir).await, dir.join("2/fra-node2"), dir.join("3/fra-node3"));
     succeeds(dir, "store move-primary node1 --socket 1/fra").await;
+    // Only `ISTHMUS_ZONE` puts node4 into zone b. Without it, the loss of zone a would count as a loss of data.
     prints(dir, "status --socket 4", &["losing zone a or b stops writes"]).await;
 
     until("node2 has the rule", async || node2.join(RULE).exists()).await;

@@ -4,7 +4,17 @@ use super::sites::Sites;
 use crate::roles::{Process, free_ports, get, listens, until, write_site};
 use isthmus::report::resources::LagHistory;
 use std::fs;
+use std::net::Ipv4Addr;
 use test_support::postgres::Server;
+
+/// A loopback address that a replicator would not choose by itself.
+const POD_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 3);
+
+/// Whether the kernel lists an open or recently closed TCP connection with this address at one end.
+fn has_connection(ip: Ipv4Addr, port: u16) -> bool {
+    let address = format!("{:08X}:{port:04X}", u32::from_ne_bytes(ip.octets()));
+    fs::read_to_string("/proc/net/tcp").unwrap().contains(&address)
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: waits for leases, and needs PostgreSQL"]
@@ -65,9 +75,21 @@ async fn a_standby_takes_the_journal_in_the_store_over_and_fences_its_earlier_ow
     std::os::unix::fs::symlink(sites.root.path().join("certs"), machine.path().join("certs")).unwrap();
     let [peer, admin] = free_ports();
     let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.peer_b).join("replicator.yaml");
-    fs::write(&file, listens(peer, admin) + IN_STORE).unwrap();
-    let second = Process::start("replicator", file);
+    // `ISTHMUS_POD_IP` applies only to a listener on all addresses, as in a pod.
+    let listeners = format!("peer_listen: \"0.0.0.0:{peer}\"\nadmin_listen: \"127.0.0.1:{admin}\"\n");
+    fs::write(&file, listeners + IN_STORE).unwrap();
+    // Every takeover fails while a directory is in the place of the working copy.
+    let working_copy = file.with_file_name("journal.sqlite");
+    fs::create_dir(&working_copy).unwrap();
+    let second = Process::of_config("replicator", &file);
+    second.set("ISTHMUS_POD_IP", &POD_IP.to_string());
+    second.spawn();
+    let answers =
+        |status: u16, text: &str| get(admin, "/readyz").is_some_and(|it| it.0 == status && it.1.contains(text));
+    until("a standby that cannot take over is not ready", &[&second], async || answers(503, "cannot take over")).await;
+    fs::remove_dir(&working_copy).unwrap();
     second.until_logged("without journal_in_store is active").await;
+    until("a standby that only waits is ready", &[&second], async || answers(200, "standing by")).await;
     assert_eq!(first.stop().await.code(), Some(0));
     fs::write(first.config(), fs::read_to_string(first.config()).unwrap() + IN_STORE).unwrap();
     first.spawn();
@@ -82,6 +104,7 @@ async fn a_standby_takes_the_journal_in_the_store_over_and_fences_its_earlier_ow
     // The peer knows only the address of the first, which now stands by.
     acked.push(write(&sites.at_b, "from-the-peer").await);
     sites.until_equal(&at_a, &second, &acked).await;
+    until("the first relays the peer to the second's pod IP", &[&first], async || has_connection(POD_IP, peer)).await;
 
     cluster.move_primary(0).await;
     tokio::join!(second.kill(), cluster.nodes[0].kill());

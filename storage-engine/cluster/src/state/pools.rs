@@ -195,3 +195,54 @@ pub fn abandon_obstacle(nodes: &Nodes, lost: &[PoolId]) -> Option<String> {
         return None;
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{ClusterMap, Group, GroupId, Peer, Stage};
+    use crate::{Member, PoolSettings};
+    use uuid::Uuid;
+
+    /// Returns the first node's view of two pools of four nodes, of which pool 2 is down. `change` edits the last node of pool 1.
+    fn without_second_pool(change: impl Fn(&mut NodeState)) -> Nodes {
+        let members = |names: [&str; 4]| names.map(|name| Member { name: name.into(), address: format!("{name}:1") });
+        let second =
+            PoolSettings { id: 2, members: members(["e", "f", "g", "h"]).to_vec(), drives_per_node: 1, parity: None };
+        let topology = Topology::new(&members(["a", "b", "c", "d"]), 1, None, &[second]).unwrap();
+        let lost = topology.pool(2).unwrap().nodes();
+        let mut map = ClusterMap::new(Stage::Running);
+        map.pools.advance(2, PoolStage::Attached);
+        let store = Uuid::from_u128(1);
+        let id = GroupId { generation: 0, id: Uuid::from_u128(2), pool: FIRST_POOL };
+        let healthy = NodeState {
+            release: "1.0.0".into(),
+            store: Some(store),
+            group: Some(Group { store, id, map }),
+            unreachable: lost.clone().collect(),
+            voting_drives: 1,
+            pools: vec![FIRST_POOL, 2],
+            ..NodeState::default()
+        };
+        let mut last = healthy.clone();
+        change(&mut last);
+        let states = [healthy.clone(), healthy.clone(), healthy, last];
+        let up = states.map(|state| Peer::Up { state: state.into(), clock_ahead_seconds: 0 });
+        let peers = up.into_iter().enumerate().chain(lost.map(|node| (node, Peer::silent()))).collect();
+        Nodes { topology: topology.into(), own: 0, peers }
+    }
+
+    #[test]
+    fn a_pool_is_not_abandoned_by_a_node_that_is_only_cut_off_from_it() {
+        assert_eq!(abandon_obstacle(&without_second_pool(|_| {}), &[2]), None);
+        let nodes = without_second_pool(|state| state.unreachable.truncate(3));
+        let obstacle = abandon_obstacle(&nodes, &[2]);
+        assert_eq!(obstacle.as_deref(), Some("other nodes still reach h; check the network of this node"));
+    }
+
+    #[test]
+    fn a_pool_is_not_abandoned_while_the_nodes_run_different_releases() {
+        let nodes = without_second_pool(|state| state.release = "1.1.0".into());
+        let obstacle = abandon_obstacle(&nodes, &[2]);
+        assert_eq!(obstacle.as_deref(), Some("the nodes run different releases; finish the upgrade first"));
+    }
+}
