@@ -135,7 +135,7 @@ alias clusters := e2e
 
 # Test migrations and sites on external stores with more seeds and kills: `just external 200 20`.
 external seeds="100" kills="10":
-    ISTHMUS_SEEDS={{seeds}} ISTHMUS_KILLS={{kills}} ISTHMUS_MIGRATE_KILLS={{kills}} ISTHMUS_MIGRATE_SEEDS={{kills}} cargo test --workspace --locked --test system external:: -- --include-ignored --nocapture --skip ceph
+    ISTHMUS_SEEDS={{seeds}} ISTHMUS_KILLS={{kills}} ISTHMUS_MIGRATE_KILLS={{kills}} ISTHMUS_MIGRATE_SEEDS={{kills}} cargo test --workspace --locked --test system -- --include-ignored --nocapture external::simulation:: external::migrate::differential:: external::migrate::under_load::kills_ external::site::a_site_on_minio_survives
 
 # Test against a real Ceph gateway, in a Debian that the first run makes below FOLDER (root, debootstrap, 1.5 GB).
 ceph FOLDER PORT="7480":
@@ -153,7 +153,7 @@ services:
 # Test conditionalWrites and synchronous with deltalake and OpenTofu under kill -9. The first run installs them (micromamba, 2 GB).
 guarantees commits="600" rounds="100":
     .ci/install tables
-    ISTHMUS_COMMITS={{commits}} ISTHMUS_LOCK_ROUNDS={{rounds}} cargo test --workspace --locked --test system guarantees:: -- --include-ignored --nocapture --skip latency:: --skip a_peer_of_a_release
+    ISTHMUS_COMMITS={{commits}} ISTHMUS_LOCK_ROUNDS={{rounds}} cargo test --workspace --locked --test system -- --include-ignored --nocapture guarantees::delta:: guarantees::opentofu::
 
 # Measure forwarded conditional writes and synchronous writes of 4 KiB over a link with a round trip of 50 ms.
 guarantees-latency writes="200":

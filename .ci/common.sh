@@ -4,6 +4,24 @@
 ISTHMUS_CI_CACHE=$(realpath -m "${ISTHMUS_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/isthmus-ci}")
 # Debian installs nats-server in /usr/sbin. No S3 client may look for the credentials of the machine.
 export ISTHMUS_CI_CACHE PATH=$PATH:/usr/sbin AWS_EC2_METADATA_DISABLED=true
+# These packages are outside the workspace.
+CHECKER=e2e/nodes/checker/Cargo.toml
+WAN_LINK=e2e/wan/link/Cargo.toml
+
+# Makes Cargo build in the cache, unless the caller has chosen a directory. Cargo compares only modification times, so it
+# could take another checkout's build of the workspace for this one's.
+use_cached_dependencies() {
+  [ -z "${CARGO_TARGET_DIR:-}" ] || return 0
+  mkdir -p "$ISTHMUS_CI_CACHE"
+  export CARGO_TARGET_DIR=$ISTHMUS_CI_CACHE/cargo
+  if [ "$(cat "$ISTHMUS_CI_CACHE/checkout" 2>/dev/null)" != "$PWD" ]; then
+    cargo clean --workspace --locked
+    cargo clean --workspace --locked --profile dist
+    cargo clean --workspace --locked --manifest-path "$CHECKER"
+    cargo clean --workspace --locked --manifest-path "$WAN_LINK"
+    echo "$PWD" >"$ISTHMUS_CI_CACHE/checkout"
+  fi
+}
 
 # require_steps STEP... exits unless each argument is in the caller's array STEPS.
 require_steps() {

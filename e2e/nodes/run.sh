@@ -31,7 +31,10 @@ case "${1:-}" in
     ;;
   *)
     MODULE=failures
-    [ -n "${ISTHMUS_BINARY:-}" ] || cargo build --locked
+    if [ -z "${ISTHMUS_BINARY:-}" ]; then
+      cargo build --locked
+      export ISTHMUS_BINARY=${CARGO_TARGET_DIR:-target}/debug/isthmus
+    fi
     cargo build --locked --manifest-path "$CHECKER" --target-dir target/nodes/checker
     ;;
 esac

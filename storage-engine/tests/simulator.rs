@@ -630,13 +630,7 @@ mod planted {
         assert!(seed.is_some(), "{bug:?} was not found within {SEEDS} seeds");
     }
 
-    /// No seed finds this bug reliably, because it needs a race between threads. `repair` has a direct test for it.
-    #[test]
-    #[ignore = "release: a long search"]
-    fn finds_versions_that_are_joined_by_halves() {
-        is_found(Planted::HalfJoined, |seed| run(seed, false));
-    }
-
+    // `Planted::HalfJoined` needs a race between threads, so no seed finds it reliably. `repair` has a direct test for it.
     macro_rules! found {
         ($run:expr => $($name:ident: $bug:expr;)*) => { $(#[test] #[ignore = "slow"] fn $name() { is_found($bug, $run) })* };
     }

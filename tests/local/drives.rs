@@ -77,7 +77,8 @@ async fn acked_writes_survive_lost_drives_and_kills() {
     let (mut rng, _replay) = Rng::of("acked_writes_survive_lost_drives", 0xd15c);
     let fleet = Fleet::start(&["fra"], DRIVES).await;
     let (site, oracle) = (&fleet.sites[0], Arc::new(Oracle::default()));
-    for round in 0..kills(3) {
+    // Each round reads and copies all data so far, so this test takes a tenth of the kills.
+    for round in 0..kills(30).div_ceil(10) {
         let mut load = Load::start(0, site, &oracle, LOAD, &mut rng);
         tokio::time::sleep(Duration::from_millis(rng.range(300, 1000))).await;
         let (first, how) = (rng.index(DRIVES), rng.range(0, 3));

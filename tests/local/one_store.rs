@@ -55,7 +55,8 @@ async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again
     let (mut rng, _replay) = Rng::of("an_upload_killed_in_complete", 0xc0de);
     let fleet = Fleet::start(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Oracle::default());
-    for round in 0..kills(6) {
+    // Each round reads all uploads so far, so this test takes a quarter of the kills.
+    for round in 0..kills(24).div_ceil(4) {
         let key = format!("upload/{round}");
         let parts = [body(5 << 20), body(usize::try_from(rng.range(1, 300_000)).expect("small"))];
         let hash = sha256(&parts.concat());
