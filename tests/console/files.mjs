@@ -74,6 +74,7 @@ await run({
     await ann.page.locator("#pick-files").setInputFiles(files);
     await ann.page.locator(".running li", { hasText: /of 17.0\sMiB · [\d.]+\sKiB\/s · .* left/ }).nth(1).waitFor();
     await ann.inspect("uploading");
+    assert.equal(await ann.control("Settings").count(), 0);
     const [tab] = await Promise.all([ann.context.waitForEvent("page"), ann.click("Buckets")]);
     await tab.close();
     await admin.send("POST", "/upload/begin", { bucket, key: "ann/left over" });
@@ -85,6 +86,20 @@ await run({
     await ann.go("/buckets");
     await limit(-1);
     await until("the aborts", async () => !(await (await admin.send("GET", "/browse", home)).text()).includes("unfinished"));
+  },
+
+  async "a cancelled upload says so if its parts cannot be discarded"() {
+    const part = /\/upload\?.*part=/;
+    await ann.page.route(part, () => {});
+    await ann.page.route(/\/upload\/abort/, (route) => route.fulfill({ status: 403 }));
+    await ann.go("/browse", home);
+    await Promise.all([ann.page.waitForRequest(part), ann.page.locator("#pick-files").setInputFiles(`${scratch}/model.bin`)]);
+    await ann.click("Cancel");
+    await ann.sees("The upload was cancelled. The uploaded parts still take space: you may not abort uploads");
+    await ann.page.unrouteAll({ behavior: "ignoreErrors" });
+    await admin.go("/browse", home);
+    await admin.page.getByText("1 unfinished upload").click();
+    await admin.confirm("Discard", admin.row("model.bin"));
   },
 
   async "an archive has every selected object, under a name that is safe to extract"() {

@@ -14,6 +14,12 @@ const CREATE_BUCKET: &str = "s3:CreateBucket";
 const OF_BUCKETS: &[&str] = &[
     "s3:DeleteBucket",
     "s3:DeleteBucketPolicy",
+    "s3:GetBucketObjectLockConfiguration",
+    "s3:GetBucketPolicy",
+    "s3:GetBucketTagging",
+    "s3:GetBucketVersioning",
+    "s3:GetEncryptionConfiguration",
+    "s3:GetLifecycleConfiguration",
     "s3:ListBucketMultipartUploads",
     "s3:ListBucketVersions",
     "s3:PutBucketObjectLockConfiguration",

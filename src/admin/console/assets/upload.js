@@ -122,8 +122,10 @@ async function upload({ path, file }, transfer) {
     }
     await send(`/upload/complete?${query}`, parts, transfer);
   } catch (error) {
-    await attempt(transfer.abortUrl, new URLSearchParams(), {});
-    throw error;
+    const { status } = await attempt(transfer.abortUrl, new URLSearchParams(), {});
+    if ([200, 204, 404].includes(status)) throw error;
+    const remedy = status === 403 ? "you may not abort uploads; ask an administrator" : "discard them under unfinished uploads";
+    throw new Error(`${error instanceof Error ? error.message : error} The uploaded parts still take space: ${remedy}.`, { cause: error });
   }
 }
 
