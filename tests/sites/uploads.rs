@@ -182,7 +182,14 @@ async fn a_forwarded_part_outlasts_a_replicator_that_gets_no_cpu() {
     let (sent, ()) = tokio::join!(part.write_all(&body), resume);
     let mut response = [0; 1024];
     let length = part.read(&mut response).await.unwrap();
-    assert!(response.starts_with(b"HTTP/1.1 200"), "{sent:?}: {}", String::from_utf8_lossy(&response[..length]));
+    let response = String::from_utf8_lossy(&response[..length]);
+    // The pause also exceeds the peers' timeout of 4 s, so the replicator may take the part before it has reconnected. Only
+    // that may fail the part, and a client's retry must then succeed.
+    if !response.starts_with("HTTP/1.1 200") {
+        let is_reconnecting = response.starts_with("HTTP/1.1 503") && response.contains("site fra does not answer");
+        assert!(is_reconnecting, "{sent:?}: {response}");
+        wait::eventually(async || Ok(upload.part(ams).body(body.clone().into()).send().await?)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
