@@ -17,7 +17,7 @@ use crate::report::resources::{LagHistory, ResourceReport, RuleOutcome};
 use crate::report::site_replication::SiteReplicationReport;
 use crate::report::sites::SitesReport;
 use crate::report::software::SoftwareReport;
-use crate::report::teams::{ClassCheck, TeamsReport};
+use crate::report::teams::TeamsReport;
 use crate::report::transport::TransportReport;
 use crate::report::{
     ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
@@ -158,8 +158,6 @@ pub struct BucketTeam {
     pub bucket: String,
     pub class: Option<String>,
     pub namespace: Option<String>,
-    /// Absent for an ordinary bucket. The assignment holds whatever the result is.
-    pub(crate) class_check: Option<ClassCheck>,
 }
 
 /// The quota of a bucket. An absent limit means no limit.

@@ -9,8 +9,6 @@ use super::socket::{Error, Method};
 use super::{RequestArgs, consumers, diff, explain, heal, lifecycle, locks, plan, target, usage};
 use crate::admin_routes::BucketQuota;
 use crate::exit;
-use crate::report::teams::ClassCheck;
-use crate::words::printable;
 use anyhow::{Context, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
@@ -273,17 +271,8 @@ impl Bucket {
 
     async fn assign(&self, class: &str, namespace: &str) -> Result<u8, Error> {
         let query = [("bucket", self.name.as_str()), ("class", class), ("namespace", namespace)];
-        let team = call(&self.request.socket, api::ASSIGN_BUCKET).through(&self.remote).query(&query).send().await?;
-        let (problem, why, code) = match team.class_check {
-            Some(ClassCheck::Allowed) => {
-                return Ok(self.done(&format!("assigned to namespace {namespace} in class {class}")));
-            }
-            Some(ClassCheck::Refused { message }) => ("the team cannot use it", message, exit::DEGRADED),
-            Some(ClassCheck::Unknown { message }) => ("its class was not checked", message, exit::UNKNOWN),
-            None => ("its class was not checked", "the site gave no result".into(), exit::UNKNOWN),
-        };
-        eprintln!("Bucket {} is assigned, but {problem}: {}.", self.name, printable(&why));
-        Ok(code)
+        call(&self.request.socket, api::ASSIGN_BUCKET).through(&self.remote).query(&query).send().await?;
+        Ok(self.done(&format!("assigned to namespace {namespace} in class {class}")))
     }
 
     async fn unassign(&self) -> Result<u8, Error> {

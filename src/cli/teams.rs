@@ -11,7 +11,7 @@ pub(super) async fn run(request: &RequestArgs, namespace: Option<&str>) -> Resul
     let mut report = call(&request.socket, api::GET_TEAMS).query(&[("fresh", "true")]).send().await?;
     if let Some(namespace) = namespace {
         report.retain(namespace);
-        if report == TeamsReport::default() {
+        if report == (TeamsReport { classes: report.classes.clone(), ..TeamsReport::default() }) {
             return Err(Error::refused(format!(
                 "the namespace {namespace} has no Bucket or BucketAccess at this site"
             )));

@@ -143,7 +143,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         Handler::AssignBucket => {
             s3_access = Some(may_grant_access(&bucket));
             let [class, namespace] = ["class", "namespace"].map(|name| query.get(name).map(str::to_owned));
-            Work::AssignBucket(BucketTeam { bucket, class, namespace, class_check: None })
+            Work::AssignBucket(BucketTeam { bucket, class, namespace })
         }
         Handler::OpenApi => Work::OpenApi,
     };

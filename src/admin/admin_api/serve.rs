@@ -127,7 +127,10 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
                 )),
             }
         }
-        Work::AssignBucket(wanted) => to_json(&Box::pin(assignment::apply(call, wanted)).await?),
+        Work::AssignBucket(wanted) => {
+            Box::pin(assignment::apply(call, &wanted)).await?;
+            to_json(&wanted)
+        }
         Work::OpenApi => Ok(openapi::DOCUMENT.clone()),
     }
 }

@@ -8,7 +8,6 @@ use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
 use crate::drill;
 use crate::report::Kind;
-use crate::report::teams::NAMESPACE_NOT_ALLOWED;
 use storage_engine::bucket_pattern;
 
 /// A BucketClass.
@@ -113,7 +112,7 @@ impl Class {
             return Ok(());
         }
         let problem = format!("does not allow the namespace {namespace}; ask the site's administrator");
-        Err(Objection { reason: NAMESPACE_NOT_ALLOWED, ..self.objection("spec.className", &problem) })
+        Err(Objection { reason: "NamespaceNotAllowed", ..self.objection("spec.className", &problem) })
     }
 
     /// Checks one Bucket. The store checks the namespace's totals, and who owns the name.

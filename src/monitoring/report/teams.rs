@@ -2,10 +2,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// The reasons for which no class serves a namespace.
-pub(crate) const CLASS_NOT_FOUND: &str = "ClassNotFound";
-pub(crate) const NAMESPACE_NOT_ALLOWED: &str = "NamespaceNotAllowed";
+use storage_engine::bucket_pattern::any_matches;
 
 /// The state of all Buckets and BucketAccesses, ordered by namespace and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -14,6 +11,8 @@ pub(crate) struct TeamsReport {
     pub buckets: Vec<TeamBucket>,
     pub accesses: Vec<TeamAccess>,
     pub namespaces: Vec<TeamUsage>,
+    /// The active BucketClasses, with the patterns of their namespaces.
+    pub classes: BTreeMap<String, Vec<String>>,
     /// The namespaces with a file that cannot be read, and the reason.
     pub unreadable: BTreeMap<String, String>,
     /// Why the report is incomplete.
@@ -101,21 +100,6 @@ pub(crate) struct TeamUsage {
     pub unreplicated_buckets: u64,
 }
 
-/// Whether a bucket's class exists and allows the bucket's namespace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(tag = "result")]
-pub(crate) enum ClassCheck {
-    Allowed,
-    /// The team cannot use the bucket until the class is corrected.
-    Refused {
-        message: String,
-    },
-    /// The replicator, which knows the classes, could not check this one.
-    Unknown {
-        message: String,
-    },
-}
-
 impl ClaimReport {
     /// Whether the resource exists and has not taken effect.
     pub fn is_unready(&self) -> bool {
@@ -133,17 +117,15 @@ impl TeamsReport {
         counts
     }
 
-    /// Returns whether a bucket's class serves the bucket's namespace.
-    pub fn check_class(&self, bucket: &str) -> ClassCheck {
-        let row = self.buckets.iter().find(|it| it.bucket.as_deref() == Some(bucket));
-        match (&self.error, row.map(|row| &row.replication)) {
-            (Some(error), _) => ClassCheck::Unknown { message: error.clone() },
-            (None, None) => ClassCheck::Unknown { message: "the replicator that answered serves no teams".into() },
-            (None, Some(Some(it))) if [CLASS_NOT_FOUND, NAMESPACE_NOT_ALLOWED].contains(&it.reason.as_str()) => {
-                ClassCheck::Refused { message: it.message.clone() }
-            }
-            (None, Some(_)) => ClassCheck::Allowed,
-        }
+    /// Returns why a namespace cannot have a bucket of this class.
+    pub fn class_problem(&self, class: &str, namespace: &str) -> Option<String> {
+        let Some(patterns) = self.classes.get(class) else {
+            let names = Vec::from_iter(self.classes.keys().map(String::as_str)).join(", ");
+            let names = if names.is_empty() { "none" } else { &names };
+            return Some(format!("BucketClass {class} is not active at this site; the active classes are: {names}"));
+        };
+        (!any_matches(patterns, namespace))
+            .then(|| format!("BucketClass {class} does not allow the namespace {namespace}"))
     }
 
     /// Drops what belongs to other namespaces.
@@ -152,5 +134,6 @@ impl TeamsReport {
         self.accesses.retain(|it| it.claim.namespace == namespace);
         self.namespaces.retain(|it| it.namespace == namespace);
         self.unreadable.retain(|it, _| it == namespace);
+        self.classes.retain(|_, patterns| any_matches(&*patterns, namespace));
     }
 }

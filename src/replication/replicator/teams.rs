@@ -81,9 +81,10 @@ impl Teams {
         Teams { claims, outcome, passes, shared, status, elsewhere, members }
     }
 
-    /// Returns the report of the last pass.
+    /// Returns the report of the last pass, with the current classes.
     pub fn report(&self) -> TeamsReport {
-        self.outcome.borrow().report.clone()
+        let classes = self.input().classes.into_iter().map(|(name, class)| (name, class.spec.namespaces)).collect();
+        TeamsReport { classes, ..self.outcome.borrow().report.clone() }
     }
 
     /// Returns the report of a pass that begins after this call.

@@ -130,12 +130,14 @@ impl Total {
         let after = self.plus(growth);
         let why = match (claim.limits.buckets, claim.limits.bytes) {
             (Some(limit), _) if growth.buckets > 0 && after.buckets > limit => {
-                format!("limits the number of buckets in a namespace to {limit}, including retained ones; delete one")
+                format!(
+                    "limits the number of buckets in a namespace to {limit}, including retained ones; have an administrator remove one"
+                )
             }
             (_, Some(_)) if claim.settings.quota_bytes.is_none() => "requires a quota; set one".into(),
             (_, Some(limit)) if growth.bytes > 0 && after.bytes > u128::from(limit) => format!(
-                "allows a namespace {}, and this quota would exceed that by {}; lower a quota, or delete a bucket \
-                 (retained buckets count too)",
+                "allows a namespace {}, and this quota would exceed that by {}; lower a quota, or have an \
+                 administrator remove a bucket (retained buckets count too)",
                 quantity(limit.into()),
                 quantity(after.bytes - u128::from(limit))
             ),

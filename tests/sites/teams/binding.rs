@@ -115,19 +115,21 @@ async fn only_an_administrator_moves_a_bucket_and_only_its_resource_changes_decl
     owner.remove("Bucket", "twin");
     rival.access("app", &[("reports", "ReadWrite")], json!({}));
 
-    assert_refused(fra, "bucket assign reports --class standard --namespace Team/A", "lower-case").await;
-    fra.until_prints("bucket assign reports --class standart --namespace team-a", &["standart does not exist"]).await;
+    for (team, reason) in [
+        ("--class standard --namespace team-A/b", "lower-case"),
+        ("--class standart --namespace team-a-b", "the active classes are: standard"),
+        ("--class standard --namespace other", "does not allow the namespace other"),
+    ] {
+        assert_refused(fra, &format!("bucket assign {bucket} {team}"), reason).await;
+    }
     fra.processes[0].kill().await;
     let mut assign = process::command();
-    assign.args("bucket assign reports --class standart --namespace team-a --site".split(' ')).arg(&fra.endpoint);
+    assign.args(["bucket", "assign", bucket, "--class", CLASS, "--namespace", "team-a", "--site", &fra.endpoint]);
     let unchecked =
         assign.env("ISTHMUS_ACCESS_KEY", ACCESS_KEY).env("ISTHMUS_SECRET_KEY", SECRET_KEY).output().unwrap();
-    let text = process::text(&unchecked);
-    assert!(
-        unchecked.status.code() == Some(2) && text.contains("is assigned, but its class was not checked"),
-        "{text}"
-    );
+    assert_eq!(unchecked.status.code(), Some(2), "{}", process::text(&unchecked));
     fra.start().await;
+    owner.until_reason("Bucket", "c", "Bound").await;
     fra.until_succeeds("bucket assign reports --class standard --namespace team-a").await;
     let client = rival.secret("app").await.client(fra);
     client.put_object().bucket("reports").key("q1").send().await.unwrap();

@@ -16,9 +16,9 @@ pub(super) fn failure(input: &Input, verdict: &Verdict) -> TeamsReport {
     TeamsReport {
         buckets: buckets.map(|claim| TeamBucket { claim, ..TeamBucket::default() }).collect(),
         accesses: accesses.map(|claim| TeamAccess { claim, ..TeamAccess::default() }).collect(),
-        namespaces: Vec::new(),
         unreadable: input.claims.unreadable.clone(),
         error: (!input.is_empty()).then(|| verdict.message.clone()),
+        ..TeamsReport::default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides what to ask of the store for the claims. Pure.
 use super::settings;
 use crate::report::Kind;
-use crate::report::teams::{CLASS_NOT_FOUND, ClaimReport, ClaimState, TeamAccess};
+use crate::report::teams::{ClaimReport, ClaimState, TeamAccess};
 use crate::rule::accept::parse_duration;
 use crate::rule::bucket_class::Class;
 use crate::rule::claims::{Claim, ClaimId, Claims};
@@ -39,7 +39,7 @@ impl Input {
     pub fn class_for(&self, name: &str, namespace: &str) -> Result<&Class, Verdict> {
         let missing = || format!("BucketClass {name} does not exist at this site; ask its administrator");
         let class =
-            self.classes.get(name).ok_or_else(|| Verdict::new(ClaimState::Pending, CLASS_NOT_FOUND, missing()))?;
+            self.classes.get(name).ok_or_else(|| Verdict::new(ClaimState::Pending, "ClassNotFound", missing()))?;
         class.admit_namespace(namespace).map_err(|it| Verdict::new(ClaimState::Refused, it.reason, it.message))?;
         Ok(class)
     }
