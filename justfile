@@ -92,9 +92,9 @@ wire-coordination seeds="30":
 wire-again seed test:
     SEED={{seed}} cargo test --workspace --locked --test simulation wire::{{test}} -- --include-ignored --exact --nocapture
 
-# Changed inputs at every reader of requests, documents, drives and messages, so many seconds each: `just fuzz 600`.
+# Changed inputs at every reader of requests, documents, drives and messages, so many seconds each (property tests get 50 cases per second): `just fuzz 600`.
 fuzz seconds="60":
-    FUZZ_SECONDS={{seconds}} cargo test --workspace --locked --lib --test engine --test takeover fuzz -- --include-ignored --nocapture
+    FUZZ_SECONDS={{seconds}} PROPTEST_CASES=$((50 * {{seconds}})) cargo test --workspace --locked --lib --test engine --test takeover fuzz -- --include-ignored --nocapture
 
 # Real processes under kill -9, pauses and a bad network: `just kill 1000`.
 kill kills="200":
