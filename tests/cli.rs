@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 mod help;
 mod many_links;
+mod status;
 mod terminal;
 
 fn stderr(output: &Output) -> String {

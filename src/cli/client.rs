@@ -85,6 +85,15 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
         self.parse(status, &body)
     }
 
+    /// Like [`Call::read`], but returns the default value if the process is too old to have the route.
+    pub async fn read_if_supported(mut self) -> anyhow::Result<T>
+    where
+        T: Default,
+    {
+        let (status, body) = self.exchange().await?;
+        if status == StatusCode::NOT_FOUND { Ok(T::default()) } else { self.parse(status, &body) }
+    }
+
     async fn exchange(&mut self) -> anyhow::Result<(StatusCode, Bytes)> {
         let json = self.json.take();
         let answer = async {
