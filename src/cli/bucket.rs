@@ -272,6 +272,10 @@ impl Bucket {
     async fn assign(&self, class: &str, namespace: &str) -> Result<u8, Error> {
         let query = [("bucket", self.name.as_str()), ("class", class), ("namespace", namespace)];
         call(&self.request.socket, api::ASSIGN_BUCKET).through(&self.remote).query(&query).send().await?;
+        let teams = call(&self.request.socket, api::GET_TEAMS).query(&[("fresh", "true")]).read().await;
+        if let Some(warning) = super::teams::quota_warning(teams, class, namespace) {
+            eprintln!("WARNING  {warning}");
+        }
         Ok(self.done(&format!("assigned to namespace {namespace} in class {class}")))
     }
 

@@ -1,4 +1,4 @@
-//! `isthmus bucket teams`, and the TEAMS line of `isthmus status`.
+//! `isthmus bucket teams`, and what other commands say about teams.
 use super::client::{api, call};
 use super::output;
 use super::socket::Error;
@@ -62,6 +62,22 @@ pub(super) fn status_line(report: &TeamsReport) -> String {
     format!("\nTEAMS  {}; see isthmus bucket teams\n", crate::words::printable(&summary(report)))
 }
 
+/// Returns a warning unless the namespace is known to be within the total size that the class allows.
+pub(super) fn quota_warning(report: anyhow::Result<TeamsReport>, class: &str, namespace: &str) -> Option<String> {
+    let report = report.unwrap_or_else(|error| TeamsReport { error: Some(format!("{error:#}")), ..Default::default() });
+    if let Some(error) = report.error {
+        return Some(format!("the total of namespace {namespace} was not checked: {error}"));
+    }
+    let usage = report.namespaces.iter().find(|it| it.class == class && it.namespace == namespace)?;
+    let limit = usage.quota_bytes.filter(|limit| usage.allocated_bytes > *limit)?;
+    Some(format!(
+        "namespace {namespace} now has {} allocated, and class {class} allows {}; the team cannot add a bucket or \
+         raise a quota until it is below that limit",
+        output::bytes(usage.allocated_bytes),
+        output::bytes(limit)
+    ))
+}
+
 fn summary(report: &TeamsReport) -> String {
     report.error.clone().unwrap_or_else(|| {
         let buckets = output::count(report.namespaces.iter().map(|it| it.buckets).sum::<u64>(), "bucket");
@@ -77,7 +93,9 @@ fn problems(report: &TeamsReport) -> Vec<String> {
     for TeamBucket { claim, replication, bucket, .. } in &report.buckets {
         let name = bucket.as_deref().unwrap_or_default();
         lines.extend(claim.is_unready().then(|| line("Bucket", claim, &claim.message)));
-        lines.extend(replication.iter().filter(|it| !it.is_healthy).map(|it| format!("× {name}: {}", it.message)));
+        // A missing class stops both the resource and its replication, and is one problem.
+        let unreplicated = replication.iter().filter(|it| !it.is_healthy && it.message != claim.message);
+        lines.extend(unreplicated.map(|it| format!("× {name}: {}", it.message)));
     }
     let accesses = report.accesses.iter().map(|it| &it.claim).filter(|claim| claim.is_unready());
     lines.extend(accesses.map(|claim| line("BucketAccess", claim, &claim.message)));

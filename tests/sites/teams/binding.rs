@@ -388,3 +388,28 @@ async fn a_thousand_claims_bind_at_two_sites_within_a_minute() {
     }
     eprintln!("replicating after {:?}", began.elapsed());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_commands_report_an_unused_class_an_exceeded_total_and_a_removed_namespace() {
+    let sites = Sites::start(1).await;
+    let [fra] = sites.first();
+    assert!(!fra.until_succeeds("status").await.contains("TEAMS"));
+    fra.write_class(&[], json!({"quota": {"perNamespace": "3Mi", "perBucketDefault": "1Mi"}}));
+    fra.until_prints("status", &["TEAMS  0 buckets in 0 namespaces, 0 problems"]).await;
+
+    bind(fra.team("team-ml"), "data", json!({})).await;
+    for (bucket, exceeds) in [("fits", false), ("exceeds", true)] {
+        fra.create_bucket(bucket).await;
+        fra.run(&format!("bucket quota {bucket} --size 2MiB"), 0).await;
+        let (code, text) = fra.try_run(&format!("bucket assign {bucket} --class {CLASS} --namespace team-ml")).await;
+        assert_eq!(
+            (code, text.contains("WARNING"), text.contains("team-ml now has 5")),
+            (0, exceeds, exceeds),
+            "{text}"
+        );
+    }
+
+    fra.write_class(&[], json!({"namespaces": ["other"]}));
+    fra.until_prints("bucket teams", &["DEGRADED  3 buckets in 1 namespace, 3 problems"]).await;
+}
