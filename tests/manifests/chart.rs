@@ -102,6 +102,26 @@ fn the_cluster_wide_objects_for_teams_refer_to_each_other_and_to_the_release() {
 
 #[test]
 #[ignore = "needs Helm"]
+fn the_notes_and_the_network_policy_agree_on_which_namespaces_reach_s3() {
+    // `helm template` leaves out the notes.
+    let probe = r#"notes: {{ include "isthmus/templates/NOTES.txt" . | quote }}"#;
+    let chart = pools::chart_with("probe.yaml", probe);
+    for (values, is_open) in [
+        ("teams: null", false),
+        ("teams: {enabled: true}", true),
+        // `--reuse-values` from an earlier chart leaves out the key.
+        ("teams: {enabled: true, admitAllNamespaces: null}", true),
+        ("teams: {enabled: true, admitAllNamespaces: false}", false),
+    ] {
+        let text = template_of(chart.path(), "storage", &["crds: {install: false}", values]).expect("valid values");
+        assert_eq!(text.contains("- namespaceSelector: {}"), is_open, "{values}");
+        assert_eq!(text.contains("Every namespace can connect to S3"), is_open, "{values}");
+        assert_eq!(text.contains("To let a namespace use S3"), !is_open, "{values}");
+    }
+}
+
+#[test]
+#[ignore = "needs Helm"]
 fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
     let values = [
         "{users: [{name: app, policies: [readonly]}], peers: {host: '::1'}, s3: {tls: {extraNames: [a.org]}}}",

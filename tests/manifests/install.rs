@@ -282,3 +282,21 @@ fn further_components_are_printed_as_kustomize_renders_them() {
     ours.iter().zip(&theirs).for_each(|(ours, theirs)| assert_eq!(ours, theirs));
     assert_eq!(ours.len(), theirs.len());
 }
+
+#[test]
+fn only_teams_open_the_s3_port_to_all_namespaces_and_the_summary_says_so() {
+    let dir = tempfile::tempdir().expect("make a directory");
+    let open = serde_json::json!({
+        "podSelector": {"matchLabels": {"app.kubernetes.io/component": "store"}},
+        "policyTypes": ["Ingress"],
+        "ingress": [{"from": [{"namespaceSelector": {}}], "ports": [{"port": 9000}]}],
+    });
+    for (line, is_open) in [("--site fra", false), ("--site fra --teams", true)] {
+        let output = install(dir.path(), line);
+        let objects = parse(&String::from_utf8_lossy(&output.stdout), "the output");
+        assert_eq!(objects.iter().any(|it| it["kind"] == "NetworkPolicy" && it["spec"] == open), is_open, "{line}");
+        let summary = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(summary.contains("for all namespaces"), is_open, "{summary}");
+        assert_eq!(summary.contains("s3-client=true"), !is_open, "{summary}");
+    }
+}

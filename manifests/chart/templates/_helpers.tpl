@@ -170,11 +170,16 @@ storageClassName: {{ quote . }}
 ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}, {port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
 {{- end }}
 
+{{/* Whether every namespace may connect to S3. Takes the chart's values, in which `--reuse-values` can leave the key unset. */}}
+{{- define "isthmus.admitsAllNamespaces" -}}
+{{- if and (.teams).enabled (ne (toString (.teams).admitAllNamespaces) "false") }}true{{ end }}
+{{- end }}
+
 {{/* The ingress rule for S3 clients. Takes the chart's values. */}}
 {{- define "isthmus.s3Clients" -}}
 - from:
     - namespaceSelector: {matchLabels: {replication.isthmus.dev/s3-client: "true"}}
-    {{- if and (.teams).enabled (.teams).admitAllNamespaces }}
+    {{- if include "isthmus.admitsAllNamespaces" . }}
     - namespaceSelector: {}
     {{- end }}
     {{- range .networkPolicy.s3Namespaces }}
