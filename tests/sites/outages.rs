@@ -107,7 +107,7 @@ async fn a_site_on_four_nodes_shares_new_buckets_whichever_node_is_down() {
     }
 }
 
-/// Starts two sites that share everything. The first has a second replicator, which is returned with its peer port.
+/// Starts two sites that are peers. The first has a second replicator, which is returned with its peer port.
 pub(super) async fn with_two_replicators(database: &postgres::Server) -> (Sites, Process, u16) {
     let sites = Sites::write(&[Layout::SeparateRoles, Layout::OneProcess]).await;
     let [fra, ams] = sites.first();
@@ -123,7 +123,6 @@ pub(super) async fn with_two_replicators(database: &postgres::Server) -> (Sites,
     sites.connect_all().await;
     tokio::join!(fra.start(), ams.start());
     let second = Process::start("replicator", file);
-    sites.replicate_all().await;
     (sites, second, port)
 }
 
@@ -132,6 +131,7 @@ pub(super) async fn with_two_replicators(database: &postgres::Server) -> (Sites,
 async fn two_replicators_share_the_derived_links() {
     let database = postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let (sites, second, _) = with_two_replicators(&database).await;
+    sites.replicate_all().await;
     let [fra, ams] = sites.first();
     let teams = ["team-a", "team-b", "team-c", "team-d"];
     for team in teams {

@@ -181,6 +181,7 @@ async fn one_site_ends_up_active_after_opposite_moves_and_kills() {
 async fn another_replicator_finishes_the_switch_of_one_that_is_killed() {
     let database = postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let (sites, second, second_port) = with_two_replicators(&database).await;
+    sites.replicate_all().await;
     let [fra, ams] = sites.first();
     let buckets = [BUCKET, "team-a", "team-b", "team-c"];
     for bucket in buckets {

@@ -324,3 +324,26 @@ async fn a_bucket_that_cannot_be_made_private_is_reported() {
     crate::wait::until("the retry succeeds", async || store.teams(close()).await.maybe_public.is_empty()).await;
     assert_eq!(store.get(Policy).await, "");
 }
+
+#[tokio::test]
+async fn a_binding_its_settings_and_its_release_outlast_a_power_cut() {
+    let (mut fra, mut ams) = (Store::simulated("fra").await, Store::simulated("ams").await);
+    bind(&fra, revision(2)).await;
+    let declared = values(&fra).await;
+    fra.cut_power().await;
+    assert_eq!(held(&fra).await.unwrap().claim.as_deref(), Some(BUCKET));
+    assert_eq!(values(&fra).await, declared);
+
+    for store in [&fra, &ams] {
+        store.share(class("*", "")).await;
+    }
+    exchange(&fra, &ams).await;
+    apply(&fra, []).await;
+    for store in [&mut fra, &mut ams] {
+        store.cut_power().await;
+        assert_eq!(held(store).await.unwrap().claim, None, "at {}", store.name);
+        assert_eq!(values(store).await, declared, "at {}", store.name);
+        assert_eq!(apply(store, [claim("rival", BUCKET)]).await, ["BucketConflict"]);
+        bind(store, revision(2)).await;
+    }
+}

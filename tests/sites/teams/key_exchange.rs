@@ -1,10 +1,13 @@
 //! Teams' keys between stores whose messages and clocks the test controls.
 use serde_json::{Value as Json, json};
+use std::path::Path;
 use std::sync::Arc;
 use storage_engine::account::grants::{Applied, Class, Desired, Level, Login, Refusal, Request, Response, Wanted};
 use storage_engine::account::{AccountRequest, GivenKey, NewKey, Secret, sharing};
 use storage_engine::clock::{Clock, ManualClock};
 use storage_engine::config::Settings;
+use storage_engine::drive::Drive;
+use storage_engine::drive::memory::MemoryDrive;
 use storage_engine::node::StoreNode;
 use storage_engine::team_buckets::{self, Claim, ClaimId};
 use storage_engine::version::Origin;
@@ -18,7 +21,13 @@ struct Store {
     node: StoreNode,
     clock: Arc<ManualClock>,
     desired: Desired,
-    _dir: tempfile::TempDir,
+    drive: Arc<MemoryDrive>,
+    dir: tempfile::TempDir,
+}
+
+fn start(name: &str, drive: Arc<MemoryDrive>, clock: Arc<ManualClock>, dir: &Path) -> StoreNode {
+    let settings = Settings::new(vec![dir.join("drive")], ([127, 0, 0, 1], 0).into());
+    StoreNode::over(vec![drive as Arc<dyn Drive>], 0, &settings, Default::default(), clock, Origin::new(name))
 }
 
 fn wanted(buckets: &[&str], login: Login) -> Option<Wanted> {
@@ -34,16 +43,24 @@ impl Store {
     /// Opens a store with the classes `shared` and `local`, in each of which the namespace `ml` has a bucket.
     async fn open(name: &'static str) -> Store {
         let dir = tempfile::tempdir().unwrap();
-        let settings = Settings::new(vec![dir.path().join("drive")], ([127, 0, 0, 1], 0).into());
+        let drive = Arc::new(MemoryDrive::new(0));
         let clock = Arc::new(ManualClock::at(1_800_000_000_000));
-        let node = Box::pin(StoreNode::open(&settings, clock.clone(), Origin::new(name))).await.unwrap();
+        let node = start(name, drive.clone(), clock.clone(), dir.path());
         let local = Class { namespaces: vec!["ml*".into()], ..Class::default() };
         let peers = ["fra", "ams", "waw"].into_iter().filter(|peer| *peer != name).map(String::from).collect();
         let classes = [("shared".into(), Class { peers, ..local.clone() }), ("local".into(), local)].into();
-        let store = Store { name, node, clock, desired: Desired { classes, ..Desired::default() }, _dir: dir };
+        let store = Store { name, node, clock, desired: Desired { classes, ..Desired::default() }, drive, dir };
         store.bind(&["ml".into()]).await;
         store.apply().await;
         store
+    }
+
+    /// Starts the store again with only what its drive had synced, and has it read its accounts.
+    async fn cut_power(&mut self) {
+        self.drive = Arc::new(self.drive.crash());
+        self.advance(1_000);
+        self.node = start(self.name, self.drive.clone(), self.clock.clone(), self.dir.path());
+        self.node.accounts().carry_out(AccountRequest::List).await.unwrap();
     }
 
     async fn bind(&self, namespaces: &[String]) {
@@ -252,4 +269,26 @@ async fn a_thousand_keys_reach_a_peer_and_a_namespace_has_a_limit() {
     eprintln!("issuing took {issued:?}, sending {:?} and repeating {:?}", sent - issued, began.elapsed() - sent);
     assert_eq!(applied.accesses.values().flat_map(|it| &it.key).filter(|key| ams.accepts(key)).count(), 1_000);
     assert_eq!(applied.accesses.values().filter(|it| it.refusal == Some(Refusal::TooManyAccesses)).count(), 5);
+}
+
+#[tokio::test]
+async fn a_key_and_its_revocation_outlast_a_power_cut_at_both_sites() {
+    let (mut fra, mut ams) = (Store::open("fra").await, Store::open("ams").await);
+    let key = fra.issue(0).await;
+    fra.cut_power().await;
+    assert!(fra.accepts(&key));
+    assert_eq!(fra.issue(0).await.access_key, key.access_key);
+    fra.send_to(&ams).await;
+    ams.cut_power().await;
+    assert!(ams.accepts(&key));
+
+    ams.apply().await;
+    fra.desired.accesses.clear();
+    fra.apply().await;
+    fra.cut_power().await;
+    assert!(!fra.accepts(&key));
+    fra.apply().await;
+    fra.send_to(&ams).await;
+    ams.cut_power().await;
+    assert!(!ams.accepts(&key));
 }

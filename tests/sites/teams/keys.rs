@@ -3,6 +3,7 @@ use super::{Secret, Team};
 use crate::mc::Mc;
 use crate::process::files;
 use crate::sites::accounts::sessions::{Session, new_issuer, trust};
+use crate::sites::outages::with_two_replicators;
 use crate::sites::{Layout, Site, Sites};
 use crate::wait;
 use anyhow::ensure;
@@ -14,6 +15,7 @@ use aws_sdk_s3::types::{
 };
 use serde_json::json;
 use std::time::Duration;
+use test_support::postgres;
 
 const DATA: &str = "team-ml-data";
 const LOGS: &str = "team-ml-logs";
@@ -322,4 +324,29 @@ async fn keys_and_revocations_flow_while_the_first_node_is_down() {
     wait::until("the new key can be revoked at node2", revoke).await;
     until_may("the revoked key", &second, &[fra], DATA, NOTHING).await;
     until_may("the key from before the outage", &of_ams, &[fra], DATA, READ_WRITE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: several replicators, and needs PostgreSQL"]
+async fn two_replicators_issue_one_key_and_the_survivor_revokes_it() {
+    let database = postgres::Server::start(&[]).await.expect("start PostgreSQL");
+    let (sites, _second, port) = with_two_replicators(&database).await;
+    let both @ [fra, ams] = sites.first();
+    let [first, of_ams] = apply_at_both(fra, ams).await;
+    let team = fra.team("team-ml");
+    team.access("app", ALL_OF_DATA, json!({"rotation": {"serial": 1, "overlap": "0s"}}));
+    let rotated = successor(team, &first).await;
+    until_may("the replaced key", &first, &both, DATA, NOTHING).await;
+    until_may("the new key", &rotated, &both, DATA, READ_WRITE).await;
+
+    fra.processes[0].kill().await;
+    sites.redirect(ams, fra, port);
+    team.bucket("logs", json!({}));
+    team.access("app", &[("logs", "ReadWrite")], json!({"rotation": {"serial": 1, "overlap": "0s"}}));
+    until_may("a bucket of the survivor", &rotated, &both, LOGS, READ_WRITE).await;
+    fra.put(LOGS, "later").await;
+    ams.until_has(LOGS, "later").await;
+    team.remove("BucketAccess", "app");
+    until_may("the revoked key", &rotated, &both, LOGS, NOTHING).await;
+    until_may("the peer's key", &of_ams, &both, DATA, READ_WRITE).await;
 }
