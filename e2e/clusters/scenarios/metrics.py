@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from harness.expect import expect, wait
 from harness.faults import partitioned
 from harness.kube import condition
-from harness.mesh import Mesh, rule_to
+from harness.mesh import Mesh, rule_name, rule_to
 from harness.process import run
 from harness.prometheus import MONITORING, Prometheus
 from harness.report import Report
@@ -83,8 +83,24 @@ def rebuild_drive(site: Site, prometheus: Prometheus) -> bool:
     return has_data(prometheus, REBUILD_PROGRESS)
 
 
+def leave_unrelayed(mesh: Mesh, prometheus: Prometheus) -> None:
+    """Removes the third site's rule to the second, until the first reports a version that no site sends there."""
+    _, peer, third = mesh.sites
+    spec = third.kube.get(rule_to(peer))["spec"]
+    third.kube.delete(rule_to(peer))
+
+    def is_reported() -> bool:
+        # A write just after the deletion may still be sent.
+        mesh.write(third)
+        return bool(prometheus.query(f'isthmus_peer_unrelayed_versions{{peer="{peer.name}"}} > 0'))
+
+    wait("a version is reported as not relayed", is_reported, interval=5)
+    third.kube.apply_custom("ReplicationRule", rule_name(peer), spec)
+
+
 def monitoring(mesh: Mesh) -> None:
     """Run the dashboard queries that need no nodes, and see the lag alert fire in a partition and clear afterwards."""
+    expect(len(mesh.sites) == 3, "this scenario needs three clusters")
     site, peer = mesh.sites[:2]
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": "10s"})
     with Prometheus(site.cluster) as prometheus:
@@ -95,6 +111,7 @@ def monitoring(mesh: Mesh) -> None:
             run_drill(site, peer, "Partition", partition=PARTITION)
             refuse_drill(site, peer)
         wait("Prometheus has seen a rebuild", lambda: rebuild_drive(site, prometheus))
+        leave_unrelayed(mesh, prometheus)
         expect(not prometheus.query(LAG_ALERT), "the lag alert fires before the partition")
 
         with partitioned(site, mesh.peers(site)):
