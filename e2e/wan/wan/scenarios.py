@@ -52,8 +52,8 @@ SCENARIOS = {
     "loopback": Scenario("4 MiB objects without the link", links=(None,), count=500, warm_up=1),
     "resync": Scenario("A site that has lost its drives", ("resync", "resync-own", "rclone")),
     "site": Scenario(
-        "Site replication and planned switches",
-        ("whole-site", "new-disk"),
+        "Site replication, planned switches and a team's keys",
+        ("whole-site", "new-disk", "team"),
         (Link(100, 50, 1), Link(600, 2, 2)),
         size=16 * KIB,
         count=50,

@@ -6,6 +6,7 @@ import re
 import shutil
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -61,9 +62,28 @@ def accepts(host: Host, path: str) -> bool:
     return True
 
 
+def is_forbidden(run_rclone: Callable[[], str]) -> bool:
+    try:
+        run_rclone()
+    except Failure as error:
+        return "StatusCode: 403" in str(error)
+    return False
+
+
+def rclone_remote(host: Host) -> str:
+    return f":s3,provider=Other,env_auth=true,endpoint='{host.endpoint}':{BUCKET}"
+
+
 def start_minio(host: Host) -> None:
     host.spawn("minio", "server", "--certs-dir", "/run/certs", host.data)
     wait_for_s3(host)
+
+
+def write_resources(file: Path, specs: Mapping[str, object]) -> None:
+    """Writes one resource of each kind, named after the file."""
+    common = {"apiVersion": "replication.isthmus.dev/v1alpha1", "metadata": {"name": file.stem}}
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text("\n---\n".join(json.dumps({**common, "kind": kind, "spec": spec}) for kind, spec in specs.items()))
 
 
 def add_rule(host: Host, external: Host, direction: dict[str, object]) -> None:
@@ -76,9 +96,7 @@ def add_rule(host: Host, external: Host, direction: dict[str, object]) -> None:
         "Peer": {"type": "S3", "s3": {"endpoint": external.endpoint, "credentialsSecretRef": {"name": "external"}}},
         "ReplicationRule": {"siteRef": {"name": host.name}, "bucket": BUCKET, **direction},
     }
-    common = {"apiVersion": "replication.isthmus.dev/v1alpha1", "metadata": {"name": "external"}}
-    documents = (json.dumps({**common, "kind": kind, "spec": spec}) for kind, spec in specs.items())
-    (host.data / "rules/external.yaml").write_text("\n---\n".join(documents))
+    write_resources(host.data / "rules/external.yaml", specs)
 
 
 class System(ABC):
@@ -269,6 +287,40 @@ class NewDisk(WholeSite):
         return verified
 
 
+class Team(Backfill):
+    """A team is given the bucket, and its class replicates it. Afterwards each site issues and revokes a key."""
+
+    def start(self) -> None:
+        for host, peer in (self.network.hosts, self.network.hosts[::-1]):
+            spec = {"siteRef": {"name": host.name}, "namespaces": [BUCKET], "peers": [{"name": peer.name}]}
+            sharing = {"sharedNamespaces": True, "bucketNamePrefix": "{namespace}"}
+            write_resources(host.data / "rules/shared.yaml", {"BucketClass": {**spec, **sharing}})
+        assign = ("bucket", "assign", BUCKET, "--class", "shared", "--namespace", BUCKET)
+        wait("the class is active", partial(self.command, self.source, *assign), 30, 0.2)
+        wait("the bucket is shared", partial(request, self.destination, "GET", f"/{BUCKET}?versioning="), 60, 0.1)
+
+    def verify(self) -> int:
+        self.issue_and_revoke(self.source, self.destination)
+        self.issue_and_revoke(self.destination, self.source)
+        return super().verify()
+
+    def issue_and_revoke(self, host: Host, peer: Host) -> None:
+        manifest = host.data / f"rules/teams/{BUCKET}/app.yaml"
+        secret = host.data / f"refs/teams/{BUCKET}/app.env"
+        access = {"buckets": [{"name": "app", "access": "Read"}], "secretName": "app"}
+        write_resources(manifest, {"Bucket": {"className": "shared", "bucketName": BUCKET}, "BucketAccess": access})
+        wait("the key is issued", secret.exists, 30, 0.1)
+        key = re.findall(r"^AWS_(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=.*", secret.read_text(), re.MULTILINE)
+        listing = partial(peer.run, "env", *key, "rclone", "lsf", "--config", "", rclone_remote(peer))
+        started = time.monotonic()
+        wait("the key works at the peer", listing, 60, 0.1)
+        issued = time.monotonic()
+        manifest.unlink()
+        wait("the peer refuses the key", partial(is_forbidden, listing), 60, 0.1)
+        ended = time.monotonic()
+        print(f"  a key reached the {peer.name} in {issued - started:.1f} s, and ended there in {ended - issued:.1f} s")
+
+
 class Minio(System):
     """MinIO's site replication works through its queue."""
 
@@ -353,8 +405,7 @@ class Migration(System):
 
 
 def start_rclone(host: Host, network: Network) -> None:
-    remotes = [f":s3,provider=Other,env_auth=true,endpoint='{end.endpoint}':{BUCKET}" for end in network.hosts]
-    host.spawn("rclone", "sync", "--config", "", "--transfers", "64", *remotes)
+    host.spawn("rclone", "sync", "--config", "", "--transfers", "64", *map(rclone_remote, network.hosts))
 
 
 class Rclone(Target):
@@ -382,6 +433,7 @@ OURS: dict[str, type[System]] = {
     "resync-own": ResyncOwn,
     "whole-site": WholeSite,
     "new-disk": NewDisk,
+    "team": Team,
     "target": Target,
     "target-minio": MinioTarget,
     "import": Import,
