@@ -49,13 +49,19 @@ async fn a_peer_of_a_release_without_the_options_is_reported_as_too_old() {
     let mut sites = Sites::write(&[Layout::OneProcess; 2], both_options()).await;
     sites.all[1].processes[0].program = binary.into();
     let [fra, ams] = sites.pair();
+    let decides = json!({"decidingSite": "fra"});
+    sites.set_options(fra, &json!({"conditionalWrites": decides, "synchronous": {"peers": "One", "timeout": "5s"}}));
     sites.set_options(ams, &json!({}));
     sites.all.iter().for_each(Site::start);
     fra.until_reason(|it| it.conditional_writes, PEER_TOO_OLD).await;
+    fra.until_reason(|it| it.synchronous, PEER_TOO_OLD).await;
 
     let body = content("body", 100);
-    assert_eq!(status(fra.put("conditional", &body).if_none_match("*").send().await), 503);
+    assert_eq!(status(fra.put("synchronous", &body).send().await), 503, "an old peer cannot confirm a write");
+
+    sites.set_options(fra, &json!({"conditionalWrites": decides}));
     let id = fra.write_object("plain", &body).await;
+    ams.until("the write arrives", async || ams.get("plain").send().await.is_ok()).await;
     ams.assert_has("plain", &id, &body).await;
-    println!("{:#?}", fra.guarantee().await);
+    assert_eq!(status(fra.put("conditional", &body).if_none_match("*").send().await), 503);
 }
