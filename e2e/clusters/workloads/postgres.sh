@@ -2,8 +2,6 @@
 # Starts PostgreSQL with TLS on an empty database.
 set -eu
 PATH=/usr/lib/postgresql/17/bin:$PATH
-# With the default of 4,096 iterations, unoptimised replicators on shared cores spend their time on logins that time out.
-initdb --pgdata /data/db --no-sync --locale C --encoding UTF8 --username isthmus --pwfile /config/password \
-  -c scram_iterations=16
+initdb --pgdata /data/db --no-sync --locale C --encoding UTF8 --username isthmus --pwfile /config/password
 echo 'hostssl all all all scram-sha-256' >/data/db/pg_hba.conf
 exec postgres -D /data/db -k /data -h '*' -c ssl=on -c ssl_cert_file=/config/tls.crt -c ssl_key_file=/config/tls.key -c jit=off

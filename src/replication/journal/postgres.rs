@@ -6,6 +6,7 @@
 //! its transaction. The password is read from a file, which is reloaded when the database rejects a connection.
 mod id_map;
 mod owner;
+pub(super) mod queue;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use crate::report::JournalReport;
 use async_trait::async_trait;
 use backon::{ExponentialBuilder, Retryable};
 use parking_lot::{Mutex, MutexGuard};
+use queue::Queue;
 use sqlx::migrate::MigrateError;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, PgRow, PgSslMode};
 use sqlx::{Connection, Row as _};
@@ -39,8 +41,9 @@ pub(super) const MIGRATIONS: [(&str, &str); 5] = [
     ("0011_reason", include_str!("migrations/postgres/0011_reason.sql")),
 ];
 
-/// How long a call waits for a connection, and how long a start waits for a database that does not answer yet.
+/// How long a call waits for its turn, and then again for a connection.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
+/// How long a start waits for a database that does not answer yet.
 const START_WAIT: Duration = Duration::from_secs(30);
 /// How long the tables must be missing before they are created again. Every link lease of the lost database has expired by
 /// then, so no former owner can write under an epoch that the new tables hand out a second time.
@@ -83,6 +86,9 @@ pub struct Settings {
 /// A journal stored in PostgreSQL.
 pub struct PostgresJournal {
     pool: PgPool,
+    calls: Queue,
+    /// Leases would expire if their renewals waited behind the other calls.
+    renewals: Queue,
     settings: Settings,
     /// When a table was first found missing, unless a statement has succeeded since.
     missing_since: Mutex<Option<Instant>>,
@@ -133,7 +139,8 @@ impl PostgresJournal {
                 Box::pin(async move { sqlx::raw_sql(SESSION).execute(connection).await.map(drop) })
             })
             .connect_lazy_with(options);
-        Ok(PostgresJournal { pool, settings, missing_since: Mutex::default() })
+        let queue = || Queue::new(settings.connections_max);
+        Ok(PostgresJournal { pool, calls: queue(), renewals: queue(), settings, missing_since: Mutex::default() })
     }
 
     /// Runs `work`, and repeats it if transactions collide. Errors are mapped to the journal's.
@@ -141,6 +148,20 @@ impl PostgresJournal {
     where
         F: Future<Output = Result<T, Failure>>,
     {
+        self.attempt_in(&self.calls, work).await
+    }
+
+    async fn attempt_in<T, F>(&self, queue: &Queue, mut work: impl FnMut() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let work = || {
+            let statements = Box::pin(work());
+            async move {
+                let _turn = queue.turn().await?;
+                statements.await
+            }
+        };
         // Five times within about a second; after that the link's own, slower retries take over.
         let pauses = pauses().with_max_times(5);
         match work.retry(pauses).when(Failure::is_collision).await {
@@ -319,7 +340,7 @@ impl Journal for PostgresJournal {
         held: &[(LinkId, u64)],
         lease: Duration,
     ) -> Result<Renewed, Error> {
-        self.attempt(|| owner::renew(&self.pool, holder, links_wanted, held, lease)).await
+        self.attempt_in(&self.renewals, || owner::renew(&self.pool, holder, links_wanted, held, lease)).await
     }
 
     async fn owners(&self, revision: &mut String) -> Result<Option<BTreeMap<LinkId, String>>, Error> {
@@ -532,7 +553,7 @@ impl Journal for PostgresJournal {
     }
 
     fn catalogs(&self) -> Arc<dyn Catalogs> {
-        Arc::new(PostgresCatalogs(self.pool.clone()))
+        Arc::new(PostgresCatalogs(self.pool.clone(), self.calls.clone()))
     }
 
     async fn extent(&self) -> Result<JournalReport, Error> {

@@ -1,6 +1,7 @@
 //! The catalogs in SQLite and PostgreSQL. Both run the same statements. A macro generates the two implementations,
 //! because code that is generic over sqlx's databases needs a bound for every type that it binds.
 use super::{CatalogInfo, Catalogs, Change, Counters, Error, RowMap, Scope, StoredRow, apply};
+use crate::journal::postgres::queue::Queue;
 use crate::journal::sql::{int, uint};
 use crate::journal::stored::Writer;
 use async_trait::async_trait;
@@ -19,7 +20,7 @@ const ROWS_PER_STATEMENT: usize = 512;
 /// The catalogs of a SQLite journal.
 pub struct SqliteCatalogs(pub Arc<Mutex<SqliteConnection>>, pub(in crate::journal) Option<Writer>);
 /// The catalogs of a PostgreSQL journal.
-pub struct PostgresCatalogs(pub PgPool);
+pub struct PostgresCatalogs(pub PgPool, pub(in crate::journal) Queue);
 
 impl SqliteCatalogs {
     const IS_SHARED: bool = false;
@@ -46,6 +47,7 @@ impl PostgresCatalogs {
     const LOOKUP: [&str; 2] = ["CROSS JOIN LATERAL (SELECT * FROM catalog_row", " OFFSET 0) AS found"];
 
     async fn connection(&self) -> Result<PoolConnection<Postgres>, Error> {
+        let _turn = self.1.turn().await?;
         Ok(self.0.acquire().await?)
     }
 

@@ -92,3 +92,42 @@ async fn an_emptied_database_gets_new_tables_once_the_old_leases_have_expired() 
     assert!(matches!(journal.record(&link(), epoch, &Record::default()).await, Err(Error::Fenced { .. })));
     assert!(matches!(journal.claim(&link(), "other", TERMS).await, Ok(Claim::Owned { .. })));
 }
+
+async fn execute(journal: Arc<PostgresJournal>, sql: &'static str) -> Result<(), Error> {
+    journal.attempt(|| async { Ok(sqlx::raw_sql(sql).execute(&journal.pool).await.map(drop)?) }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn lost_connections_are_replaced_while_calls_time_out() {
+    // A login takes much longer than the interval between two calls.
+    let server = server(&["pre_auth_delay=1"]).await;
+    let journal = Arc::new(PostgresJournal::open(settings(server.url_file())).await.unwrap());
+    let mut calls = tokio::task::JoinSet::new();
+    for _ in 0..2 {
+        calls.spawn(execute(journal.clone(), "SELECT pg_sleep(5); SELECT pg_terminate_backend(pg_backend_pid())"));
+    }
+    while journal.pool.size() < 2 {
+        tokio::task::yield_now().await;
+    }
+    for _ in 0..1500 {
+        calls.spawn(execute(journal.clone(), "SELECT 1"));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        if std::iter::from_fn(|| calls.try_join_next()).any(|result| result.unwrap().is_ok()) {
+            return;
+        }
+    }
+    panic!("no call succeeded");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_renewal_overtakes_waiting_calls() {
+    let server = server(&[]).await;
+    let journal = Arc::new(PostgresJournal::open(settings(server.url_file())).await.unwrap());
+    let calls = Vec::from_iter((0..100).map(|_| tokio::spawn(execute(journal.clone(), "SELECT pg_sleep(0.2)"))));
+    // This task starts after the others, because the runtime has one thread.
+    tokio::spawn(async move { journal.renew("me", 0, &[], TERMS.lease).await }).await.unwrap().unwrap();
+    let finished = calls.iter().filter(|call| call.is_finished()).count();
+    assert!(finished < 40, "the renewal waited for {finished} calls");
+}
