@@ -91,8 +91,7 @@ async fn of_peer(request: &RequestArgs, name: &str) -> Result<u8, socket::Error>
     };
     report.links.retain(|l| l.peer == name);
     let (headline, code) = peer_verdict(&peer, &report.links);
-    // An older replicator lacks the route.
-    let transports = call(&request.socket, api::GET_TRANSPORT).read().await.unwrap_or_default();
+    let transports = call(&request.socket, api::GET_TRANSPORT).read_or_warn("network and backlog").await;
     let transport = transports.into_iter().find(|transport| transport.peer == name);
     match request.output {
         format @ (Format::Json | Format::Yaml) => {

@@ -2,7 +2,7 @@
 //!
 //! The store heals its drives automatically; this command only reports. Use `--watch` to follow a rebuild.
 use super::RequestArgs;
-use super::client::fresh_status;
+use super::client::{api, call, fresh_status};
 use super::output::{self, Format};
 use super::status;
 use super::watch::Watch;
@@ -31,7 +31,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &store.drives),
         Format::Table | Format::Wide => {
-            let places = status::locations(&request.socket).await;
+            let places = call(&request.socket, api::GET_LOCATIONS).read_or_warn("disks and zones").await;
             let mut head = vec!["DRIVE", "STATE", "DONE", "ETA", "FREE", "ERROR"];
             let mut rows: Vec<_> = store.drives.iter().map(|drive| row(&store, drive)).collect();
             if places.drives.iter().any(|place| !place.node.is_empty()) {

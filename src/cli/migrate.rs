@@ -7,7 +7,7 @@ mod text;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::socket;
-use super::{RequestArgs, status, verify, watch};
+use super::{RequestArgs, verify, watch};
 use crate::exit;
 use crate::joining::migrate::{Change, Setup};
 use crate::migration::plan;
@@ -235,7 +235,7 @@ async fn show(
     selection: &Selection,
     request: &RequestArgs,
 ) -> u8 {
-    let rates = status::external_requests(&request.socket).await;
+    let rates = call(&request.socket, api::LIST_EXTERNAL_REQUESTS).read_or_warn("external requests").await;
     let view = |report: MigrationReport| View {
         coverage: coverage.iter().find(|it| it.from == report.from).cloned(),
         requests: rates.iter().find(|rate| rate.endpoint == report.from).cloned(),

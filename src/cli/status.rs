@@ -169,16 +169,6 @@ pub(super) async fn store_alone(site: &Path) -> Option<StoreReport> {
     call(site, api::GET_STORE).read().await.ok()
 }
 
-/// Asks where the drives are. An older process does not say.
-pub(super) async fn locations(site: &Path) -> Locations {
-    call(site, api::GET_LOCATIONS).read().await.unwrap_or_default()
-}
-
-/// Asks for the rate of requests to external stores. An older process does not say.
-pub(super) async fn external_requests(site: &Path) -> Vec<RequestRate> {
-    call(site, api::LIST_EXTERNAL_REQUESTS).read().await.unwrap_or_default()
-}
-
 fn request_lines(rates: &[RequestRate]) -> String {
     rates.iter().map(|rate| format!("\nREQUESTS  {rate}\n")).collect()
 }

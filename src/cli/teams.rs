@@ -134,3 +134,17 @@ fn access_row(access: &TeamAccess) -> Vec<String> {
     let detail = or_dash((!claim.is_unready()).then(|| claim.message.clone()));
     vec![claim.namespace, claim.name, claim.reason, or_dash(access_key), or_dash(secret_name), detail]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_total_that_cannot_be_read_is_reported_as_not_checked() {
+        let incomplete = TeamsReport { error: Some("no answer".into()), ..Default::default() };
+        for report in [Err(anyhow::anyhow!("no answer")), Ok(incomplete)] {
+            let warning = quota_warning(report, "standard", "ml");
+            assert_eq!(warning.as_deref(), Some("the total of namespace ml was not checked: no answer"));
+        }
+    }
+}

@@ -1,28 +1,49 @@
-//! `isthmus status` tells a section that it could not read from an empty one.
+//! The status commands tell a section that they could not read from an empty one.
 use crate::process::{async_command, text};
 use axum::http::StatusCode;
 use axum::routing::get;
-use isthmus::report::SiteReport;
+use isthmus::report::{PeerReport, SiteReport, StoreReport};
 
-/// Returns the output for a site that answers every request but the one for its health with this status.
-async fn status(others: StatusCode, format: &str) -> String {
+/// Returns the output for a site that answers every request but those for its health and migrations with this status.
+async fn run(others: StatusCode, command: &str) -> String {
     let dir = tempfile::tempdir().expect("make a directory");
     let socket = dir.path().join("admin.sock");
     let listener = tokio::net::UnixListener::bind(&socket).expect("bind the socket");
-    let routes = axum::Router::new().route("/status", get(|| async { axum::Json(SiteReport::default()) }));
-    let routes = routes.fallback(move || async move { (others, "no answer") });
+    let peers = vec![PeerReport { peer: "b".into(), ..Default::default() }];
+    let report = SiteReport { peers, store: Some(StoreReport::default()), ..Default::default() };
+    let routes = axum::Router::new()
+        .route("/status", get(axum::Json(report)))
+        .route("/migrations", get("[]"))
+        .route("/migrations/coverage", get("[]"))
+        .fallback(move || async move { (others, "no answer") });
     tokio::spawn(async { axum::serve(listener, routes).await });
-    text(&async_command().args(["status", "-o", format, "--socket"]).arg(&socket).output().await.expect("run status"))
+    text(
+        &async_command().args(command.split(' ')).arg("--socket").arg(&socket).output().await.expect("run the command"),
+    )
 }
 
 #[tokio::test]
 async fn a_section_that_cannot_be_read_is_named_unless_the_release_lacks_it() {
-    let failing = status(StatusCode::SERVICE_UNAVAILABLE, "table").await;
-    let older = status(StatusCode::NOT_FOUND, "table").await;
+    let failing = run(StatusCode::SERVICE_UNAVAILABLE, "status").await;
+    let older = run(StatusCode::NOT_FOUND, "status").await;
     for section in ["site replication", "disks and zones", "external requests", "teams"] {
         assert!(failing.contains(&format!("UNCHECKED  {section}: no answer")), "{failing}");
         assert!(!older.contains(section), "{older}");
     }
-    let json = status(StatusCode::SERVICE_UNAVAILABLE, "json").await;
+    let json = run(StatusCode::SERVICE_UNAVAILABLE, "status -o json").await;
     assert!(json.contains("\"site replication: no answer"), "{json}");
+}
+
+#[tokio::test]
+async fn other_commands_name_the_details_that_they_cannot_read() {
+    for (command, section) in [
+        ("storage status", "disks and zones"),
+        ("migrate status", "external requests"),
+        ("peer explain b", "network and backlog"),
+    ] {
+        let failing = run(StatusCode::SERVICE_UNAVAILABLE, command).await;
+        assert!(failing.contains(&format!("UNCHECKED  {section}: no answer")), "{failing}");
+        let older = run(StatusCode::NOT_FOUND, command).await;
+        assert!(!older.contains("UNCHECKED"), "{older}");
+    }
 }
