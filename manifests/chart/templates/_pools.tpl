@@ -57,11 +57,16 @@ pool 1 is retired.
 {{- toJson $labels }}
 {{- end }}
 
+{{/* The label expressions that exclude every pool but pool 1. */}}
+{{- define "isthmus.withoutPoolLabel" -}}
+[{key: replication.isthmus.dev/pool, operator: DoesNotExist}]
+{{- end }}
+
 {{/* The label selector for the pods of one pool and no other. Takes (list $ POOL). */}}
 {{- define "isthmus.poolSelector" -}}
 {{- $selector := dict "matchLabels" (include "isthmus.poolLabels" (last .) | fromJson) }}
 {{- if and (eq (toString (last .).id) "1") (include "isthmus.statefulSets" (first .) | fromJsonArray | rest) }}
-  {{- $_ := set $selector "matchExpressions" (list (dict "key" "replication.isthmus.dev/pool" "operator" "DoesNotExist")) }}
+  {{- $_ := set $selector "matchExpressions" (include "isthmus.withoutPoolLabel" . | fromYamlArray) }}
 {{- end }}
 {{- toJson $selector }}
 {{- end }}
@@ -69,7 +74,10 @@ pool 1 is retired.
 {{/*
 The `store` values for the pods of one StatefulSet, as JSON. Takes (list $ POOL).
 
-No two pods of a pool share a node. Without a pool, this is the StatefulSet that succeeds isthmus-store. Both mount the same
+No two pods of a pool share a node. Pool 1 admits other pools before any exists, because the scheduler can take five minutes to
+retry a pod that it has once refused.
+
+Without a pool, this is the StatefulSet that succeeds isthmus-store. Both mount the same
 volumes, so its pod must wait until no store pod is left on any node, which a topology that spans the cluster ensures.
 */}}
 {{- define "isthmus.storeValues" -}}
@@ -84,7 +92,11 @@ volumes, so its pod must wait until no store pod is left on any node, which a to
   {{- $rules := $affinity.podAntiAffinity | default dict }}
   {{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
   {{- $topology := ternary "kubernetes.io/os" "kubernetes.io/hostname" (not $pool) }}
-  {{- $rule := dict "topologyKey" $topology "labelSelector" (include "isthmus.poolSelector" . | fromJson) }}
+  {{- $selector := include "isthmus.poolSelector" . | fromJson }}
+  {{- if eq (toString $pool.id) "1" }}
+    {{- $_ := set $selector "matchExpressions" (include "isthmus.withoutPoolLabel" . | fromYamlArray) }}
+  {{- end }}
+  {{- $rule := dict "topologyKey" $topology "labelSelector" $selector }}
   {{- $_ := set $rules $key (append (get $rules $key | default list) $rule) }}
   {{- $_ := set $own "affinity" (set $affinity "podAntiAffinity" $rules) }}
 {{- end }}

@@ -15,7 +15,9 @@ patches:
           podAntiAffinity:
             requiredDuringSchedulingIgnoredDuringExecution:
               - topologyKey: kubernetes.io/hostname
-                labelSelector: {matchLabels: {app.kubernetes.io/component: store}}
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/component: store}
+                  matchExpressions: [{key: replication.isthmus.dev/pool, operator: DoesNotExist}]
       - op: add
         path: /spec/template/spec/topologySpreadConstraints/-
         value:

@@ -85,6 +85,9 @@ fn pools_come_and_go_without_changing_an_immutable_field() {
                     for field in ["selector", "serviceName", "replicas", "volumeClaimTemplates"] {
                         assert_eq!(old["spec"][field], set["spec"][field], "{name}");
                     }
+                    // The old pods still run when those of a new pool are scheduled.
+                    let affinity = "/spec/template/spec/affinity";
+                    assert_eq!(old.pointer(affinity), set.pointer(affinity), "{name}");
                 }
                 assert!(selects(&set["spec"]["selector"], set));
                 assert!(selects(&find(&objects, "NetworkPolicy", "isthmus-store")["spec"]["podSelector"], set));
@@ -93,7 +96,7 @@ fn pools_come_and_go_without_changing_an_immutable_field() {
                 let rules = &set["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
                 let avoided = &rules["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"];
                 if steps[0] == NODES {
-                    assert_eq!(avoided, budget);
+                    assert!(of_kind(&objects, "StatefulSet").filter(|other| selects(avoided, other)).eq([set]));
                 } else if steps[step] == RETIRED {
                     assert!(selects(avoided, find(&before, "StatefulSet", "isthmus-store")));
                 }
