@@ -119,6 +119,10 @@ spec:
       whenUnsatisfiable: ScheduleAnyway
       {{- end }}
       labelSelector: {matchLabels: {{ include "isthmus.pods" $component }}}
+      {{- if and (eq $component "replicator") (first .).Values.ha.enabled }}
+      {{- /* If the pods that a rollout replaces were counted, their successors could end up on one node. */}}
+      matchLabelKeys: [pod-template-hash]
+      {{- end }}
     {{- if or $isNode $hasStandby }}
     - maxSkew: 1
       topologyKey: topology.kubernetes.io/zone

@@ -44,6 +44,7 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {{ $relays }}}
+          matchLabelKeys: [pod-template-hash]
       containers:
         - name: relay
           {{- include "isthmus.container" . | nindent 10 }}

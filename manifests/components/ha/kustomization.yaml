@@ -15,6 +15,8 @@ patches:
       - {op: replace, path: /spec/replicas, value: 2}
       - {op: remove, path: /spec/serviceName}
       - {op: remove, path: /spec/volumeClaimTemplates}
+      # If the pods that a rollout replaces were counted, their successors could end up on one node.
+      - {op: add, path: /spec/template/spec/topologySpreadConstraints/0/matchLabelKeys, value: [pod-template-hash]}
       - {op: replace, path: /spec/template/spec/containers/0/volumeMounts/5, value: {name: journal, mountPath: /etc/isthmus-journal, readOnly: true}}
       - {op: add, path: /spec/template/spec/volumes/-, value: {name: journal, secret: {secretName: isthmus-journal, defaultMode: 288}}}
   # With several replicators, peers must reach only those that are Ready.
