@@ -28,6 +28,20 @@ def move_volume(site: Site, volume: str, source: str, target: str) -> None:
     site.kube.apply_core("PersistentVolume", volume, spec=spec)
 
 
+def hand_over_drive(site: Site, drive: int, source: str, target: str) -> None:
+    """Binds a volume of the first pod to a claim for the pod that has the drive's number."""
+    old, new = f"drive-{drive}-isthmus-store-0", f"drive-0-isthmus-store-{drive}"
+    claim = site.kube.get("pvc", old)
+    volume = claim["spec"]["volumeName"]
+    site.kube.patch(f"pv/{volume}", {"persistentVolumeReclaimPolicy": "Retain"})
+    site.kube.delete("pvc", old)
+    move_volume(site, volume, source, target)
+    site.kube.patch(f"pv/{volume}", {"claimRef": {"name": new, "uid": None, "resourceVersion": None}})
+    metadata = {"name": new, "labels": claim["metadata"]["labels"]}
+    site.kube.apply_core("PersistentVolumeClaim", new, metadata=metadata, spec=claim["spec"])
+    wait(f"{new} is bound", lambda: site.kube.get("pvc", new)["status"]["phase"] == "Bound")
+
+
 def expect_no_start_without_the_drives(site: Site) -> None:
     """Starts four nodes of which only the first has its drive. They must not begin with an empty store."""
     installer.apply(site)
@@ -56,13 +70,7 @@ def nodes_conversion(mesh: Mesh) -> None:
         site.kube.delete(STORE, "--cascade=foreground")
         expect_no_start_without_the_drives(site)
         for drive, node in enumerate((node for node in site.cluster.nodes if node != home), start=1):
-            claim = f"pvc/drive-{drive}-isthmus-store-0"
-            volume = site.kube.get(claim)["spec"]["volumeName"]
-            site.kube.patch(f"pv/{volume}", {"persistentVolumeReclaimPolicy": "Retain"})
-            site.kube.delete(claim)
-            move_volume(site, volume, home, node)
-            reference = {"name": f"drive-0-isthmus-store-{drive}", "uid": None, "resourceVersion": None}
-            site.kube.patch(f"pv/{volume}", {"claimRef": reference})
+            hand_over_drive(site, drive, home, node)
         installer.apply(site)
         site.wait_rollout()
         primary(site)
