@@ -84,6 +84,7 @@ pub mod suspend;
 pub mod target;
 mod teams;
 mod tree;
+mod unchecked;
 pub mod usage;
 pub mod verify;
 pub mod watch;

@@ -94,17 +94,6 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
         if status == StatusCode::NOT_FOUND { Ok(T::default()) } else { self.parse(status, &body) }
     }
 
-    /// Like [`Call::read_if_supported`], for details that no verdict depends on. It reports a failure on standard error.
-    pub async fn read_or_warn(self, name: &str) -> T
-    where
-        T: Default,
-    {
-        self.read_if_supported().await.unwrap_or_else(|error| {
-            eprintln!("UNCHECKED  {name}: {}", crate::words::printable(&format!("{error:#}")));
-            T::default()
-        })
-    }
-
     async fn exchange(&mut self) -> anyhow::Result<(StatusCode, Bytes)> {
         let json = self.json.take();
         let answer = async {

@@ -5,6 +5,7 @@ use super::client::{api, call, measured_status};
 use super::long_list;
 use super::output::{self, Format};
 use super::socket;
+use super::unchecked::UncheckedSections;
 use crate::exit;
 use crate::report::answer::{Explained, VersionPlaces, VersionState};
 use crate::report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
@@ -36,6 +37,8 @@ struct PeerWithTransport {
     #[serde(flatten)]
     peer: PeerReport,
     transport: Option<TransportReport>,
+    #[serde(skip_serializing_if = "UncheckedSections::is_empty")]
+    unchecked: UncheckedSections,
 }
 
 /// Prints the explanation. Exit code: 0 if every version is replicated, 1 if one is not, 2 if unknown, 64 if the object
@@ -91,11 +94,12 @@ async fn of_peer(request: &RequestArgs, name: &str) -> Result<u8, socket::Error>
     };
     report.links.retain(|l| l.peer == name);
     let (headline, code) = peer_verdict(&peer, &report.links);
-    let transports = call(&request.socket, api::GET_TRANSPORT).read_or_warn("network and backlog").await;
+    let mut unchecked = UncheckedSections::default();
+    let transports = unchecked.read("network and backlog", call(&request.socket, api::GET_TRANSPORT)).await;
     let transport = transports.into_iter().find(|transport| transport.peer == name);
     match request.output {
         format @ (Format::Json | Format::Yaml) => {
-            output::data(format, &(PeerWithTransport { peer, transport }, report.links))
+            output::data(format, &(PeerWithTransport { peer, transport, unchecked }, report.links))
         }
         Format::Table | Format::Wide => {
             let row = |l: &LinkReport| {
@@ -109,6 +113,7 @@ async fn of_peer(request: &RequestArgs, name: &str) -> Result<u8, socket::Error>
                 let facts = [transport.network_facts(), transport.backlog_facts()].concat();
                 say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));
             }
+            say_all!(unchecked);
         }
     }
     Ok(code)

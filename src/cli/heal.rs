@@ -5,6 +5,7 @@ use super::RequestArgs;
 use super::client::{api, call, fresh_status};
 use super::output::{self, Format};
 use super::status;
+use super::unchecked::UncheckedSections;
 use super::watch::Watch;
 use crate::exit;
 use crate::report::health::node_reasons;
@@ -31,7 +32,8 @@ pub async fn run(request: &RequestArgs) -> u8 {
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &store.drives),
         Format::Table | Format::Wide => {
-            let places = call(&request.socket, api::GET_LOCATIONS).read_or_warn("disks and zones").await;
+            let mut unchecked = UncheckedSections::default();
+            let places = unchecked.read("disks and zones", call(&request.socket, api::GET_LOCATIONS)).await;
             let mut head = vec!["DRIVE", "STATE", "DONE", "ETA", "FREE", "ERROR"];
             let mut rows: Vec<_> = store.drives.iter().map(|drive| row(&store, drive)).collect();
             if places.drives.iter().any(|place| !place.node.is_empty()) {
@@ -44,6 +46,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
             }
             let shared = locations::shared_disks(&places).map(|shared| format!("; but {shared}")).unwrap_or_default();
             say!("{headline}{shared}\n\n{}", output::table(&head, rows));
+            say_all!(unchecked);
         }
     }
     code

@@ -203,9 +203,10 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
 /// Says that a removed peer still knows valid keys, which the applications of a lost site depend on.
 async fn warn_of_team_keys(args: &LeaveArgs) {
     let answer = call(&args.request.socket, api::CHANGE_ACCOUNTS).json(&AccountRequest::List).read().await.ok();
-    let users = answer.and_then(|answer| answer.accounts).unwrap_or_default().users;
+    let accounts = answer.and_then(|answer| answer.accounts);
     let peer = &args.peer;
-    if users.iter().any(|user| grants::is_source(&user.declared_in)) {
+    // A caller who cannot list the accounts needs the warning too.
+    if accounts.is_none_or(|accounts| accounts.users.iter().any(|user| grants::is_source(&user.declared_in))) {
         say!(
             "If a BucketClass lists {peer}, the teams' keys that {peer} knows stay valid here. To end them, remove {peer} \
              from the class, and rotate this site's keys of that class."

@@ -7,6 +7,7 @@ mod text;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::socket;
+use super::unchecked::UncheckedSections;
 use super::{RequestArgs, verify, watch};
 use crate::exit;
 use crate::joining::migrate::{Change, Setup};
@@ -235,10 +236,12 @@ async fn show(
     selection: &Selection,
     request: &RequestArgs,
 ) -> u8 {
-    let rates = call(&request.socket, api::LIST_EXTERNAL_REQUESTS).read_or_warn("external requests").await;
+    let mut unchecked = UncheckedSections::default();
+    let rates = unchecked.read("external requests", call(&request.socket, api::LIST_EXTERNAL_REQUESTS)).await;
     let view = |report: MigrationReport| View {
         coverage: coverage.iter().find(|it| it.from == report.from).cloned(),
         requests: rates.iter().find(|rate| rate.endpoint == report.from).cloned(),
+        unchecked: unchecked.clone(),
         report,
     };
     let views: Vec<View> = reports.into_iter().map(view).collect();
@@ -251,6 +254,9 @@ async fn show(
         say_all!(
             views.iter().map(|view| text::report(&output::escaped(view), is_of_all)).collect::<Vec<_>>().join("\n")
         );
+    }
+    if !request.output.is_data() {
+        say_all!(unchecked);
     }
     if views.iter().any(|view| view.report.phase() == Phase::Unknown) {
         exit::UNKNOWN

@@ -7,11 +7,12 @@ pub(super) mod pools;
 mod scans;
 pub(super) mod sites;
 
-use super::client::{Call, api, call, fresh_status};
+use super::client::{api, call, fresh_status};
 use super::long_list;
 use super::output::{self, Format};
 use super::socket::Error;
 use super::target::TargetArgs;
+use super::unchecked::UncheckedSections;
 use super::watch::Watch;
 use crate::exit;
 use crate::joining::access::PeerAccess;
@@ -31,7 +32,6 @@ use crate::report::{
 };
 use crate::words::{printable, some_of};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::path::Path;
 use storage_engine::object::locations::Locations;
@@ -90,17 +90,8 @@ struct Status<'a> {
     failover_groups: Vec<GroupReport>,
     locations: Locations,
     external_requests: Vec<RequestRate>,
-    /// The sections that are empty because they could not be read.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    unchecked: Vec<String>,
-}
-
-/// Reads a section that most sites leave empty, and records a failure, which would otherwise look the same.
-async fn section<T: DeserializeOwned + Default>(call: Call<'_, T>, name: &str, unchecked: &mut Vec<String>) -> T {
-    call.read_if_supported().await.unwrap_or_else(|error| {
-        unchecked.push(format!("{name}: {error:#}"));
-        T::default()
-    })
+    #[serde(skip_serializing_if = "UncheckedSections::is_empty")]
+    unchecked: UncheckedSections,
 }
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
@@ -111,10 +102,10 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     };
     let peer_access = call(path, api::GET_PEER_ACCESS).read().await.ok();
     let software = call(path, api::GET_SOFTWARE).read().await.ok();
-    let mut unchecked = Vec::new();
-    let site_replication = section(call(path, api::GET_SITE_REPLICATION), "site replication", &mut unchecked).await;
-    let locations = section(call(path, api::GET_LOCATIONS), "disks and zones", &mut unchecked).await;
-    let external_requests = section(call(path, api::LIST_EXTERNAL_REQUESTS), "external requests", &mut unchecked).await;
+    let mut unchecked = UncheckedSections::default();
+    let site_replication = unchecked.read("site replication", call(path, api::GET_SITE_REPLICATION)).await;
+    let locations = unchecked.read("disks and zones", call(path, api::GET_LOCATIONS)).await;
+    let external_requests = unchecked.read("external requests", call(path, api::LIST_EXTERNAL_REQUESTS)).await;
     let view = sites::ask(path, &[("local", "true")]).await;
     if !view.sites.is_empty() {
         // The search has just been repeated.
@@ -142,8 +133,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     } else {
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
-        let teams = section(call(path, api::GET_TEAMS), "teams", &mut unchecked).await;
-        let unchecked: String = unchecked.iter().map(|line| format!("\nUNCHECKED  {}\n", printable(line))).collect();
+        let teams = unchecked.read("teams", call(path, api::GET_TEAMS)).await;
         let releases = software.map_or("unknown".into(), |software| releases_line(&output::escaped(&software)));
         // Copying thousands of links is slow. Tables escape their own cells, and the verdict uses only the peers' names.
         let mut links = std::mem::take(&mut report.links);
@@ -157,7 +147,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
                 + &super::teams::status_line(&teams)
                 + &request_lines(&external_requests)
                 + &location_lines(&locations)
-                + &unchecked
+                + &unchecked.to_string()
                 + &format!("\nRELEASE  {releases}\n{access}")
         );
     }

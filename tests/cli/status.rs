@@ -46,4 +46,6 @@ async fn other_commands_name_the_details_that_they_cannot_read() {
         let older = run(StatusCode::NOT_FOUND, command).await;
         assert!(!older.contains("UNCHECKED"), "{older}");
     }
+    let json = run(StatusCode::SERVICE_UNAVAILABLE, "peer explain b -o json").await;
+    assert!(json.contains("\"network and backlog: no answer"), "{json}");
 }

@@ -1,5 +1,6 @@
 //! Formats the reports of migrations as text.
 use crate::cli::output::{bytes, count, seconds, table};
+use crate::cli::unchecked::UncheckedSections;
 use crate::report::coverage::Coverage;
 use crate::report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem, Progress};
 use crate::report::requests::RequestRate;
@@ -14,6 +15,8 @@ pub(super) struct View {
     /// `None` if the site's release does not say, or the migration has no resource.
     pub coverage: Option<Coverage>,
     pub requests: Option<RequestRate>,
+    #[serde(default, skip_serializing_if = "UncheckedSections::is_empty")]
+    pub unchecked: UncheckedSections,
 }
 
 impl View {
