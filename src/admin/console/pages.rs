@@ -30,6 +30,7 @@ use crate::admin_api::operations::Operation;
 use axum::response::Response;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use serde::Serialize;
@@ -178,6 +179,14 @@ impl Visit<'_> {
     /// Reads a part of a page from the admin API, or returns null if the user lacks the action.
     async fn section<T>(&self, action: &str, operation: Operation<T>, query: &[(&str, &str)]) -> Json {
         self.part(action, operation.untyped(), query).await.map_or(Json::Null, section)
+    }
+
+    /// Reads details that an older release lacks. After a failure they are empty, and the page must show the error.
+    async fn details<T: DeserializeOwned + Default>(&self, operation: Operation<T>) -> (T, Option<Error>) {
+        match self.client.call(operation, &[]).await {
+            Ok(details) => (details, None),
+            Err(error) => (T::default(), Some(error).filter(|error| error.status() != StatusCode::NOT_FOUND)),
+        }
     }
 
     /// Reads like [`Visit::section`], but into a type. The status of a large site takes far more memory as untyped JSON.

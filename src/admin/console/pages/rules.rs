@@ -110,8 +110,8 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
     });
     let access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     values["drills"] = access.into_iter().map(|it| (it.peer, it.runs_drills)).collect();
-    // An older replicator lacks the route.
-    let transports = visit.client.call(api::GET_TRANSPORT, &[]).await.unwrap_or_default();
+    let (transports, transport_error) = visit.details(api::GET_TRANSPORT).await;
+    values["transport_error"] = json!(transport_error);
     let facts =
         |it: &TransportReport| json!({ "peer": it.peer, "facts": ([it.network_facts(), it.backlog_facts()].concat()) });
     values["transports"] = transports.iter().map(facts).collect();

@@ -10,7 +10,7 @@ use storage_engine::object::pools::PoolState;
 /// `replication_error` is set when this page takes the place of the overview.
 pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result<Reply> {
     let store = visit.client.call(api::GET_STORE, &[]).await?;
-    let places = visit.client.call(api::GET_LOCATIONS, &[]).await.unwrap_or_default();
+    let (places, places_error) = visit.details(api::GET_LOCATIONS).await;
     let has_lost = store.redundancy.as_ref().is_some_and(|redundancy| redundancy.lost_versions > 0);
     let lost =
         if has_lost { visit.section("admin:InspectObjects", api::LIST_LOST_VERSIONS, &[]).await } else { Json::Null };
@@ -39,6 +39,7 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
         "has_no_spare_drive": store.has_no_spare_drive(),
         "shared_disks": locations::shared_disks(&places),
         "zones": locations::zones(&places),
+        "places_error": places_error,
         "online": store.online(),
         "drives": store.drives.iter().map(drive).collect::<Vec<_>>(),
         "pools": shown.map(pool).collect::<Vec<_>>(),
