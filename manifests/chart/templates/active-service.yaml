@@ -44,7 +44,6 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {{ $relays }}}
-          matchLabelKeys: [pod-template-hash]
       containers:
         - name: relay
           {{- include "isthmus.container" . | nindent 10 }}
