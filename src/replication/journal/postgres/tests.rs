@@ -100,6 +100,20 @@ async fn execute(journal: Arc<PostgresJournal>, sql: &'static str) -> Result<(),
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn lost_connections_are_replaced_while_calls_time_out() {
+    overload_until_a_call_succeeds(|journal| execute(journal, "SELECT 1")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn lost_connections_are_replaced_while_calls_of_the_catalogs_time_out() {
+    overload_until_a_call_succeeds(|journal| async move { journal.catalogs().list().await.map(drop) }).await;
+}
+
+/// Blocks and then ends all connections while new calls keep arriving.
+async fn overload_until_a_call_succeeds<F>(call: fn(Arc<PostgresJournal>) -> F)
+where
+    F: Future<Output = Result<(), Error>> + Send + 'static,
+{
     // A login takes much longer than the interval between two calls.
     let server = server(&["pre_auth_delay=1"]).await;
     let journal = Arc::new(PostgresJournal::open(settings(server.url_file())).await.unwrap());
@@ -111,7 +125,7 @@ async fn lost_connections_are_replaced_while_calls_time_out() {
         tokio::task::yield_now().await;
     }
     for _ in 0..1500 {
-        calls.spawn(execute(journal.clone(), "SELECT 1"));
+        calls.spawn(call(journal.clone()));
         tokio::time::sleep(Duration::from_millis(20)).await;
         if std::iter::from_fn(|| calls.try_join_next()).any(|result| result.unwrap().is_ok()) {
             return;
