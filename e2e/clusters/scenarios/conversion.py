@@ -7,14 +7,18 @@ from harness.expect import expect, expect_refusal, wait
 from harness.faults import partitioned
 from harness.kube import is_ready
 from harness.mesh import Mesh
+from harness.paths import REPOSITORY
 from harness.process import run
-from harness.site import STORE, STORE_POD, Options, Site
+from harness.site import STORE_POD, Options, Site
 
 from .nodes import LARGE_BYTES, primary
 
+MANUAL = REPOSITORY / "docs/operations/kubernetes-nodes.md"
 
-def move_volume(site: Site, volume: str, source: str, target: str) -> None:
+
+def move_volume(site: Site, claim: str, source: str, target: str) -> None:
     """Moves a local volume to another node, which stands in for attaching a network volume there."""
+    volume = site.kube.get("pvc", claim)["spec"]["volumeName"]
     spec = site.kube.get("pv", volume)["spec"]
     path = (spec.get("local") or spec["hostPath"])["path"]
     with tempfile.TemporaryDirectory() as directory:
@@ -24,22 +28,20 @@ def move_volume(site: Site, volume: str, source: str, target: str) -> None:
     run("docker", "exec", target, "chown", "-R", "65532:65532", path)
     run("docker", "exec", source, "rm", "-r", path)
     spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"] = [target]
-    site.kube.delete("pv", volume)
+    # The node of a volume cannot be changed. The claim binds to the replacement, which has the same name.
+    site.kube.delete("pv", volume, "--wait=false")
+    site.kube.kubectl("patch", "pv", volume, "--type", "merge", "-p", '{"metadata":{"finalizers":null}}')
     site.kube.apply_core("PersistentVolume", volume, spec=spec)
+    wait(f"{volume} is bound", lambda: site.kube.get("pv", volume)["status"]["phase"] == "Bound")
+    wait(f"{claim} is bound", lambda: site.kube.get("pvc", claim)["status"]["phase"] == "Bound")
 
 
-def hand_over_drive(site: Site, drive: int, source: str, target: str) -> None:
-    """Binds a volume of the first pod to a claim for the pod that has the drive's number."""
-    old, new = f"drive-{drive}-isthmus-store-0", f"drive-0-isthmus-store-{drive}"
-    claim = site.kube.get("pvc", old)
-    volume = claim["spec"]["volumeName"]
-    site.kube.patch(f"pv/{volume}", {"persistentVolumeReclaimPolicy": "Retain"})
-    site.kube.delete("pvc", old)
-    move_volume(site, volume, source, target)
-    site.kube.patch(f"pv/{volume}", {"claimRef": {"name": new, "uid": None, "resourceVersion": None}})
-    metadata = {"name": new, "labels": claim["metadata"]["labels"]}
-    site.kube.apply_core("PersistentVolumeClaim", new, metadata=metadata, spec=claim["spec"])
-    wait(f"{new} is bound", lambda: site.kube.get("pvc", new)["status"]["phase"] == "Bound")
+def follow_manual(site: Site, step: int) -> None:
+    """Runs the commands of a numbered step of the manual's conversion."""
+    section = MANUAL.read_text().split("## Convert a store from one node")[1]
+    commands = section.split(f"\n{step}. ")[1].split("```")[1].removeprefix("sh")
+    kubectl = f'kubectl() {{ command kubectl --context {site.kube.context} "$@"; }}'
+    run("sh", "-c", kubectl + commands.replace("-n isthmus ", f"-n {site.kube.name} "))
 
 
 def expect_no_start_without_the_drives(site: Site) -> None:
@@ -48,7 +50,7 @@ def expect_no_start_without_the_drives(site: Site) -> None:
     reason = "drives needed to convert the store"
     wait("the nodes ask for the drives", lambda: reason in site.isthmus("store", "nodes", check=False))
     expect(not any(map(is_ready, site.pods("store"))), "a store pod is Ready without the drives")
-    site.kube.delete(STORE, "--cascade=foreground")
+    follow_manual(site, step=2)
     site.kube.delete("pvc", *(f"drive-0-isthmus-store-{node}" for node in (1, 2, 3)))
 
 
@@ -67,10 +69,11 @@ def nodes_conversion(mesh: Mesh) -> None:
     with partitioned(site, [peer]):
         with mesh.load(site):
             mesh.write(site, LARGE_BYTES)
-        site.kube.delete(STORE, "--cascade=foreground")
+        follow_manual(site, step=2)
         expect_no_start_without_the_drives(site)
+        follow_manual(site, step=3)
         for drive, node in enumerate((node for node in site.cluster.nodes if node != home), start=1):
-            hand_over_drive(site, drive, home, node)
+            move_volume(site, f"drive-0-isthmus-store-{drive}", home, node)
         installer.apply(site)
         site.wait_rollout()
         primary(site)
