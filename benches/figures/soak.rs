@@ -28,8 +28,6 @@ use workload::{Counts, Workload};
 const SITES: [&str; 2] = ["a", "b"];
 /// Client connections to each site.
 const CONNECTIONS: usize = 16;
-/// How long full load is measured.
-const FULL_LOAD_SPAN: Duration = Duration::from_secs(10);
 /// The time between samples. It divides none of the store's periods, so the samples meet every phase of them.
 const SAMPLE_EVERY: Duration = Duration::from_secs(7);
 /// Every so many samples, one is printed and `isthmus status` runs.
@@ -116,11 +114,14 @@ impl Soak<'_> {
         let workloads = try_join_all(self.sites.iter().map(|site| Workload::prepare(&site.server))).await?;
         self.workloads = workloads.into_iter().map(Rc::new).collect();
         self.until_replicated().await?;
+        let span = self.args.span(3_600);
         report.rate = match self.args.soak.rate {
             Some(rate) => rate.into(),
-            None => *report.full_rate.insert(self.full_rate().await?) * f64::from(self.args.soak.load_percent) / 100.0,
+            None => {
+                *report.full_rate.insert(self.full_rate(span).await?) * f64::from(self.args.soak.load_percent) / 100.0
+            }
         };
-        let (span, rate) = (self.args.span(3_600), report.rate / SITES.len() as f64);
+        let rate = report.rate / SITES.len() as f64;
         eprintln!("Running {:.0} operations per second for {} s.", report.rate, span.as_secs());
         let before = self.count(|counts| counts.operations.get());
         let loads = self.workloads.iter().map(|work| load::open(&work.server, CONNECTIONS, rate, span, work.clone()));
@@ -136,17 +137,25 @@ impl Soak<'_> {
         self.workloads.iter().map(|workload| of(&workload.counts)).sum()
     }
 
-    /// Measures the operations per second that the sites sustain, including the time that replication needs to finish.
-    async fn full_rate(&self) -> anyhow::Result<f64> {
-        let begun = Instant::now();
-        let loads =
-            self.workloads.iter().map(|work| load::closed(&work.server, CONNECTIONS, FULL_LOAD_SPAN, work.clone()));
+    /// Measures the operations per second that the sites sustain, which takes a twelfth as long as the `run`.
+    async fn full_rate(&self, run: Duration) -> anyhow::Result<f64> {
+        eprintln!("Measuring full load.");
+        // A new store has nothing to compact yet, so it is faster than it will be during the run.
+        let initial = self.saturate(run / 15).await?;
+        let rate = self.saturate(run / 60).await?;
+        ensure!(rate > 0.0, "no operation succeeded at full load");
+        eprintln!("Full load is {rate:.0} operations per second, after {initial:.0} at first.");
+        Ok(rate)
+    }
+
+    /// Applies full load for `span`. Returns the operations per second, including the time that replication needs to finish.
+    async fn saturate(&self, span: Duration) -> anyhow::Result<f64> {
+        let operations = || self.count(|counts| counts.operations.get());
+        let (begun, before) = (Instant::now(), operations());
+        let loads = self.workloads.iter().map(|work| load::closed(&work.server, CONNECTIONS, span, work.clone()));
         try_join_all(loads).await?;
         self.until_replicated().await?;
-        let rate = self.count(|counts| counts.operations.get()) as f64 / begun.elapsed().as_secs_f64();
-        ensure!(rate > 0.0, "no operation succeeded at full load");
-        eprintln!("Full load is {rate:.0} operations per second.");
-        Ok(rate)
+        Ok((operations() - before) as f64 / begun.elapsed().as_secs_f64())
     }
 
     /// Samples the sites for `span`, and queries them as monitoring and an operator would.
