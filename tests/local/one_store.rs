@@ -20,6 +20,7 @@ async fn acked_writes_survive_kills_under_load_and_while_recovering() {
     let (mut rng, _replay) = Rng::of("acked_writes_survive_kills", 0xdead);
     let fleet = Fleet::start(&["fra"], 8).await;
     let (site, oracle) = (&fleet.sites[0], Arc::new(Oracle::default()));
+    let mut view = View::default();
     let mut killed = 0;
     let most = kills(12);
     while killed < most {
@@ -39,8 +40,10 @@ async fn acked_writes_survive_kills_under_load_and_while_recovering() {
         }
         load.stop().await;
         site.start().await;
-        nothing("after a kill", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
+        view = view.updated(&site.s3(), &oracle, "").await;
+        nothing("after a kill", &oracle.judge(&view));
     }
+    nothing("at the end", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
     let counts = oracle.counts();
     println!("{killed} kills, {counts:?}");
     assert!(counts.acked > 20 * killed && counts.unknown > killed / 2, "a tame run: {counts:?}");
@@ -55,7 +58,8 @@ async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again
     let (mut rng, _replay) = Rng::of("an_upload_killed_in_complete", 0xc0de);
     let fleet = Fleet::start(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Oracle::default());
-    // Each round reads all uploads so far, so this test takes a quarter of the kills.
+    let mut view = View::default();
+    // Each round uploads 5 MiB, so this test takes a quarter of the kills.
     for round in 0..kills(24).div_ceil(4) {
         let key = format!("upload/{round}");
         let parts = [body(5 << 20), body(usize::try_from(rng.range(1, 300_000)).expect("small"))];
@@ -76,8 +80,10 @@ async fn an_upload_killed_in_complete_has_one_outcome_and_can_be_completed_again
             Err(_) => complete_again(&fleet, &key, &upload, &hash).await,
         };
         oracle.put_ends(0, &key, &hash, began, &said);
-        nothing("after a kill in Complete", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
+        view = view.updated(&site.s3(), &oracle, "").await;
+        nothing("after a kill in Complete", &oracle.judge(&view));
     }
+    nothing("at the end", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
     fleet.no_alarm();
 }
 
@@ -102,6 +108,7 @@ async fn deletes_of_versions_survive_kills() {
     let (mut rng, _replay) = Rng::of("deletes_of_versions_survive_kills", 0xde1e);
     let fleet = Fleet::start(&["fra"], 4).await;
     let (site, oracle) = (&fleet.sites[0], Arc::new(Oracle::default()));
+    let mut view = View::default();
     for round in 0..kills(4) {
         let s3 = site.s3();
         let mut written = Vec::new();
@@ -129,8 +136,10 @@ async fn deletes_of_versions_survive_kills() {
             task.await.expect("the client does not panic");
         }
         site.start().await;
-        nothing("after a kill in deletes", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
+        view = view.updated(&site.s3(), &oracle, "").await;
+        nothing("after a kill in deletes", &oracle.judge(&view));
     }
+    nothing("at the end", &oracle.judge(&View::read(&site.s3(), &oracle, "").await));
     println!("{:?}", oracle.counts());
     fleet.no_alarm();
 }

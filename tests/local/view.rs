@@ -39,25 +39,33 @@ impl View {
     /// Reads every version of a site whose key begins so. A delete that nobody was told of may take effect between
     /// the list and the read; then everything is read again.
     pub async fn read(s3: &S3, oracle: &Oracle, prefix: &str) -> View {
+        View::default().updated(s3, oracle, prefix).await
+    }
+
+    /// Like [`View::read`], but downloads only the versions that this view lacks, so that a long test can check every round.
+    pub async fn updated(&self, s3: &S3, oracle: &Oracle, prefix: &str) -> View {
         // With the load's short timeout, a slow response would be cancelled and begun again until the deadline.
         let patience = TimeoutConfig::builder().connect_timeout(TIMEOUT).operation_timeout(TIMEOUT);
         let s3 = &S3 { client: http::without_retries(&s3.client, patience) };
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            match View::read_once(s3, oracle, prefix).await {
+            match self.read_once(s3, oracle, prefix).await {
                 Ok(view) => return view,
                 Err(gone) => assert!(Instant::now() < deadline, "{gone}: listed, and not there"),
             }
         }
     }
 
-    async fn read_once(s3: &S3, oracle: &Oracle, prefix: &str) -> Result<View, String> {
+    async fn read_once(&self, s3: &S3, oracle: &Oracle, prefix: &str) -> Result<View, String> {
         let listed = surely("list versions", || list(s3, prefix)).await?;
         let filled: Vec<_> = stream::iter(listed)
             .map(|(key, id, mut seen)| async move {
                 if seen.body.is_some() {
                     let what = format!("read {key} {id}");
-                    seen.body = Some(surely(&what, || s3.read(&key, &id)).await?);
+                    seen.body = match self.keys.get(&key).and_then(|versions| versions.get(&id)) {
+                        Some(earlier) if earlier.etag == seen.etag => earlier.body.clone(),
+                        _ => Some(surely(&what, || s3.read(&key, &id)).await?),
+                    };
                     if oracle.is_tagged(&key, &id) {
                         seen.tags = Some(surely(&what, || s3.tags(&key, &id)).await?);
                     }
