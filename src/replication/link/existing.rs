@@ -25,6 +25,8 @@ pub(super) struct Existing {
     pass: Option<Pass>,
     /// A pass has compared since the link was loaded: positions in `progress` may be keys, which cannot be a floor.
     has_compared: bool,
+    /// A pass since the link was loaded has left part of the scope to live replication.
+    has_skipped: bool,
     /// The progress of the backfill's batches. All backfills since the link was loaded share it, so that retry rows
     /// from an earlier one can still release their batch.
     pub(super) progress: Progress,
@@ -53,6 +55,7 @@ impl Existing {
         let Reach { covered, since, existing } = reach.unwrap_or(Reach { covered: scope, ..Reach::default() });
         let cursor = existing.as_ref().and_then(|e| e.cursor.clone());
         let has_compared = existing.as_ref().is_some_and(|e| e.compares);
+        let has_skipped = existing.as_ref().is_some_and(|e| e.except.is_some());
         let pass = existing.map(|ExistingPass { until, except, compares, .. }| Pass {
             until,
             except,
@@ -61,7 +64,18 @@ impl Existing {
         });
         let progress = Progress::numbered_from(FIRST_PLACE, cursor);
         let (pending, in_flight, is_reading) = (Pending::default(), 0, false);
-        Existing { covered, since, pass, has_compared, progress, pending, in_flight, is_reading, rewinds: 0 }
+        Existing {
+            covered,
+            since,
+            pass,
+            has_compared,
+            has_skipped,
+            progress,
+            pending,
+            in_flight,
+            is_reading,
+            rewinds: 0,
+        }
     }
 
     /// Returns the backfill state to save in the journal.
@@ -108,6 +122,7 @@ impl Existing {
         match (settled, &mut self.pass) {
             (Some(until), _) if is_widened => {
                 self.progress.restart();
+                self.has_skipped |= sent.is_some();
                 self.pass = Some(Pass { until, except: sent, is_read: false, compares: false });
             }
             (_, Some(pass)) => pass.except = sent,
@@ -176,8 +191,12 @@ impl Existing {
     }
     /// Returns the backfill's low-water mark: the feed position before which everything it read is replicated. After a
     /// key comparison this is `None` (the start of the feed), because those positions are keys.
-    pub(super) fn floor(&self) -> Option<Cursor> {
-        if self.has_compared { None } else { self.progress.floor() }
+    ///
+    /// A backfill can overtake live replication, whose low-water mark is `live`. The changes that it skipped are
+    /// replicated only up to there, so the result is also `None` unless `live` is known to be ahead.
+    pub(super) fn floor(&self, live: Option<&Cursor>) -> Option<Cursor> {
+        let floor = self.progress.floor().filter(|_| !self.has_compared)?;
+        (!self.has_skipped || live?.has_passed(&floor)).then_some(floor)
     }
     /// Whether the code that runs the link has been asked to read changes for the backfill.
     pub(super) fn is_reading(&self) -> bool {

@@ -299,7 +299,7 @@ impl Link {
     pub(super) fn floor(&self) -> Option<Cursor> {
         match (self.existing.holds_floor(), self.progress.has_holds()) {
             (false, _) => self.progress.floor(),
-            (true, false) => self.existing.floor(),
+            (true, false) => self.existing.floor(self.progress.floor().as_ref()),
             (true, true) => None,
         }
     }

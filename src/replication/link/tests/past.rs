@@ -210,12 +210,28 @@ fn a_rule_that_leaves_existing_objects_knows_from_when_it_copies() {
 #[test]
 fn while_a_pass_runs_floor_and_commit_time_are_those_it_has_come_to() {
     let (mut link, _) = narrow();
-    let out = link.step(1, Event::RuleAltered(settings()));
+    let out = link.step(1, Event::RuleAltered(Settings { prefix: "key-4".into(), ..settings() }));
     let recorded = settle(&mut link, out).expect("the pass is durable before it begins");
     assert_eq!((place(&recorded.cursor), place(&recorded.floor), recorded.committed_through), (20, 0, 0));
     let out = link.step(2, existing(2..=4, false));
     let recorded = settle(&mut link, out).expect("its place is recorded");
     assert_eq!((place(&recorded.cursor), place(&recorded.floor), recorded.committed_through), (20, 4, 4));
+}
+
+#[test]
+fn a_backfill_that_overtakes_live_replication_does_not_move_the_floor_past_what_it_skipped() {
+    let (mut link, _) = narrow();
+    let out = link.step(1, Event::RuleAltered(settings()));
+    let saved = settle(&mut link, out);
+    let mut restarted = Link::new(settings(), saved, Vec::new(), 1);
+    let out = restarted.step(1, Event::PeerUp);
+    settle(&mut restarted, out);
+    for mut link in [link, restarted] {
+        // The earlier scope covers the key at 21, which live replication has not read yet.
+        let out = link.step(2, existing(21..=21, false));
+        let recorded = settle(&mut link, out).expect("its place is recorded");
+        assert_eq!((place(&recorded.cursor), recorded.floor), (20, None));
+    }
 }
 
 #[test]
