@@ -153,9 +153,26 @@ impl Soak<'_> {
         let operations = || self.count(|counts| counts.operations.get());
         let (begun, before) = (Instant::now(), operations());
         let loads = self.workloads.iter().map(|work| load::closed(&work.server, CONNECTIONS, span, work.clone()));
-        try_join_all(loads).await?;
+        tokio::try_join!(try_join_all(loads), self.watch_disk(span))?;
         self.until_replicated().await?;
         Ok((operations() - before) as f64 / begun.elapsed().as_secs_f64())
+    }
+
+    /// Enforces `--disk-gib-max` for `span`.
+    async fn watch_disk(&self, span: Duration) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        while begun.elapsed() + SAMPLE_EVERY < span {
+            sleep(SAMPLE_EVERY).await;
+            self.check_disk(&self.sample(begun).await?)?;
+        }
+        Ok(())
+    }
+
+    fn check_disk(&self, sample: &Sample) -> anyhow::Result<()> {
+        let gib = sample.sites.iter().map(Usage::drives_mib).sum::<f64>() / 1024.0;
+        let max = f64::from(self.args.soak.disk_gib_max);
+        ensure!(gib <= max, "the drives take {gib:.1} GiB, which exceeds --disk-gib-max");
+        Ok(())
     }
 
     /// Samples the sites for `span`, and queries them as monitoring and an operator would.
@@ -174,12 +191,9 @@ impl Soak<'_> {
                     }
                 }
             }
-            let disk_gib = sample.sites.iter().map(Usage::drives_mib).sum::<f64>() / 1024.0;
+            let fits = self.check_disk(&sample);
             report.samples.push(sample);
-            ensure!(
-                disk_gib <= self.args.soak.disk_gib_max.into(),
-                "the drives take {disk_gib:.1} GiB, which exceeds --disk-gib-max"
-            );
+            fits?;
         }
         Ok(())
     }
