@@ -1,4 +1,5 @@
 //! Takes a snapshot of a site through the S3 API: every version with its order, data and tags.
+use crate::local::kills;
 use crate::local::oracle::Oracle;
 use crate::local::s3::{Miss, S3, Said, Tags, miss};
 use crate::local::site::{BUCKET, LOOK};
@@ -15,6 +16,8 @@ const AT_ONCE: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// A request that takes longer is printed, so that a failure shows whether the site was slow or refused to answer.
 const SLOW: Duration = Duration::from_secs(1);
+/// A run with at most this many kills downloads every version after each kill, which takes quadratic time.
+const FULL_READ_KILLS_MAX: u64 = 24;
 
 /// One version as S3 shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +45,7 @@ impl View {
         View::default().updated(s3, oracle, prefix).await
     }
 
-    /// Like [`View::read`], but downloads only the versions that this view lacks, so that a long test can check every round.
+    /// Like [`View::read`], but a long run downloads only the versions that this view lacks.
     pub async fn updated(&self, s3: &S3, oracle: &Oracle, prefix: &str) -> View {
         // With the load's short timeout, a slow response would be cancelled and begun again until the deadline.
         let patience = TimeoutConfig::builder().connect_timeout(TIMEOUT).operation_timeout(TIMEOUT);
@@ -58,12 +61,13 @@ impl View {
 
     async fn read_once(&self, s3: &S3, oracle: &Oracle, prefix: &str) -> Result<View, String> {
         let listed = surely("list versions", || list(s3, prefix)).await?;
+        let is_long_run = kills(0) > FULL_READ_KILLS_MAX;
         let filled: Vec<_> = stream::iter(listed)
             .map(|(key, id, mut seen)| async move {
                 if seen.body.is_some() {
                     let what = format!("read {key} {id}");
                     seen.body = match self.keys.get(&key).and_then(|versions| versions.get(&id)) {
-                        Some(earlier) if earlier.etag == seen.etag => earlier.body.clone(),
+                        Some(earlier) if is_long_run && earlier.etag == seen.etag => earlier.body.clone(),
                         _ => Some(surely(&what, || s3.read(&key, &id)).await?),
                     };
                     if oracle.is_tagged(&key, &id) {
