@@ -13,7 +13,7 @@ async fn run(others: StatusCode, command: &str) -> String {
     let report = SiteReport { peers, store: Some(StoreReport::default()), ..Default::default() };
     let routes = axum::Router::new()
         .route("/status", get(axum::Json(report)))
-        .route("/migrations", get("[]"))
+        .route("/migrations", get(r#"[{"buckets": [{"bucket": "logs"}]}]"#))
         .route("/migrations/coverage", get("[]"))
         .fallback(move || async move { (others, "no answer") });
     tokio::spawn(async { axum::serve(listener, routes).await });
@@ -48,4 +48,6 @@ async fn other_commands_name_the_details_that_they_cannot_read() {
     }
     let json = run(StatusCode::SERVICE_UNAVAILABLE, "peer explain b -o json").await;
     assert!(json.contains("\"network and backlog: no answer"), "{json}");
+    let json = run(StatusCode::SERVICE_UNAVAILABLE, "migrate status -o json").await;
+    assert!(json.contains("\"external requests: no answer"), "{json}");
 }

@@ -252,7 +252,10 @@ fn only_a_replicator_that_is_known_to_be_new_gets_another_pod_management_policy(
 #[ignore = "needs Helm"]
 fn a_rollout_spreads_new_pods_without_counting_the_old_ones() {
     let objects = render("isthmus", &[EVERYTHING, "activeService: {enabled: true}"]);
-    let keys = |kind, name| &find(&objects, kind, name)["spec"]["template"]["spec"]["topologySpreadConstraints"][0]["matchLabelKeys"];
+    let keys = |kind, name| {
+        let pod = &find(&objects, kind, name)["spec"]["template"]["spec"];
+        &pod["topologySpreadConstraints"][0]["matchLabelKeys"]
+    };
     assert_eq!(keys("Deployment", "isthmus-replicator"), &json!(["pod-template-hash"]));
     assert_eq!(keys("StatefulSet", "isthmus-relay"), &Json::Null);
 }
