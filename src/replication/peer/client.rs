@@ -277,6 +277,12 @@ impl Connection {
         self.shared.certificate_until
     }
 
+    /// Whether the peer announced the end of the connection, as it does every hour and when it stops, and then closed it.
+    pub(crate) fn ended_as_announced(&self) -> bool {
+        self.shared.leaving.load(Ordering::Acquire)
+            && matches!(*self.shared.ended.borrow(), Some(Ended::Goodbye(_) | Ended::Closed))
+    }
+
     /// Returns the peer's version and commit, if it has named them.
     pub(crate) fn release(&self) -> Option<String> {
         self.shared.release.clone()

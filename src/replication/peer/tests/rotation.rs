@@ -72,6 +72,15 @@ async fn counting(lifetime: Duration) -> (Rig, Arc<AtomicU64>) {
     (rig, applied)
 }
 
+#[tokio::test]
+async fn a_connection_that_reaches_its_maximum_age_ends_as_announced() {
+    let (rig, _) = counting(Duration::from_millis(100)).await;
+    let identity = rig.identity("fra").await;
+    let connection = rig.try_connect(&rig.target(), &identity).await.unwrap();
+    within(connection.closed()).await;
+    assert!(connection.ended_as_announced());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_leave_under_load_take_every_ack_along() {
     let (rig, applied) = counting(Duration::from_millis(2)).await;

@@ -102,7 +102,11 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
                 };
                 standing.send_replace(None);
                 ended_at.send_replace(Some(Instant::now()));
-                tracing::warn!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
+                if connection.ended_as_announced() {
+                    tracing::info!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed as planned; reconnecting.");
+                } else {
+                    tracing::warn!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
+                }
                 publish(line, Failure::new(ended.cause(), ended));
             }
             Err(DialError { cause, error }) => {
