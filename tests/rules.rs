@@ -145,6 +145,11 @@ impl World {
         let [(_, checkpoint)] = &links[..] else { return None };
         Some(self.fra.backlog(LOGS, checkpoint.cursor.as_ref(), &Interest::default()).await.unwrap().versions)
     }
+
+    /// Returns the number of versions that the store retains for its links.
+    async fn retained(&self) -> u64 {
+        self.fra.consumers().await.unwrap().iter().map(|consumer| consumer.waits.versions).sum()
+    }
 }
 
 impl Life {
@@ -269,6 +274,27 @@ async fn a_widened_prefix_brings_what_was_there() {
     world.arrive(LOGS, &["a/1", "b/1", "c/1", "d/1"]).await;
     let is_done = async || life.replicator.report().links.iter().all(|l| l.backlog_versions == Some(0));
     until("nothing is left of the pass", is_done).await;
+    life.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_retains_what_a_widened_rule_has_not_sent_yet() {
+    let world = World::new().await;
+    for key in ["b/1", "c/1", "a/1"] {
+        world.put(key).await;
+    }
+    world.write_rule("  destinations: [{peer: ams}]\n  filter: {prefix: a/}");
+    let mut life = world.start().await;
+    world.arrive(LOGS, &["a/1"]).await;
+    until("the link has passed every version", async || world.retained().await == 0).await;
+
+    world.gate.open.send_replace(false);
+    world.write_rule("  destinations: [{peer: ams}]");
+    world.read_again(&mut life);
+    until("the store retains the versions again", async || world.retained().await == 3).await;
+    world.gate.open.send_replace(true);
+    until("the backfill releases them", async || world.retained().await == 0).await;
+    assert_eq!(world.arrived(LOGS).await, ["a/1", "b/1", "c/1"]);
     life.end().await;
 }
 

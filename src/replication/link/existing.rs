@@ -25,7 +25,7 @@ pub(super) struct Existing {
     pass: Option<Pass>,
     /// A pass has compared since the link was loaded: positions in `progress` may be keys, which cannot be a floor.
     has_compared: bool,
-    /// A pass since the link was loaded has left part of the scope to live replication.
+    /// A backfill may have left part of the scope to live replication.
     has_skipped: bool,
     /// The progress of the backfill's batches. All backfills since the link was loaded share it, so that retry rows
     /// from an earlier one can still release their batch.
@@ -55,7 +55,8 @@ impl Existing {
         let Reach { covered, since, existing } = reach.unwrap_or(Reach { covered: scope, ..Reach::default() });
         let cursor = existing.as_ref().and_then(|e| e.cursor.clone());
         let has_compared = existing.as_ref().is_some_and(|e| e.compares);
-        let has_skipped = existing.as_ref().is_some_and(|e| e.except.is_some());
+        // The journal does not say what a backfill skipped under an earlier rule.
+        let has_skipped = existing.as_ref().is_some_and(|e| e.except.is_some() || e.cursor.is_some());
         let pass = existing.map(|ExistingPass { until, except, compares, .. }| Pass {
             until,
             except,

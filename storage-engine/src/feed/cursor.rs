@@ -157,6 +157,12 @@ impl Position {
         self.places.iter().map(|(incarnation, _)| *incarnation)
     }
 
+    /// Returns the beginning of the logs of a decoded position.
+    pub(super) fn rewound(mut self) -> Self {
+        self.places.iter_mut().for_each(|(_, lsn)| *lsn = 0);
+        self
+    }
+
     /// Encodes the position as an opaque cursor.
     pub fn to_cursor(&self) -> Cursor {
         let mut f = self.unknown.clone();

@@ -145,6 +145,15 @@ impl Cursor {
         both.and_then(|(here, mark)| compare(here, mark)).unwrap_or_default()
     }
 
+    /// Returns the beginning of this cursor's change feed, or `None` if the cursor has an unknown format.
+    pub fn rewound(&self) -> Option<Cursor> {
+        let StoreCursor { mut sets, retired, .. } = StoreCursor::parse(Some(self)).ok()?;
+        for at in sets.values_mut() {
+            *at = Position::from_bytes(&at.0).ok()?.rewound().to_cursor();
+        }
+        Some(StoreCursor { sets, retired, ..StoreCursor::parse(None).ok()? }.to_cursor())
+    }
+
     /// Whether a reader at this position has received everything acknowledged before `mark`. Returns `false` if that is
     /// unknown, as for a cursor from another store or after drives were replaced.
     pub fn has_passed(&self, mark: &Cursor) -> bool {

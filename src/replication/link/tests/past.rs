@@ -1,5 +1,6 @@
 //! Tests backfills of existing versions, and the full comparison that follows an expired change feed cursor.
 use super::*;
+use storage_engine::feed::cursor::{DriveLog, Position, SetLogs};
 
 fn survey(actions: &[Action]) -> Option<Option<(u64, u64)>> {
     actions.iter().find_map(|a| match a {
@@ -232,6 +233,33 @@ fn a_backfill_that_overtakes_live_replication_does_not_move_the_floor_past_what_
         let recorded = settle(&mut link, out).expect("its place is recorded");
         assert_eq!((place(&recorded.cursor), recorded.floor), (20, None));
     }
+}
+
+#[test]
+fn the_committed_floor_follows_a_backfill_only_as_far_as_live_replication() {
+    let drives = [Some(DriveLog { incarnation: storage_engine::entropy::id(), filled: None })];
+    let logs = || SetLogs { epoch: 0, drives: &drives, read_quorum: 1 };
+    let at = |lsn| Position::end(logs(), &[lsn]).to_cursor();
+    let read = |lsn| Event::Existing { changes: vec![change(lsn, "here")], cursor: at(lsn), is_last: false };
+    let step = |link: &mut Link, event| {
+        let out = link.step(9, event);
+        settle(link, out)
+    };
+    let floor = |saved: Option<Checkpoint>| Some(Position::resume(&saved?.positions()?.1, logs()).unwrap().place(0));
+
+    let mut link = up(Settings { prefix: "key-1".into(), ..settings() });
+    let live = Event::Changed { changes: vec![change(11, "here")], cursor: at(20) };
+    assert_eq!(floor(step(&mut link, live)), Some(20));
+    assert_eq!(floor(step(&mut link, Event::RuleAltered(settings()))), Some(0));
+    assert_eq!(floor(step(&mut link, read(4))), Some(4));
+    assert_eq!(floor(step(&mut link, read(21))), Some(0));
+
+    // After this change the journal no longer shows that the backfill has skipped anything.
+    let narrowed = Settings { prefix: "key-2".into(), ..settings() };
+    let saved = step(&mut link, Event::RuleAltered(narrowed.clone()));
+    let mut link = Link::new(narrowed, saved, Vec::new(), 1);
+    step(&mut link, Event::PeerUp);
+    assert_eq!(floor(step(&mut link, read(22))), Some(0));
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl RunningLink<'_> {
 
     /// Makes a record durable, then tells the store which changes it need not keep for this link.
     fn start_recording(&mut self, seq: u64, record: Record) -> Recording {
-        let commit = self.commit(record.checkpoint.cursor.clone().zip(record.checkpoint.floor.clone()));
+        let commit = self.commit(record.checkpoint.positions());
         let earlier_report = self.under_way.reporting.take();
         let (journal, route, metrics) = (self.journal.clone(), self.route.clone(), self.metrics.clone());
         Box::pin(async move {
