@@ -1,0 +1,1 @@
+"""A seeded black-box test of recovery. docs/design/testing.md describes it."""

@@ -1,0 +1,93 @@
+"""Adds and removes sites with the commands of the README and the manual."""
+
+import re
+from functools import partial
+
+from harness.expect import expect
+
+from . import verdicts
+from .model import ARCHIVE, ARCHIVE_WINDOW_DAYS, WINDOW_DAYS
+from .sites import Answer, Site
+from .world import World
+
+MEMBER_OPTIONS = f"--all --history-window {WINDOW_DAYS}d"
+ARCHIVE_OPTIONS = f"--all --history-window {ARCHIVE_WINDOW_DAYS}d"
+
+
+def join(world: World, site: Site) -> None:
+    """Makes a site a member, by an invitation from any other."""
+    inviter = world.random.choice(world.members)
+    run_checked(world, site, inviter, _invite(inviter, site, MEMBER_OPTIONS))
+    for member in world.members:
+        _route(world, member, site)
+    world.members.append(site)
+
+
+def make_peers(world: World, inviter: Site, site: Site) -> None:
+    """Connects two sites, without any replication."""
+    site.do(_invite(inviter, site, ""))
+    _route(world, inviter, site)
+
+
+def add_archive(world: World) -> None:
+    world.archive = world.new_site(ARCHIVE)
+    make_peers(world, world.members[0], world.archive)
+    feed_archive(world)
+
+
+def feed_archive(world: World) -> None:
+    assert world.archive
+    source = world.members[0]
+    source.do(f"replicate {MEMBER_OPTIONS} --to {world.archive} --no-wait")
+    run_checked(world, world.archive, source, f"replicate {ARCHIVE_OPTIONS} --from {source}")
+
+
+def remove(world: World, site: Site) -> None:
+    """Removes a member at the others. If it fed the archive, the next member takes that over."""
+    was_source = site is world.members[0]
+    world.members.remove(site)
+    for member in world.members:
+        remove_peer(member, site)
+    if world.archive and was_source:
+        remove_peer(world.archive, site)
+        make_peers(world, world.members[0], world.archive)
+        feed_archive(world)
+
+
+def remove_peer(site: Site, peer: Site) -> None:
+    """The command may be refused, if the removal at another member has already spread."""
+    site.announce(f"peer remove {peer}")
+    answer = site.ask(f"peer remove {peer}")
+    expect(answer.code in (0, 1) or not _has_peer(site, peer), str(answer))
+
+
+def run_checked(world: World, site: Site, peer: Site, command: str) -> Answer:
+    """Runs a command that ends with a verdict on the two sites."""
+    site.announce(command)
+    answer = verdicts.ask(world, verdicts.Question(site, peer, list(world.model), command))
+    expect(answer.code in (0, 1), str(answer))
+    return answer
+
+
+def _invite(inviter: Site, site: Site, options: str) -> str:
+    """Returns the command that the invitation prints for the other site."""
+    answer = inviter.do(f"peer invite {site} {options}")
+    commands: list[str] = re.findall(r"^isthmus (peer join .*)", answer.text, re.MULTILINE)
+    expect(commands, f"the invitation has no command: {answer}")
+    return commands[0]
+
+
+def _has_peer(site: Site, peer: Site) -> bool:
+    return any(line.split()[:1] == [peer.name] for line in site.ask("peer list").text.splitlines())
+
+
+def _route(world: World, one: Site, other: Site) -> None:
+    """Leads both directions through proxies, once the sites have been introduced to each other."""
+
+    def set_address(site: Site, peer: Site, address: str) -> None:
+        answer = site.ask(f"peer set {peer} --address {address}")
+        expect(answer.code == 0, str(answer))
+
+    for site, peer in ((one, other), (other, one)):
+        address = world.network.proxy((site.name, peer.name), peer.peer_port)
+        world.eventually(f"{site} knows {peer}", partial(set_address, site, peer, address))

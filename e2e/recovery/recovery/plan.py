@@ -1,0 +1,83 @@
+"""Turns a seed into a run: the first sites and objects, and then events with client actions between them."""
+
+from harness.expect import log
+from harness.s3 import translated_errors
+
+from . import checks, clients, events, group
+from .clients import EVERYTHING, KEYS, PHOTOS, PLACES
+from .events import Event
+from .world import World
+
+# An event takes at most 90 days, so a run ends within the archive's history window.
+EVENTS_PER_SEED = 3
+WEIGHTS: dict[Event, int] = {
+    events.cut: 3,
+    events.kill: 2,
+    events.long_outage: 1,
+    events.long_absence: 1,
+    events.wipe: 2,
+    events.wipe_and_write: 1,
+    events.wipe_and_write_unattended: 1,
+    events.snapshot: 2,
+    events.old_snapshot: 2,
+    events.lost_member: 2,
+    events.archive_restore: 1,
+    events.archive_reversed: 1,
+    events.archive_after_wipe: 1,
+    events.recreated_bucket: 3,
+    events.months: 1,
+    events.expiry: 2,
+    events.mistaken_expiry: 1,
+}
+# CI runs these seeds. Their events are fixed, so that a change of the weights cannot take a regression test away.
+FIXED: dict[int, list[Event]] = {
+    1: [events.archive_reversed, events.cut],
+    2: [events.wipe_and_write_unattended, events.archive_restore],
+    3: [events.mistaken_expiry, events.kill],
+    4: [events.old_snapshot, events.recreated_bucket],
+}
+
+
+@translated_errors()
+def run(world: World, seed: int) -> list[str]:
+    """Returns the names of the events."""
+    chosen = FIXED.get(seed) or world.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=EVENTS_PER_SEED)
+    try:
+        _set_up(world)
+        if seed not in FIXED:
+            _vary(world)
+        for event in chosen:
+            checks.settle(world)
+            log(f"Event {event.__name__}")
+            event(world)
+            checks.audit(world, [world.random.choice(world.directions)])
+            log("Clients")
+            clients.work(world, world.members, EVERYTHING)
+        log("Final checks")
+        checks.audit(world, world.directions)
+    finally:
+        # A panic explains a failure better than its effects do.
+        world.check_processes()
+    return [event.__name__ for event in chosen]
+
+
+def _set_up(world: World) -> None:
+    log("Set-up")
+    first = world.new_site(next(world.names), "--bucket", PHOTOS)
+    world.members.append(first)
+    events.new_member(world)
+    for bucket in KEYS:
+        clients.create_bucket(world, first if bucket == PHOTOS else world.random.choice(world.members), bucket)
+    # With a setting, the bucket differs from the one that the site's configuration creates on empty drives.
+    first.s3.writer.put_bucket_tagging(Bucket=PHOTOS, Tagging={"TagSet": [{"Key": "team", "Value": "media"}]})
+    checks.settle(world)
+    for bucket, key in PLACES:
+        clients.put(world, world.random.choice(world.members), bucket, key)
+
+
+def _vary(world: World) -> None:
+    if world.chance(0.25):
+        events.new_member(world)
+    if world.chance(0.3):
+        group.add_archive(world)
+    clients.work(world, world.members, EVERYTHING)

@@ -1,0 +1,80 @@
+"""Reads what a site holds, as an S3 client."""
+
+import hashlib
+from typing import NamedTuple
+
+import boto3
+from botocore.config import Config
+
+from harness.expect import expect
+from harness.s3 import translated_errors
+
+ACCESS_KEY = "admin"
+SECRET_KEY = "the-secret-key-of-all-sites"
+# A recovering site may answer 503 for a while. With boto3's backoff, these attempts take about a minute.
+WRITE_ATTEMPTS = 10
+
+
+def etag(body: bytes) -> str:
+    return f'"{hashlib.md5(body).hexdigest()}"'
+
+
+class Entry(NamedTuple):
+    """A row of ListObjectVersions."""
+
+    key: str
+    version_id: str
+    is_marker: bool
+
+
+class S3:
+    def __init__(self, port: int) -> None:
+        # The checks repeat their reads themselves.
+        self.reader, self.writer = (
+            boto3.client(
+                "s3",
+                "us-east-1",
+                endpoint_url=f"http://127.0.0.1:{port}",
+                aws_access_key_id=ACCESS_KEY,
+                aws_secret_access_key=SECRET_KEY,
+                config=Config(retries={"mode": "standard", "total_max_attempts": attempts}, proxies={}),
+            )
+            for attempts in (1, WRITE_ATTEMPTS)
+        )
+
+    @translated_errors()
+    def buckets(self) -> list[str]:
+        return [bucket["Name"] for bucket in self.reader.list_buckets()["Buckets"]]
+
+    @translated_errors()
+    def objects(self, bucket: str) -> dict[str, str]:
+        """Returns the ETag of each current object. A missing bucket has none."""
+        try:
+            page = self.reader.list_objects_v2(Bucket=bucket)
+        except self.reader.exceptions.NoSuchBucket:
+            return {}
+        expect(not page["IsTruncated"], f"the objects of {bucket} do not fit on one page")
+        return {row["Key"]: row["ETag"] for row in page.get("Contents", [])}
+
+    @translated_errors()
+    def entries(self, bucket: str) -> list[Entry]:
+        """Returns the versions and delete markers, newest first. A missing bucket has none."""
+        try:
+            page = self.reader.list_object_versions(Bucket=bucket)
+        except self.reader.exceptions.NoSuchBucket:
+            return []
+        expect(not page["IsTruncated"], f"the versions of {bucket} do not fit on one page")
+        dated = [
+            (row["LastModified"], Entry(row["Key"], row["VersionId"], "ETag" not in row))
+            for rows in (page.get("DeleteMarkers", []), page.get("Versions", []))
+            for row in rows
+        ]
+        return [entry for _, entry in sorted(dated, reverse=True)]
+
+    @translated_errors()
+    def read(self, bucket: str, key: str) -> str | None:
+        """Returns the ETag of the bytes that a GET delivers, or None for 404."""
+        try:
+            return etag(self.reader.get_object(Bucket=bucket, Key=key)["Body"].read())
+        except (self.reader.exceptions.NoSuchKey, self.reader.exceptions.NoSuchBucket):
+            return None

@@ -1,0 +1,186 @@
+"""Runs one site: its process, its directory and its CLI."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from harness.expect import TIMEOUT_SECONDS, expect, log, wait
+from harness.process import run
+
+from .clock import Clock
+from .s3 import ACCESS_KEY, S3, SECRET_KEY
+
+# The documented exit codes of a result, and of a refused command. Any other one is a crash.
+RESULT_CODES = (0, 1, 2)
+REFUSED = 64
+PANIC = re.compile(r"^.*panicked.*\n?.*", re.MULTILINE)
+
+
+class Violation(Exception):
+    """A promise was broken. Unlike a Failure, this ends a wait at once, because no later state makes up for it."""
+
+
+class Answer(NamedTuple):
+    site: str
+    command: str
+    code: int
+    text: str
+
+    def lines(self, verdict: str) -> list[str]:
+        """Returns the lines that begin with this verdict."""
+        return [line for line in self.text.splitlines() if line.startswith(f"{verdict}  ")]
+
+    def __str__(self) -> str:
+        return f"`isthmus {self.command}` at {self.site} exited with {self.code}:\n{self.text}"
+
+
+class Site:
+    def __init__(self, stack: ExitStack, binary: Path, directory: Path, clock: Clock, *options: str) -> None:
+        self.name = directory.name
+        self._stack = stack
+        self._binary = binary
+        self._directory = directory
+        self._log = directory.with_suffix(".log")
+        self._process: subprocess.Popen[bytes] | None = None
+        self._ports: dict[str, int] = {}
+        keys = {"ISTHMUS_ACCESS_KEY": ACCESS_KEY, "ISTHMUS_SECRET_KEY": SECRET_KEY}
+        logging = {name: os.environ[name] for name in ("ISTHMUS_LOG", "RUST_BACKTRACE") if name in os.environ}
+        self._environment = {"HOME": str(directory.parent)} | keys | logging | clock.environment
+        stack.callback(self._end)
+        self.start("--listen", "127.0.0.1:0", "--address", "127.0.0.1", *options)
+        addresses = re.findall(r'(\w*listen): "[\d.]+:(\d+)', (directory / "site.yaml").read_text())
+        self._ports = {key: int(port) for key, port in addresses}
+        self.peer_port = self._ports["peer_listen"]
+        self.s3 = S3(self._ports["s3_listen"])
+
+    def __str__(self) -> str:
+        return self.name
+
+    def start(self, *options: str) -> None:
+        log(f"  $ isthmus serve {self} {shlex.join(options)}")
+        with self._log.open("a") as output:
+            self._process = subprocess.Popen(
+                [self._binary, "serve", self.name, *options],
+                cwd=self._directory.parent,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
+        wait(f"{self} has started", self._answers, interval=0.1)
+
+    def _answers(self) -> bool:
+        """Tries the socket first, because starting the CLI costs far more."""
+        self.check_process()
+        with socket.socket(socket.AF_UNIX) as probe:
+            is_listening = probe.connect_ex(str(self._directory / "admin.sock")) == 0
+        return is_listening and self.ask("status").code in (0, 1)
+
+    def kill(self) -> None:
+        log(f"  {self} is killed")
+        self.check_process()
+        self._end()
+        # A bound socket keeps the sites of concurrent seeds from choosing the port, but lets this site listen again.
+        for port in self._ports.values():
+            holder = self._stack.enter_context(socket.socket())
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            with suppress(OSError):
+                holder.bind(("127.0.0.1", port))
+
+    def _end(self) -> None:
+        if self._process:
+            self._process.kill()
+            self._process.wait()
+            self._process = None
+
+    def check_process(self) -> None:
+        """Fails if the site has logged a panic, or has ended by itself."""
+        text = self._log.read_text(errors="replace")
+        if panic := PANIC.search(text):
+            raise Violation(f"{self} panicked: {panic[0]}")
+        if self._process and (code := self._process.poll()) is not None:
+            raise Violation(f"{self} exited with {code}: {text[-1000:]}")
+
+    def ask(self, command: str) -> Answer:
+        """Runs a command of the CLI, and records its output in commands.log."""
+        self.check_process()
+        began = time.monotonic()
+        try:
+            result = subprocess.run(
+                [self._binary, *shlex.split(command)],
+                cwd=self._directory.parent,
+                env=self._environment | {"ISTHMUS_SITE": self.name},
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=TIMEOUT_SECONDS,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise Violation(f"`isthmus {command}` at {self} did not end in {TIMEOUT_SECONDS} s") from error
+        answer = Answer(self.name, command, result.returncode, (result.stdout + result.stderr).strip())
+        with self._directory.with_name("commands.log").open("a") as commands:
+            commands.write(f"{time.strftime('%H:%M:%S')} After {time.monotonic() - began:.1f} s, {answer}\n\n")
+        if answer.code not in (*RESULT_CODES, REFUSED) or PANIC.search(result.stderr):
+            raise Violation(str(answer))
+        return answer
+
+    def report(self, command: str) -> Any:
+        """Returns a command's JSON output."""
+        answer = self.ask(f"{command} -o json")
+        expect(answer.code in (0, 1), str(answer))
+        return json.JSONDecoder().raw_decode(answer.text)[0]
+
+    def announce(self, command: str) -> None:
+        """Adds a command to the history."""
+        log(f"  {self}$ isthmus {re.sub(r'isthmus1-[^ ]+', 'TOKEN', command)}")
+
+    def do(self, command: str) -> Answer:
+        """Runs a command that changes something. It may leave work unfinished, but must not be refused."""
+        self.announce(command)
+        answer = self.ask(command)
+        if answer.code not in (0, 1):
+            raise Violation(str(answer))
+        return answer
+
+    def snapshot(self) -> Path:
+        """Copies the running site's directory as it is at one moment, like the snapshot of a virtual machine."""
+        assert self._process
+        log(f"  a snapshot of {self} is taken")
+        copy = self._directory.with_suffix(".snapshot")
+        self._process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        run("cp", "-a", "--sparse=always", self._directory, copy)
+        self._process.send_signal(signal.SIGCONT)
+        return copy
+
+    def restore(self, snapshot: Path) -> None:
+        self.destroy()
+        log(f"  the snapshot of {self} is restored")
+        snapshot.rename(self._directory)
+        self.start()
+
+    def wipe(self, loses_journal: bool) -> None:
+        """Restarts the site on empty drives."""
+        self.kill()
+        log(f"  {self} loses its drives{' and its journal' if loses_journal else ''}")
+        for drive in list((self._directory / "drives").iterdir()):
+            shutil.rmtree(drive)
+            drive.mkdir()
+        if loses_journal:
+            for file in self._directory.glob("journal.sqlite*"):
+                file.unlink()
+        self.start("--new-store")
+
+    def destroy(self) -> None:
+        """Leaves nothing of the site but its log."""
+        self.kill()
+        shutil.rmtree(self._directory)

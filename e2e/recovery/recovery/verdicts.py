@@ -1,0 +1,104 @@
+"""Compares the verdicts of the CLI with what a client reads at the two sites."""
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from harness.expect import Failure, expect
+
+from .model import History
+from .sites import Answer, Site, Violation
+from .world import World
+
+# Each of these promises that a client reads the same at both sites.
+SAME = ("EQUAL", "REPAIRED", "REPLICATED", "READY")
+
+
+class Difference(NamedTuple):
+    description: str
+    # Whether the model allows what both sites serve.
+    is_withheld: bool
+
+
+class Question(NamedTuple):
+    """A command that gives a verdict on some buckets of two sites."""
+
+    site: Site
+    peer: Site
+    buckets: list[str]
+    command: str
+    # Whether it exits with 1 for any version that the peer lacks, even one that has expired there.
+    counts_versions: bool = False
+
+
+def questions(world: World, site: Site, peer: Site) -> Iterator[Question]:
+    """Yields the questions that change nothing."""
+    for bucket in world.model:
+        yield Question(site, peer, [bucket], f"rule verify site:{bucket}:{peer}")
+    if peer is not world.archive:
+        yield Question(site, peer, list(world.model), f"failover plan {peer}", counts_versions=True)
+
+
+def differences(world: World, question: Question) -> set[Difference]:
+    site, peer = question.site, question.peer
+    found = set()
+    for bucket in question.buckets:
+        here, there = site.s3.objects(bucket), peer.s3.objects(bucket)
+        for key in here.keys() | there.keys():
+            history = world.model[bucket].keys.get(key, History())
+            ours, theirs = here.get(key), there.get(key)
+            if ours != theirs:
+                description = f"{bucket}/{key} is {history.label(ours)} at {site} and {history.label(theirs)} at {peer}"
+                found.add(
+                    Difference(description, ours in history.reads(site.name) and theirs in history.reads(peer.name))
+                )
+    return found
+
+
+def ask(world: World, question: Question) -> Answer:
+    """Runs the command, and fails if its verdict is too good. This is valid at any time, also during a fault.
+
+    Replication continues meanwhile, so only a difference that exists both before and after the command counts.
+    """
+    before = _visible_differences(world, question)
+    answer = question.site.ask(question.command)
+    lasting = before and before & _visible_differences(world, question)
+    unexplained = {difference for difference in lasting if not difference.is_withheld}
+    for verdicts, evidence in ((SAME, lasting), (("WITHHELD", "RESTORED"), unexplained)):
+        for verdict in verdicts:
+            if evidence and answer.lines(verdict):
+                raise Violation(f"the verdict {verdict} is wrong:{_listed(evidence)}\n{answer}")
+    return answer
+
+
+def check_final(world: World, question: Question, answer: Answer) -> None:
+    """Checks that the verdict on two sites that have caught up is not too bad, and counts the withheld deletes."""
+    found = differences(world, question)
+    codes = (0, 1) if question.counts_versions and _lacks_versions(question) else (0,)
+    if not found:
+        expect(answer.code in codes and any(map(answer.lines, SAME)), f"clients read the same, but {answer}")
+        return
+    counted = re.match(r"WITHHELD  .*?(\d+) objects? differ", answer.text)
+    is_right = answer.code in codes and counted and int(counted[1]) == len(found)
+    expect(is_right, f"expected WITHHELD for these objects:{_listed(found)}\n{answer}")
+    strict = question.site.ask(f"{question.command} --strict")
+    expect(strict.code == 1, f"the sites differ, but {strict}")
+
+
+def _lacks_versions(question: Question) -> bool:
+    def held(site: Site) -> set[str]:
+        return {entry.version_id for bucket in question.buckets for entry in site.s3.entries(bucket)}
+
+    return not held(question.site) <= held(question.peer)
+
+
+def _visible_differences(world: World, question: Question) -> set[Difference]:
+    """A site that refuses listings, as a recovering one may, gives no evidence against a verdict."""
+    try:
+        return differences(world, question)
+    except Failure:
+        return set()
+
+
+def _listed(found: set[Difference]) -> str:
+    return "".join(f"\n  {difference.description}" for difference in sorted(found))

@@ -1,0 +1,75 @@
+"""Holds the state of one run, which actions, events and checks share."""
+
+import itertools
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+
+from harness.expect import wait
+
+from .clock import Clock
+from .model import Bucket
+from .network import Network
+from .sites import Site
+
+POLL_SECONDS = 1
+
+
+class World:
+    def __init__(self, stack: ExitStack, binary: Path, directory: Path, seed: int, timeout_seconds: float) -> None:
+        # No choice may depend on timing or on what a site answers, or the seed could not be replayed.
+        self.random = Random(seed)
+        self.clock = Clock(stack, directory)
+        self.network = Network()
+        self.model: dict[str, Bucket] = {}
+        # The sites that take clients. The archive receives from the first one.
+        self.members: list[Site] = []
+        self.archive: Site | None = None
+        self.labels = (f"v{number}" for number in itertools.count(1))
+        self.names = itertools.chain(("fra", "ams", "waw", "nyc"), (f"site{number}" for number in itertools.count(5)))
+        self._stack = stack
+        self._binary = binary
+        self._directory = directory
+        self._timeout_seconds = timeout_seconds
+        self._started: list[Site] = []
+
+    @property
+    def sites(self) -> list[Site]:
+        return [*self.members, self.archive] if self.archive else list(self.members)
+
+    @property
+    def directions(self) -> list[tuple[Site, Site]]:
+        """The senders and receivers between which the operator has asked for replication."""
+        mesh = list(itertools.permutations(self.members, 2))
+        return [*mesh, (self.members[0], self.archive)] if self.archive else mesh
+
+    def members_without(self, site: Site) -> list[Site]:
+        return [member for member in self.members if member is not site]
+
+    def chance(self, probability: float) -> bool:
+        return self.random.random() < probability
+
+    def new_site(self, name: str, *options: str) -> Site:
+        site = Site(self._stack, self._binary, self._directory / name, self.clock, *options)
+        self._started.append(site)
+        self.forget_purges(site)
+        return site
+
+    def forget_purges(self, site: Site) -> None:
+        for bucket in self.model.values():
+            bucket.forget_purges(site.name)
+
+    def check_processes(self) -> None:
+        for site in self._started:
+            site.check_process()
+
+    def eventually(self, description: str, check: Callable[[], object]) -> None:
+        """Repeats a check until it raises no Failure."""
+
+        def passes() -> bool:
+            self.check_processes()
+            check()
+            return True
+
+        wait(description, passes, self._timeout_seconds, POLL_SECONDS)

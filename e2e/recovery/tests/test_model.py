@@ -1,0 +1,52 @@
+"""Checks that the model's allowances are no wider than documented."""
+
+import unittest
+
+from recovery.model import ARCHIVE, Bucket, Expiry, History, Version
+
+
+def data(label: str, day: int) -> Version:
+    return Version(label, day, version_id=label, etag=label)
+
+
+def marker(day: int) -> Version:
+    return Version("marker", day, version_id="marker")
+
+
+def required(history: History, site: str, day: int) -> list[str]:
+    return [version.label for version in history.required(site, day)]
+
+
+class ModelTest(unittest.TestCase):
+    def test_a_purged_version_may_remain_only_at_other_sites(self) -> None:
+        history = History([data("good", 1), data("bad", 1)])
+        history.purge(history.versions[-1], "fra")
+        self.assertEqual(history.reads("fra"), ["good"])
+        self.assertEqual(history.reads("ams"), ["bad", "good"])
+        self.assertEqual(required(history, "fra", 100), ["good"])
+
+    def test_erasing_a_deleted_object_exposes_it_nowhere(self) -> None:
+        history = History([data("secret", 1), marker(1)])
+        history.erase("fra")
+        for site in ("fra", "ams", ARCHIVE):
+            self.assertEqual(history.reads(site), [None])
+
+    def test_a_version_is_required_until_it_is_overdue(self) -> None:
+        old = data("old", 1)
+        history = History([old, marker(10)])
+        self.assertEqual((required(history, "fra", 40), list(history.overdue(40))), (["old"], []))
+        self.assertEqual((required(history, "fra", 41), list(history.overdue(41))), ([], [old]))
+        old.is_held = True
+        self.assertEqual((required(history, "fra", 41), list(history.overdue(41))), (["old"], []))
+
+    def test_the_window_of_an_expired_object_begins_no_earlier_than_its_rule(self) -> None:
+        history = History([data("old", 1)])
+        Bucket({"logs/1": history}, Expiry("logs/", days=7, set_on=60)).expire(61)
+        self.assertEqual(history.reads("fra"), [None])
+        self.assertEqual(required(history, "fra", 90), ["old"])
+
+    def test_the_archive_keeps_what_was_erased(self) -> None:
+        history = History([data("kept", 1)])
+        Bucket({"a": history}).mark_archived(1)
+        history.erase("fra")
+        self.assertEqual(required(history, ARCHIVE, 200), ["kept"])
