@@ -74,6 +74,7 @@ mod released;
 mod remote;
 pub mod replicate;
 mod resource;
+mod restore;
 pub mod retry;
 mod rule;
 mod serve;

@@ -6,6 +6,7 @@ mod failover;
 mod following;
 mod membership;
 mod outages;
+mod recovery;
 mod replication_calls;
 mod shared_buckets;
 mod site;

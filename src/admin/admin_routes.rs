@@ -6,6 +6,7 @@ use crate::drill::report::Report;
 use crate::report::answer::{
     ConflictReport, DeleteReport, Explained, ReleaseReport, RetryReport, RowReport, VersionRow,
 };
+use crate::report::contents::ContentsReport;
 use crate::report::coverage::Coverage;
 use crate::report::failover::{GroupReport, LateWrites};
 use crate::report::guarantee::MovedRole;
@@ -121,6 +122,8 @@ operations! {
     RETRY_VERSIONS: POST "/retry" => RetryReport;
     MEASURE_TRANSPORT: POST "/transport" => TransportReport;
     START_VERIFICATION: POST "/verify" => VerifyReport;
+    START_RECOVERY: POST "/recovery" => ContentsReport;
+    GET_RECOVERY: GET "/recovery" => ContentsReport;
     RELEASE_DELETES: POST "/release" => ReleaseReport;
     DROP_CONSUMER: POST "/consumers/drop" => DroppedConsumer;
     CREATE_RULE: POST "/rules" => RuleOutcome;

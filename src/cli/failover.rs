@@ -29,6 +29,9 @@ use std::collections::HashMap;
 pub struct PlanArgs {
     #[command(flatten)]
     peer: OnePeer,
+    /// Fail unless the peer is READY, which includes that clients read the same there.
+    #[arg(long)]
+    strict: bool,
 }
 
 #[derive(clap::Subcommand, Debug)]
@@ -146,7 +149,7 @@ struct Link {
 /// site decides, 1 if the role cannot move, and 2 if it has not arrived in time.
 pub async fn run(args: &Args) -> u8 {
     let how = match (args.hand_over, args.force) {
-        _ if args.dry_run => return print_plan(&args.request, &args.peer).await,
+        _ if args.dry_run => return print_plan(&args.request, &args.peer, false).await,
         (true, _) => RoleMove::HandOver,
         (false, false) => RoleMove::TakeOver,
         (false, true) => RoleMove::Force,
@@ -157,10 +160,10 @@ pub async fn run(args: &Args) -> u8 {
 /// Prints the plan. Exit code: 0 if nothing would be lost, 1 if something would, 2 if unknown, 64 if no rule replicates
 /// to the peer.
 pub async fn plan(args: &PlanArgs) -> u8 {
-    print_plan(&args.peer.request, args.peer.name()).await
+    print_plan(&args.peer.request, args.peer.name(), args.strict).await
 }
 
-async fn print_plan(request: &RequestArgs, peer: &str) -> u8 {
+async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
     let report = match measured_status(&request.socket).send().await {
         Ok(report) => report,
         Err(e) => return e.report(),
@@ -181,6 +184,7 @@ async fn print_plan(request: &RequestArgs, peer: &str) -> u8 {
         format => say_all!(text(&cost, format)),
     }
     match cost.versions {
+        Some(0) if cost.findings.wrong_at_peer().is_some() || is_strict && !cost.is_ready => exit::DEGRADED,
         Some(0) => exit::OK,
         Some(_) => exit::DEGRADED,
         None => exit::UNKNOWN,
@@ -351,6 +355,8 @@ fn text(cost: &Cost, format: Format) -> String {
         _ => ("VERSIONS", "are", "were", "They", "them"),
     };
     let verdict = match cost.versions {
+        Some(0) if let Some(why) = cost.findings.wrong_at_peer() => format!("DIFFERENT  {why}"),
+        Some(0) if let Some(why) = cost.findings.withheld() => format!("WITHHELD  {why}"),
         Some(0) if deleted.is_none() => format!(
             "NOTHING  would be lost now: every write that the rules select was delivered to {}{state}; deletes made \
              there have not been checked yet",
@@ -401,6 +407,7 @@ fn text(cost: &Cost, format: Format) -> String {
             cost.peer
         );
     }
+    gaps += &cost.findings.age();
     if cost.is_store_external {
         gaps +=
             "UNCHECKED  changes in the external store that no event has reported; isthmus rule verify scans for them\n";

@@ -154,7 +154,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
         say!("{peer} connects to this site at {reached_at}");
     }
     if let Some(request) = consent {
-        return all::run(&args.request, &request, true).await.unwrap_or_else(|error| error.report());
+        return all::run(&args.request, &request, true, false).await.unwrap_or_else(|error| error.report());
     }
     if is_up { exit::OK } else { exit::DEGRADED }
 }

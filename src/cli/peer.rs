@@ -47,6 +47,8 @@ pub(super) enum PeerCommand {
     Resume(OnePeer),
     /// Compare the bucket settings and accounts with those of a peer.
     Verify(OnePeer),
+    /// Get back every bucket and version that a peer or an archive has and this site lacks.
+    Restore(super::restore::Args),
     /// Show why a peer is behind, or measure the link to it.
     Explain {
         #[command(flatten)]
@@ -110,6 +112,7 @@ impl PeerCommand {
             Self::Suspend(peer) => Ok(suspend::suspend(&links(peer)).await),
             Self::Resume(peer) => Ok(suspend::resume(&links(peer)).await),
             Self::Verify(peer) => super::gaps::verify(&peer.request, peer.name()).await,
+            Self::Restore(args) => super::restore::run(&args).await,
             Self::Explain { peer, measure } => explain::peer(&peer.request, peer.name(), measure).await,
         }
     }

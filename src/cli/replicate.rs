@@ -3,6 +3,7 @@
 //! The running site does the work (`joining/replicate.rs`), and `joining/verdict.rs` decides what is reported. `all` does the
 //! same for a whole site.
 pub(super) mod all;
+mod confirm;
 pub(super) mod options;
 
 use super::RequestArgs;
@@ -30,6 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A link may be blocked for this long while it starts or reconnects.
 const BLOCKED_MAX: Duration = Duration::from_secs(20);
+const NOT_AWAITED: &str = "the command did not wait for the result; to follow it: isthmus status";
 
 /// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
@@ -62,6 +64,9 @@ pub struct Args {
     /// Do not wait until the existing objects are replicated.
     #[arg(long)]
     no_wait: bool,
+    /// Fail unless the result is REPLICATED, which means that clients read the same at both sites.
+    #[arg(long, conflicts_with_all = ["no_wait", "dry_run", "stop"])]
+    strict: bool,
     /// Change nothing, and print this site's resources as YAML, for example to commit them to Git.
     #[arg(long, conflicts_with_all = ["copy_settings", "no_wait"])]
     dry_run: bool,
@@ -134,6 +139,7 @@ impl Args {
 enum State {
     Replicated,
     Sent,
+    Withheld,
     Started,
     Waiting,
     Partial,
@@ -142,6 +148,16 @@ enum State {
 }
 
 impl State {
+    /// Returns the exit code of a command that has waited for this result.
+    fn code(self, is_strict: bool) -> u8 {
+        match self {
+            State::Replicated => exit::OK,
+            State::Sent | State::Withheld if !is_strict => exit::OK,
+            State::Unknown => exit::UNKNOWN,
+            _ => exit::DEGRADED,
+        }
+    }
+
     fn word(self) -> String {
         format!("{self:?}").to_uppercase()
     }
@@ -168,7 +184,7 @@ pub async fn run(args: &Args) -> u8 {
     } else if args.options.all {
         let mut request = args.options.request(peers);
         request.dry_run = args.dry_run;
-        all::run(&args.request, &request, !args.no_wait).await
+        all::run(&args.request, &request, !args.no_wait, args.strict).await
     } else if args.dry_run {
         preview(args, &peers[0]).await
     } else {
@@ -263,7 +279,8 @@ async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &Bucke
         say_files("written here", &done.files);
         say_files(&format!("created at {peer}"), &done.there);
     }
-    let ((state, code, message), mut notes) =
+    let began = Instant::now();
+    let ((mut state, mut code, mut message), mut notes) =
         match follow(args, peer, &terms, !args.no_wait && done.run_at_peer.is_none()).await {
             Ok((Verdict::Replicated | Verdict::Sent | Verdict::Copying { .. }, state))
                 if !reach.problems.is_empty() =>
@@ -273,6 +290,16 @@ async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &Bucke
             Ok((verdict, state)) => (summary(args, target, done, verdict), state.notes(&terms)),
             Err(why) => ((State::Unknown, exit::UNKNOWN, format!("cannot confirm the result: {why:#}")), Vec::new()),
         };
+    if state == State::Replicated && args.no_wait {
+        (state, message) = (State::Started, NOT_AWAITED.into());
+    } else if state == State::Replicated {
+        (state, message) = confirm::objection(&args.request.socket, peer, Some(args.bucket()), began)
+            .await
+            .unwrap_or((state, message));
+    }
+    if !args.no_wait {
+        code = code.max(state.code(args.strict));
+    }
     notes.extend(further_notes(args, target, done, reach));
     let word = state.word();
     if is_data {
@@ -349,9 +376,7 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
                 ),
             )
         }
-        Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => {
-            (State::Started, exit::OK, "the command did not wait for the result; to follow it: isthmus status".into())
-        }
+        Verdict::Copying { .. } | Verdict::Blocked(_) if args.no_wait => (State::Started, exit::OK, NOT_AWAITED.into()),
         Verdict::Copying { versions, .. } => {
             (State::Held, exit::DEGRADED, format!("{versions} versions are still waiting to replicate"))
         }

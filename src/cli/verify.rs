@@ -20,6 +20,9 @@ const PROGRESS: Duration = Duration::from_secs(10);
 pub struct Args {
     #[command(flatten)]
     comparison: Comparison,
+    /// Also fail if objects differ only because deletes are not replicated, or if that could not be checked.
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     rule: OneRule,
 }
@@ -27,7 +30,7 @@ pub struct Args {
 /// How to compare.
 #[derive(clap::Args, Debug)]
 struct Comparison {
-    /// Resend the versions that are missing or different at a peer.
+    /// Resend the versions that are missing or different at a peer, and fetch those that this site has lost.
     #[arg(long)]
     repair: bool,
     /// Also compare and send objects the rule skips: those older than the rule, and those found in a recreated bucket.
@@ -51,7 +54,17 @@ pub async fn run(args: &Args) -> u8 {
         format @ (Format::Json | Format::Yaml) => output::data(format, &report),
         Format::Table | Format::Wide => say_all!(text(&output::escaped(&report))),
     }
-    code(&report)
+    code(&report).max(if args.strict { strict_code(&report) } else { exit::OK })
+}
+
+/// Returns the exit code for the results that only `--strict` treats as failures.
+fn strict_code(report: &VerifyReport) -> u8 {
+    let of_link = |link: &LinkVerify| match link.outcome() {
+        Outcome::Withheld => exit::DEGRADED,
+        Outcome::Equal | Outcome::Repaired if link.reasons(DifferenceKind::Unchecked).next().is_some() => exit::UNKNOWN,
+        _ => exit::OK,
+    };
+    report.links.iter().map(of_link).max().unwrap_or(exit::OK)
 }
 
 /// Compares a rule's buckets, including their data, and repairs what it can.
@@ -123,6 +136,12 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let mut out = match (&link.error, link.outcome()) {
         (Some(error), _) => format!("{verdict}  {place}: {error}\n{cost}\n"),
         (None, Outcome::Equal) => format!("{verdict}  {place}: {cost}\n"),
+        (None, Outcome::Withheld) => {
+            format!(
+                "{verdict}  {place}: {}\n{cost}\n",
+                Vec::from_iter(link.reasons(DifferenceKind::Withheld)).join("; ")
+            )
+        }
         (None, Outcome::Behind) => {
             format!("{verdict}  {place}: {} versions are still replicating. {cost}\n", link.pending)
         }
@@ -170,7 +189,11 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
             Some(DifferenceKind::MissingAtPeer) => "missing at peer",
             Some(DifferenceKind::MissingHere) => "missing here",
             Some(DifferenceKind::Mismatched) => "mismatched",
-            None => &sample.kind,
+            Some(DifferenceKind::Unchecked) => {
+                out += &format!("UNCHECKED{reason}\n");
+                continue;
+            }
+            Some(DifferenceKind::Pending | DifferenceKind::Withheld) | None => &sample.kind,
         };
         out += &format!("{kind}  {}  {}{reason}\n", sample.key, sample.version_id);
     }

@@ -248,8 +248,12 @@ async fn removing_a_delete_marker_replicates_and_permanent_deletes_of_data_are_c
     }
     assert_eq!((versions(fra, "unwanted").await.len(), versions(ams, "unwanted").await.len()), (0, 2));
     let said = ended(&fra.cli(&["verify", BUCKET]).await, 0);
-    assert!(said.starts_with("EQUAL") && said.contains("2 versions differ because the rule excludes them"), "{said}");
+    assert!(
+        said.starts_with("WITHHELD") && said.contains("2 versions differ because the rule excludes them"),
+        "{said}"
+    );
     ams.s3().purge("unwanted", &unwanted[0]).await.expect("delete it there too");
+    fra.s3().put("unwanted", "wanted".into()).await.expect("a version");
     assert_eq!(verified(fra).await, 1, "what is deleted at both sites does not differ");
     fleet.no_alarm();
 }

@@ -58,15 +58,16 @@ async fn the_lag_is_unknown_without_the_peers_bucket_and_a_new_bucket_is_resynce
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_relaying_rule_misses_its_own_versions_but_not_those_of_a_third_site() {
+async fn an_object_that_only_the_peer_has_is_a_difference_whoever_wrote_it() {
     let world = World::with(Setup { relays: true, ..Setup::default() }).await;
     world.arrives(&world.put("key").await).await;
-    for (origin, verdict, missing) in [("waw", "equal", 0), ("fra", "different", 1)] {
+    for origin in ["waw", "fra"] {
         let elsewhere = pair::objects(origin);
         elsewhere.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
         let version = elsewhere.put(BUCKET, origin, NewObject::default(), body_of(origin)).await.unwrap().version;
         world.ams.apply(BUCKET, version, Some(body_of(origin)), None).await.unwrap();
         let found = world.verify_settled().await;
-        assert_eq!((found.verdict.as_str(), found.missing_here), (verdict, missing), "{found:?}");
+        assert_eq!((found.verdict.as_str(), found.missing_here), ("different", 1), "{found:?}");
+        assert_eq!(found.samples[0].key, origin);
     }
 }

@@ -228,6 +228,22 @@ fn control() -> Vec<Route> {
             .optional::<bool>("existing", "Include the older versions that the rule skips.")
             .optional::<bool>("content", "Read and compare the object data too.")
             .hiding_keys::<VerifyReport>(),
+        Route::new(api::START_RECOVERY, "StartRecovery", CONFIGURE)
+            .about("Start fetching what this site has lost from a peer, and comparing the current objects.")
+            .required::<String>("peer", "The peer.")
+            .optional::<String>("bucket", "Only this bucket.")
+            .optional::<bool>(
+                "restore",
+                "Create the buckets that only the peer has, and fetch the versions of all sites.",
+            ),
+        Route::new(api::GET_RECOVERY, "GetRecovery", CONFIGURE)
+            .about("Get the progress or result of the recovery with these parameters.")
+            .required::<String>("peer", "The peer.")
+            .optional::<String>("bucket", "Only this bucket.")
+            .optional::<bool>(
+                "restore",
+                "Create the buckets that only the peer has, and fetch the versions of all sites.",
+            ),
         Route::new(api::RELEASE_DELETES, "ReleaseDeletes", &["admin:ReleaseDeletes"])
             .about("Replicate the deletes that the mass-delete brake holds.")
             .required::<String>("rule", "The rule."),

@@ -3,9 +3,10 @@
 use crate::cli::output::{self, Format};
 use crate::cli::{gaps, long_list};
 use crate::joining::readiness::Readiness;
+use crate::report::contents::{ContentsReport, Outlook};
 use crate::report::protection::{ProtectionReport, Unchecked, Unprotected, Unsent};
 use crate::report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
-use crate::words::some_of;
+use crate::words::{some_of, utc};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -21,6 +22,8 @@ pub(super) struct Findings {
     reverse: Option<Flow>,
     /// The buckets that the peer receives and does not send back.
     one_way_buckets: Vec<String>,
+    /// Whether clients read the same at the peer; absent for an S3 target.
+    contents: Option<ContentsReport>,
 }
 
 impl Findings {
@@ -33,7 +36,37 @@ impl Findings {
         if peer_site.as_ref().is_none_or(|site| matches!(site.health, Health::Unknown | Health::External)) {
             sent.clear();
         }
-        Findings { readiness, protection: view.protection, peer_site, reverse, one_way_buckets: Vec::from_iter(sent) }
+        Findings {
+            readiness,
+            protection: view.protection,
+            contents: view.contents,
+            peer_site,
+            reverse,
+            one_way_buckets: Vec::from_iter(sent),
+        }
+    }
+
+    /// Describes the objects that the peer should serve as this site does, but does not.
+    pub fn wrong_at_peer(&self) -> Option<String> {
+        let contents = self.contents.as_ref()?;
+        let is_overdue = |at| !contents.is_earlier && at < contents.began_at;
+        contents.describe(|it| {
+            it.is_at_peer
+                && (it.outlook == Outlook::Lasting || it.outlook == Outlook::Pending && is_overdue(it.oldest_at))
+        })
+    }
+
+    /// Describes the objects that differ because deletes are not replicated.
+    pub fn withheld(&self) -> Option<String> {
+        self.contents.as_ref()?.describe(|it| it.outlook == Outlook::Withheld)
+    }
+
+    /// Returns a line that dates the comparison of the objects, if it is not that of this command.
+    pub fn age(&self) -> String {
+        let earlier = self.contents.iter().filter(|contents| contents.is_earlier);
+        earlier
+            .map(|it| format!("The objects were compared from {}; a new comparison is running.\n", utc(it.began_at)))
+            .collect()
     }
 
     /// Returns the number and size of the versions that are known not to be sent.
@@ -70,7 +103,13 @@ impl Findings {
         let settings =
             readiness.unknown.iter().map(|why| format!("cannot compare settings, users or keys with {peer}: {why}"));
         let data = protection.unknown.iter().map(|why| format!("cannot count the versions that no rule sends: {why}"));
-        let kinds: [(&str, Vec<String>); 6] = [
+        let differences = self.contents.iter().flat_map(|all| {
+            all.differences.iter().filter(|it| it.outlook != Outlook::Pending || it.oldest_at < all.began_at)
+        });
+        let uncompared = self.contents.iter().filter_map(ContentsReport::unchecked);
+        let data = data.chain(uncompared.map(|why| format!("whether clients read the same at {peer}: {why}")));
+        let kinds: [(&str, Vec<String>); 7] = [
+            ("GAP", differences.map(|it| format!("in bucket {}, {}", it.bucket, it.message)).collect()),
             ("GAP", buckets),
             ("GAP", protection.unsent.iter().map(Unsent::message).collect()),
             ("GAP", limits.collect()),

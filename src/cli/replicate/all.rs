@@ -1,5 +1,5 @@
 //! `isthmus replicate --all`: records this site's consent, and reads back from both directions whether replication works.
-use super::{BLOCKED_MAX, INTERVAL, State, TIMEOUT};
+use super::{BLOCKED_MAX, INTERVAL, State, TIMEOUT, confirm};
 use crate::cli::client::{api, call};
 use crate::cli::invite::say_files;
 use crate::cli::socket::Error;
@@ -59,7 +59,12 @@ pub(in crate::cli) fn say_notes(outcome: &SiteOutcome) {
 }
 
 /// Sets up the replication. Exit code: 0 if it works with every peer or `waits` is false, and otherwise 1.
-pub(in crate::cli) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool) -> Result<u8, Error> {
+pub(in crate::cli) async fn run(
+    args: &RequestArgs,
+    request: &SiteRequest,
+    waits: bool,
+    is_strict: bool,
+) -> Result<u8, Error> {
     let outcome = submit(args, request).await?;
     let peers = if request.dry_run { Vec::new() } else { follow(args, &request.peers, &outcome, waits).await? };
     if args.output.is_data() {
@@ -76,7 +81,7 @@ pub(in crate::cli) async fn run(args: &RequestArgs, request: &SiteRequest, waits
         say_files("written here", &outcome.files);
         say_notes(&outcome);
     }
-    Ok(if !waits || peers.iter().all(|peer| peer.verdict == State::Replicated) { exit::OK } else { exit::DEGRADED })
+    Ok(peers.iter().filter(|_| waits).map(|peer| peer.verdict.code(is_strict)).max().unwrap_or(exit::OK))
 }
 
 /// Reads the state back until it is final for every peer.
@@ -103,7 +108,7 @@ async fn follow(
         let report =
             call(&args.socket, api::GET_SITE_REPLICATION).query(&[("fresh", "true")]).within(TIMEOUT).send().await?;
         let flows = call(&args.socket, api::GET_SITES).within(TIMEOUT).send().await?.flows;
-        let verdicts = Vec::from_iter(peers.iter().map(|peer| {
+        let mut verdicts = Vec::from_iter(peers.iter().map(|peer| {
             let member = report.member(&peer.name).cloned().unwrap_or_default();
             verdict_of(peer, judge(&outcome.site, &member, &flows, waited), has_agreed(&member))
         }));
@@ -126,6 +131,11 @@ async fn follow(
             &copying.map(|it| format!("{} (Ctrl-C does not stop replication)", it.message)).unwrap_or_default(),
         );
         if verdicts.iter().all(is_final) {
+            for it in verdicts.iter_mut().filter(|it| it.verdict == State::Replicated) {
+                if let Some(objection) = confirm::objection(&args.socket, &it.peer, None, began).await {
+                    (it.verdict, it.message) = objection;
+                }
+            }
             return Ok(verdicts);
         }
         tokio::time::sleep((waited / 10).clamp(INTERVAL, INTERVAL_MAX)).await;

@@ -4,6 +4,7 @@ use crate::config;
 pub(super) use crate::config::address::near;
 use crate::setup::address;
 use crate::setup::node::token;
+pub use crate::words::shell_word as quoted;
 use serde_json::Value as Json;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -48,16 +49,6 @@ impl Typed {
             .iter()
             .map(|word| if Path::new(word) == old { quoted(&new.display().to_string()) } else { quoted(word) });
         format!("isthmus {}", words.collect::<Vec<_>>().join(" "))
-    }
-}
-
-/// Quotes a word for a POSIX shell, if it needs quoting.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.into()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

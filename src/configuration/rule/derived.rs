@@ -27,8 +27,6 @@ pub(crate) struct Derivation {
     pub overridden: BTreeSet<String>,
     /// The buckets that the member may write only because they are shared.
     pub granted: BTreeSet<String>,
-    /// The UIDs of the rules whose bucket may lack versions that this site wrote before it deleted the bucket.
-    pub recreated: Vec<String>,
 }
 
 /// Adds a rule and a grant for each bucket that the Site named `site` shares with `member`, unless they are written.
@@ -42,7 +40,6 @@ pub(crate) fn add(set: &mut RuleSet, site: &str, member: &Member, shared: &[(&St
             derivation.overridden.insert(bucket.clone());
         } else if let Some(rule) = member.rule(bucket, binding.class.as_deref()) {
             let rule = Rule { uid: uid(&rule.uid, binding), active_active: binding.receives, ..rule };
-            derivation.recreated.extend((binding.has_predecessor && binding.receives).then(|| rule.uid.clone()));
             set.rules.insert(rule.name.clone(), rule);
         }
     }

@@ -1,6 +1,7 @@
 //! Computes the status of a ReplicationJob resource, without I/O.
 use super::kstatus::complete_task;
 use super::replication::{conditions, time, verdict};
+use crate::report::verification::{DifferenceKind, Outcome};
 use crate::report::{LinkVerify, Sample, VerifyReport};
 use crate::rule::request::Obstacle;
 use crate::rule::resource::job::{JobType, ReplicationJobSpec, ReplicationJobStatus};
@@ -98,7 +99,9 @@ fn counts(stage: &Stage, old: ReplicationJobStatus) -> ReplicationJobStatus {
         let why = s.reason.as_ref().map(|r| format!(": {r}")).unwrap_or_default();
         format!("{} {} {}/{}?versionId={}{why}", link.peer, s.kind, link.bucket, s.key, s.version_id)
     };
-    let is_unsent = |s: &&Sample| report.repair && s.reason.is_some();
+    let notes =
+        [DifferenceKind::Pending, DifferenceKind::Withheld, DifferenceKind::Unchecked].map(DifferenceKind::word);
+    let is_unsent = |s: &&Sample| report.repair && s.reason.is_some() && !notes.contains(&s.kind.as_str());
     let unsent = report.links.iter().flat_map(|l| &l.samples).filter(is_unsent).count();
     ReplicationJobStatus {
         scanned: sum(|l| l.versions),
@@ -117,6 +120,7 @@ fn result(spec: &ReplicationJobSpec, report: &VerifyReport) -> &'static str {
     match (&spec.type_, differs) {
         (_, true) => "Divergent",
         (JobType::Backfill, false) => "Backfilled",
+        (_, false) if report.links.iter().any(|l| l.outcome() == Outcome::Withheld) => "Withheld",
         (_, false) if report.links.iter().any(|l| l.repaired > 0) => "Repaired",
         (_, false) => "Consistent",
     }

@@ -22,6 +22,7 @@ const HEAL_STATUS: &str = "isthmus storage status";
 const CONDITIONS: &[(&str, &str)] = &[
     ("FailoverProblem", "problems of failover groups"),
     (super::protection::NOT_RELAYED, "buckets of which a peer will never get a third site's versions"),
+    (super::contents::NOT_RECOVERED, "recoveries from a peer that are not complete"),
     ("MemberNotReady", "peers with which site replication is not ready"),
     ("IntroductionPending", "sites of the group that are not members here"),
     ("BucketConflict", "peers with conflicting buckets"),

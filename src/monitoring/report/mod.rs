@@ -3,6 +3,7 @@
 pub mod answer;
 pub mod cause;
 pub mod consumer;
+pub(crate) mod contents;
 pub(crate) mod coverage;
 pub(crate) mod failover;
 pub mod forecast;

@@ -1,4 +1,5 @@
 //! The view of all sites: their health and roles, and the replication between them in each direction.
+use super::contents::ContentsReport;
 use super::failover::GroupReport;
 use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
@@ -24,6 +25,9 @@ pub struct SitesReport {
     pub received: Option<ReceivedReport>,
     /// The failover groups of this site.
     pub groups: Vec<GroupReport>,
+    /// Whether clients read the same at the peer; only in a fresh report on one peer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub contents: Option<ContentsReport>,
 }
 
 /// The health and the roles of one site.

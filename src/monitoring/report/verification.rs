@@ -28,8 +28,8 @@ pub struct LinkVerify {
     /// `missing_there` those that only this site has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_import: bool,
-    /// One of `running`, `equal`, `repaired`, `behind` (every difference is still being replicated), `different` and
-    /// `unknown`.
+    /// One of `running`, `equal`, `repaired`, `behind` (every difference is still being replicated), `withheld` (objects
+    /// differ only because some deletes are not replicated), `different` and `unknown`.
     pub verdict: String,
     /// Versions of this site that were compared.
     pub versions: u64,
@@ -37,16 +37,16 @@ pub struct LinkVerify {
     pub missing_there: u64,
     /// Versions that exist at both sites but differ.
     pub unlike: u64,
-    /// Versions that this site replicated to the peer but no longer has.
+    /// Versions that the peer has and this site lacks.
     pub missing_here: u64,
     /// Versions that the link is still replicating.
     pub pending: u64,
     /// Versions that differ at the peer because the rule does not replicate them, or does not replicate a later change such
-    /// as their permanent delete. They do not affect the verdict. Absent if they were not counted.
+    /// as their permanent delete. Only current objects affect the verdict. Absent if they were not counted.
     #[serde(default)]
     pub excluded: Option<u64>,
-    /// Versions that exist at this site but were permanently deleted at the peer. They do not affect the verdict, because
-    /// the peer would not accept them again.
+    /// Versions that exist at this site but were permanently deleted at the peer. The peer would not accept them again,
+    /// and only current objects affect the verdict.
     #[serde(default)]
     pub deleted_at_peer: u64,
     /// Versions whose bytes were read and compared at both ends.
@@ -81,6 +81,8 @@ word_enum! {
         Repaired = "repaired",
         /// Every difference is still being replicated.
         Behind = "behind",
+        /// Clients read different objects, but only because some deletes are not replicated.
+        Withheld = "withheld",
         Different = "different",
         /// An error prevented a verdict.
         Unknown = "unknown",
@@ -100,17 +102,21 @@ word_enum! {
         MissingAtPeer = "missing_there",
         Mismatched = "unlike",
         MissingHere = "missing_here",
+        Pending = "pending",
+        Withheld = "withheld",
+        /// The peer cannot compare its current objects. The sample has no key.
+        Unchecked = "unchecked",
     }
 }
 
 /// One of the remaining differences.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Sample {
-    /// One of `missing_there`, `unlike` (mismatched) and `missing_here`.
+    /// One of `missing_there`, `unlike` (mismatched), `missing_here`, `pending`, `withheld` and `unchecked`.
     pub kind: String,
     pub key: String,
     pub version_id: String,
-    /// Why the difference could not be repaired.
+    /// The cause and the remedy, or why the difference could not be repaired.
     pub reason: Option<String>,
 }
 
@@ -149,10 +155,22 @@ impl LinkVerify {
             (Some(_), ..) => Outcome::Unknown,
             (None, 1.., ..) => Outcome::Different,
             (None, 0, 1.., _) => Outcome::Behind,
+            _ if self.reasons(DifferenceKind::Withheld).next().is_some() => Outcome::Withheld,
             (None, 0, 0, 1..) => Outcome::Repaired,
             (None, 0, 0, 0) => Outcome::Equal,
         };
         self.verdict = verdict.into();
+    }
+
+    /// Lists the explanations of the samples of one kind.
+    pub(crate) fn reasons(&self, kind: DifferenceKind) -> impl Iterator<Item = &str> {
+        self.samples.iter().filter(move |it| it.kind == kind.word()).filter_map(|it| it.reason.as_deref())
+    }
+
+    /// Records that the peer's release cannot compare the current objects.
+    pub(crate) fn note_unchecked(&mut self) {
+        let reason = Some(format!("{} runs an older version, so only what the rule sends was compared", self.peer));
+        self.samples.push(Sample { kind: DifferenceKind::Unchecked.into(), reason, ..Sample::default() });
     }
 
     /// Counts a remaining difference, and keeps the first few as samples.

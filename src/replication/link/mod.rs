@@ -15,8 +15,10 @@
 //! - The *floor* is the change feed position before which every change is replicated (a low-water mark).
 //! - A *backfill* sends versions that existed before the rule covered them.
 mod brake;
+pub(crate) mod current;
 mod delivery;
 mod existing;
+pub(crate) mod hiding;
 mod lag;
 mod machine;
 mod op;

@@ -56,11 +56,33 @@ impl Projection {
     /// The projection for finding the peer's copies of versions written at this site, regardless of the rule's current
     /// scope.
     pub fn of_own(settings: &Settings) -> Self {
+        Projection::of_origin(&settings.prefix, settings.own_origin.as_str(), settings.peer_origin.as_str())
+    }
+
+    /// The projection of everything that the site `source` wrote, for a comparison with the site `target`.
+    pub(crate) fn of_origin(prefix: &str, source: &str, target: &str) -> Self {
         Projection {
-            prefix: settings.prefix.clone(),
+            prefix: prefix.into(),
+            tags: BTreeMap::new(),
+            yields_to: Vec::new(),
+            source: Origin::new(source),
+            target: Origin::new(target),
             forward_all: false,
-            ..Projection::of(settings).without_exclusions()
+            delete_markers: true,
+            version_deletes: true,
+            object_tags: true,
+            object_lock: true,
+            since: None,
         }
+    }
+
+    /// Extends the projection to what any site wrote, for a restore. It names no target, so older releases refuse it.
+    pub(crate) fn of_all_origins(self) -> Self {
+        Projection { target: Origin::default(), forward_all: true, ..self }
+    }
+
+    pub(crate) fn has_all_origins(&self) -> bool {
+        self.forward_all && self.target.as_str().is_empty()
     }
 
     /// Returns this projection without the rule's exclusions, so that it covers every version and change in the bucket.

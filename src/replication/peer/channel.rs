@@ -103,25 +103,7 @@ impl SiteChannel {
         request: &Q,
         limit: Duration,
     ) -> Result<A, CallError> {
-        let body = self.call_encoded(peer, topic, encode(request)?, limit).await?;
-        decode(topic, &body)
-    }
-
-    async fn call_encoded(
-        &self,
-        peer: &str,
-        topic: &str,
-        body: Vec<u8>,
-        limit: Duration,
-    ) -> Result<Vec<u8>, CallError> {
-        let connection = self.peers.connection(peer)?;
-        let mut request = Fields::default();
-        request.put(TOPIC, &topic.to_owned());
-        request.put_bytes(BODY, &body);
-        drop(body);
-        let late = |_| CallError::Unreachable(format!("no response within {limit:?}"));
-        let response = timeout(limit, connection.call(request)).await.map_err(late)?;
-        read_response(response.map_err(|error| CallError::Unreachable(error.to_string()))?)
+        call_on(&*self.peers.connection(peer)?, topic, request, limit).await
     }
 
     /// Waits until the peer is connected.
@@ -172,6 +154,31 @@ impl SiteChannel {
         drop((request, body));
         timeout(HANDLER_MAX, handling).await.map_err(|_| unavailable("the request timed out at the peer"))?
     }
+}
+
+/// Like [`SiteChannel::call`], for a caller that has the connection.
+pub(crate) async fn call_on<Q: Serialize + Sync, A: DeserializeOwned>(
+    connection: &Connection,
+    topic: &str,
+    request: &Q,
+    limit: Duration,
+) -> Result<A, CallError> {
+    decode(topic, &call_encoded(connection, topic, encode(request)?, limit).await?)
+}
+
+async fn call_encoded(
+    connection: &Connection,
+    topic: &str,
+    body: Vec<u8>,
+    limit: Duration,
+) -> Result<Vec<u8>, CallError> {
+    let mut request = Fields::default();
+    request.put(TOPIC, &topic.to_owned());
+    request.put_bytes(BODY, &body);
+    drop(body);
+    let late = |_| CallError::Unreachable(format!("no response within {limit:?}"));
+    let response = timeout(limit, connection.call(request)).await.map_err(late)?;
+    read_response(response.map_err(|error| CallError::Unreachable(error.to_string()))?)
 }
 
 /// Returns the fields of the Hello frame that answers a call.

@@ -3,6 +3,7 @@
 //! view of all sites and drills wait for a peer.
 pub mod accounts;
 pub mod commands;
+mod contents;
 mod drills;
 pub mod explain;
 mod failover;
@@ -85,6 +86,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .serve(api::LIST_LOST_VERSIONS, lost)
         .serve(api::GET_LOCATIONS, locations)
         .merge(requests::routes())
+        .merge(contents::routes())
         .merge(drills::routes())
         .merge(failover::routes())
         .merge(pools::routes())
@@ -214,7 +216,8 @@ async fn verify(State(replicator): State<Arc<Replicator>>, Query(query): Query<V
     RouteGroup::Comparison.respond(if content && replicator.verifications.runs_without_content(&rule) {
         Err(AdminError::Conflict(format!("rule {rule} is already being verified without its contents; wait for that")))
     } else {
-        let started = replicator.verifications.start(&rule, None, Scope { repair, existing, content });
+        let started =
+            replicator.verifications.start(&rule, None, Scope { repair, existing, content, only_sent: false });
         started.inspect(|report| replicator.protection.start_verifying(report)).ok_or_else(|| no_rule(&rule))
     })
 }

@@ -1,9 +1,11 @@
 //! Compares this site's buckets with those of its peers. `verify` compares on request, `proof` compares continuously in
-//! the background (anti-entropy), and `buckets` checks bucket settings. `answer` and `content` serve the same requests
+//! the background (anti-entropy), and `buckets` checks bucket settings. `current` compares what clients read.
+//! `answer` and `content` serve the same requests
 //! from peers. `job` holds the journal entries of ReplicationJobs.
 pub mod answer;
 pub mod buckets;
 pub mod content;
+pub(super) mod current;
 pub mod job;
 pub mod proof;
 pub mod reconcile;

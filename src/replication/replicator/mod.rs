@@ -37,11 +37,11 @@ mod measured_links;
 pub(crate) mod members;
 pub(crate) mod migration;
 mod observations;
-mod own_versions;
 mod protection;
 pub mod read;
 pub mod receive;
 pub(crate) mod received;
+mod recovery;
 pub mod refill;
 mod refused;
 mod reload;
@@ -87,7 +87,6 @@ use jobs::{JobRunner, Jobs};
 use link_status::LinkStatus;
 use links::Links;
 use members::Members;
-use own_versions::OwnVersions;
 use protection::Protection;
 use protection::holdings::Holdings;
 use read::ReadSources;
@@ -148,7 +147,8 @@ pub struct Replicator {
     drills: Arc<Drills>,
     pub(crate) drill_runner: Arc<DrillRunner>,
     refill: Arc<Refill>,
-    own_versions: OwnVersions,
+    resync: recovery::Resync,
+    recovery: Arc<recovery::Requests>,
     completeness: CompletenessCheck,
     receive: Arc<SiteReceiver>,
     reads: Arc<ReadSources>,
@@ -204,7 +204,21 @@ impl Replicator {
         let elsewhere = Arc::new(elsewhere::Elsewhere::new(shared.clone(), status.clone(), refill.clone()));
         let sender = received::sender::Sender::new(status.clone(), elsewhere.clone(), refill.clone(), members.clone());
         let received = received::Receipts::new(&shared, sender, channel.clone(), tasks.clone());
-        let verifications = Arc::new(Verifications::new(links.clone(), comparer.clone(), tasks.clone()));
+        let recovering = Arc::new(recovery::Site {
+            name: name.clone(),
+            id: site_id.clone(),
+            rules: rules.clone(),
+            links: links.clone(),
+            members: members.clone(),
+            connections: connections.clone(),
+            drills: drills.clone(),
+            comparer: comparer.clone(),
+        });
+        recovery::serve(&recovering, &channel);
+        let fetcher = Arc::new(recovery::Fetcher::new(recovering));
+        let recovery = Arc::new(recovery::Requests::new(fetcher.clone(), tasks.clone()));
+        let verifications =
+            Arc::new(Verifications::new(links.clone(), comparer.clone(), fetcher.clone(), tasks.clone()));
         let jobs = Arc::new(Jobs::new(journal.clone(), clock.clone(), links.clone()));
         let migrations = migration::Migrations::new(&name, &shared, &rules, &links, &replan);
         let holdings = Holdings {
@@ -247,15 +261,8 @@ impl Replicator {
                 failover: failover.clone(),
                 tasks: tasks.clone(),
             })),
-            own_versions: OwnVersions {
-                members: members.clone(),
-                site_id: site_id.clone(),
-                store: store.clone(),
-                refill: refill.clone(),
-                links: links.clone(),
-                connections: connections.clone(),
-                comparer,
-            },
+            resync: recovery::Resync::new(fetcher, recovery.clone()),
+            recovery,
             completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone(), groups),
             receive: Arc::new(SiteReceiver {
                 site_id: site_id.clone(),
@@ -377,7 +384,7 @@ impl Replicator {
             stopping.run_until_cancelled(self.coordination.run()),
             stopping.run_until_cancelled(self.failover.run()),
             stopping.run_until_cancelled(self.status.share(&self.shared)),
-            stopping.run_until_cancelled(self.own_versions.run()),
+            stopping.run_until_cancelled(self.resync.run()),
             stopping.run_until_cancelled(self.completeness.run()),
             stopping.run_until_cancelled(self.received.clone().run()),
             stopping.run_until_cancelled(self.restorer.run(|| self.is_ready())),
@@ -492,7 +499,7 @@ impl Replicator {
         };
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
-        let unrelayed = self.protection.conditions();
+        let of_data = [self.protection.conditions(), self.resync.conditions()].concat();
         let guarantees = self.coordination.reports();
         let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
         let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());
@@ -510,7 +517,7 @@ impl Replicator {
                 .map(ProblemReport::from)
                 .chain(of_members)
                 .chain(of_groups)
-                .chain(unrelayed)
+                .chain(of_data)
                 .collect(),
             conflicts: self.receive.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.refused.load(Ordering::Relaxed),

@@ -25,7 +25,7 @@ use crate::peer::{Ack, Incoming, Portion, Receiver};
 use crate::report::cause::DestinationCause;
 use crate::rule::allow::{Permission, Refusal, may_apply};
 use crate::rule::watch_directory::Snapshot;
-use crate::rule::{PeerDoc, RuleSet};
+use crate::rule::{Grant, PeerDoc, RuleSet};
 use crate::store::{Applied, Body, Error, PieceLayout, Pieces, Provisioning, Store};
 use crate::telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, Metrics, RefusedLabels};
 use crate::telemetry::trace::span::{self, Work};
@@ -103,7 +103,7 @@ impl Receiver for SiteReceiver {
 
     async fn answer(&self, _site: &str, peer: &str, question: Question) -> Answer {
         let peer = match self.peer_for(peer, &question.bucket).await {
-            Ok(peer) => peer,
+            Ok(peer) => peer.map(|peer| self.with_own_versions(peer, &question)),
             Err(error) => return Answer::Unavailable(error.to_string()),
         };
         super::compare::answer::answer(self.store.clone(), &self.site_id, peer, question).await
@@ -157,6 +157,28 @@ impl SiteReceiver {
     async fn peer_for(&self, peer: &str, bucket: &str) -> Result<Option<PeerDoc>, Error> {
         let peer = self.drills.grants.peer_for(&self.rules, &*self.store, peer, bucket).await?;
         Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
+    }
+
+    /// Lets a peer without a grant find the versions that it wrote, if a rule sends the bucket to it. Use it only to answer.
+    fn with_own_versions(&self, mut peer: PeerDoc, question: &Question) -> PeerDoc {
+        let (bucket, asked) = (&question.bucket, &question.projection.prefix);
+        if peer.inbound.is_empty() {
+            let prefixes = self.drills.grants.read(&self.rules, |set, index| {
+                let sent = index.rules(set, bucket).filter(|it| it.destinations.iter().any(|to| to.peer == peer.name));
+                Vec::from_iter(sent.map(|rule| rule.filter.prefix.clone()))
+            });
+            let (bucket, origins) = (bucket.into(), Vec::new());
+            let prefix = prefixes.into_iter().find(|prefix| asked.starts_with(prefix));
+            peer.inbound.extend(prefix.map(|prefix| Grant {
+                bucket,
+                prefix,
+                origins,
+                deletes: true,
+                version_deletes: false,
+                documents: false,
+            }));
+        }
+        peer
     }
 
     /// Returns a peer's read permissions for the buckets that a request can refer to.
@@ -425,7 +447,7 @@ fn traced(incoming: &Incoming) -> Option<Work> {
 ///
 /// A date ahead of this clock only orders the versions of one key, and is taken as it is. But a retention must not end
 /// early because the clock of another site is ahead.
-fn too_early_ms(version: &Version, now: u64) -> Option<u64> {
+pub(super) fn too_early_ms(version: &Version, now: u64) -> Option<u64> {
     let no_date = version.max_hlc().millis().checked_sub(now.saturating_add(DATE_AHEAD_MAX_MILLIS));
     let retained = |(seen, purge): (&Guards, &Stamp)| match seen.permit_purge(now) {
         Err(GuardRefusal::Compliance { until_millis } | GuardRefusal::Governance { until_millis }) => {

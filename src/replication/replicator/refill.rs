@@ -4,7 +4,7 @@
 //! exchanges them with every bucket check. A store whose feed is behind one of its marks was wiped or restored from an
 //! older copy. Then:
 //! - every link to and from that site compares all keys and sends the missing versions (`links`);
-//! - the site fetches the versions that it wrote itself, which no link would send back (`replicator/own_versions.rs`).
+//! - the site fetches the versions that it wrote itself, which no link would send back (`replicator/recovery.rs`).
 //!
 //! This state is saved in the journal under [`ROOT`], so the resync continues after a restart or on another replicator.
 mod links;
@@ -405,8 +405,9 @@ impl Refill {
         behind.map(|(link, _)| link.clone()).collect()
     }
 
-    pub(super) fn has_fetched(&self, link: &str, loss: u64) -> bool {
-        self.memory.lock().fetched.get(link).is_some_and(|after| *after >= loss)
+    /// Returns the last loss after which a fetch was completed, or 0.
+    pub(super) fn fetched_after(&self, link: &str) -> u64 {
+        self.memory.lock().fetched.get(link).copied().unwrap_or_default()
     }
 
     pub(super) async fn set_fetched(&self, link: &str, loss: u64) {

@@ -3,6 +3,7 @@
 use super::compare::Comparer;
 use super::compare::verify::{self, Comparison};
 use super::links::{ActiveLink, Links};
+use super::recovery::Fetcher;
 use super::tasks::Tasks;
 use crate::report::VerifyReport;
 use parking_lot::Mutex;
@@ -19,6 +20,8 @@ pub(super) struct Scope {
     pub existing: bool,
     /// Reads and compares the object data.
     pub content: bool,
+    /// Compares only what the links send, which is all that a drill can affect.
+    pub only_sent: bool,
 }
 
 /// The last comparison of each rule, by rule name.
@@ -28,40 +31,51 @@ type Reports = BTreeMap<String, (watch::Receiver<VerifyReport>, Scope)>;
 pub(super) struct Verifications {
     links: Arc<Links>,
     comparer: Comparer,
+    fetcher: Arc<Fetcher>,
     tasks: Tasks,
     /// Held while a comparison is started, so that two requests cannot both start one.
     reports: Mutex<Reports>,
 }
 
 impl Verifications {
-    pub fn new(links: Arc<Links>, comparer: Comparer, tasks: Tasks) -> Self {
-        Verifications { links, comparer, tasks, reports: Mutex::default() }
+    pub fn new(links: Arc<Links>, comparer: Comparer, fetcher: Arc<Fetcher>, tasks: Tasks) -> Self {
+        Verifications { links, comparer, fetcher, tasks, reports: Mutex::default() }
     }
 
     /// Starts comparing a rule's bucket with its peers, or only with `peer` if given.
     ///
     /// If a comparison of the rule is already running, its report is returned. Returns `None` if the rule is not active.
     pub fn start(&self, rule: &str, peer: Option<&str>, scope: Scope) -> Option<VerifyReport> {
-        let Scope { repair, existing, content } = scope;
+        let Scope { repair, existing, content, only_sent } = scope;
         let mut reports = self.reports.lock();
         if let Some(running) = reports.get(rule).map(|(report, _)| report.borrow().clone()).filter(|v| v.is_running()) {
             return Some(running);
         }
         let is_meant =
             |link: &ActiveLink| link.view.rule.name == rule && peer.is_none_or(|peer| link.name.peer == peer);
-        let comparison = |link: ActiveLink| Comparison {
+        let comparison = |link: &ActiveLink| Comparison {
             existing,
             content,
-            ..self.comparer.comparison(&link.view, link.watch, repair)
+            ..self.comparer.comparison(&link.view, link.watch.clone(), repair)
         };
-        let links: Vec<_> = self.links.active().into_iter().filter(is_meant).map(comparison).collect();
+        let active = Vec::from_iter(self.links.active().into_iter().filter(is_meant));
+        let links = Vec::from_iter(active.iter().map(comparison));
         if links.is_empty() {
             return None;
         }
         let (progress, report) = watch::channel(verify::begun(rule, repair, &links));
         let first = report.borrow().clone();
         reports.insert(rule.into(), (report, scope));
-        self.tasks.spawn(verify::run(links, progress));
+        let fetcher = self.fetcher.clone();
+        self.tasks.spawn(async move {
+            if repair {
+                for (at, link) in active.iter().enumerate() {
+                    let fetched = fetcher.repair(link).await;
+                    progress.send_modify(|report| report.links[at].repaired += fetched);
+                }
+            }
+            verify::run_with_retries(links, progress, 0, !only_sent).await;
+        });
         Some(first)
     }
 

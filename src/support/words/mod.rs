@@ -96,6 +96,16 @@ pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
+/// Quotes a word for a POSIX shell, if it needs quoting.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Joins the first few items, and counts the others: `a, b, c, d, e, and 9995 more`.
 pub(crate) fn some_of(items: &[impl AsRef<str>], separator: &str) -> String {
     const SHOWN: usize = 5;

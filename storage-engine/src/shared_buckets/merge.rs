@@ -141,3 +141,18 @@ pub fn merged(ours: &Notice, theirs: &Notice, hlc: u64, origin: &str) -> Option<
     }
     Some(next)
 }
+
+/// Returns the local bucket after an operator has restored it from an archive, whose site ID is `origin`. It gains only the
+/// settings that it lacks, and of those that the archive has chosen for itself only the owner and the encryption.
+pub(crate) fn restored(ours: &Notice, theirs: &Notice, origin: &str) -> Option<SharedBucket> {
+    let agreed = ours.agreed(theirs);
+    let offered = theirs.living(ours).filter(|_| agreed.sends && ours.bucket.as_ref() == ours.living(theirs))?;
+    let own = ours.bucket.clone().unwrap_or_default();
+    let takes = |setting: Setting| {
+        let is_shared = setting.is_initial() || agreed.settings && ours.compares(theirs, setting);
+        let is_wanted =
+            matches!(setting, Setting::Owner | Setting::Encryption) || offered.settings[&setting].origin != origin;
+        is_shared && is_wanted && !own.settings.contains_key(&setting) && !ours.declared.contains(&setting)
+    };
+    Some(join(&own, offered, &takes))
+}

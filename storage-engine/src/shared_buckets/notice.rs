@@ -105,7 +105,8 @@ impl Notice {
 
     /// Removes what the peer has no use for. Digests stay, so that it can still compare.
     pub fn redacted(mut self) -> Notice {
-        let Consent { sends, settings, .. } = self.consent;
+        // An archive tells the settings too, so that its source can restore the bucket.
+        let settings = self.consent.settings;
         if !self.consent.is_given() {
             return Notice { rejection: self.rejection, ..Notice::default() };
         }
@@ -113,11 +114,11 @@ impl Notice {
             return Notice { consent: self.consent, skipped: self.skipped, ..Notice::default() };
         }
         let registers = self.bucket.iter_mut().flat_map(|bucket| &mut bucket.settings);
-        for (_, register) in registers.filter(|(setting, _)| !(sends && (settings || setting.is_initial()))) {
+        for (_, register) in registers.filter(|(setting, _)| !(settings || setting.is_initial())) {
             register.text = None;
         }
         let owner = self.bucket.as_ref().and_then(|bucket| bucket.settings.get(&Setting::Owner)?.text.as_ref());
-        self.users.retain(|name, _| sends && settings || Some(name) == owner);
+        self.users.retain(|name, _| settings || Some(name) == owner);
         self
     }
 }

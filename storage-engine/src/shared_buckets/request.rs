@@ -27,6 +27,9 @@ pub enum Request {
     Clear { peer: String, buckets: Vec<String>, is_sending: bool, wait_millis: u64 },
     /// Resolves a conflict. Without a peer, it undoes the deletion of the bucket at other sites.
     Resolve { bucket: String, merge_with: Option<String> },
+    /// Makes a bucket a copy of the one at an archive, whose site ID is `origin`, and creates it if needed. Returns
+    /// [`Response::Buckets`] with its name, or with none if the archive has no such bucket for this site.
+    Restore { bucket: String, peer: String, origin: String },
     /// Adds a lifecycle rule that expires the bucket's noncurrent versions, or removes that rule.
     SetHistory { bucket: String, days: Option<u32> },
     /// Returns [`Response::Buckets`] with the versioned buckets in which some noncurrent versions never expire.

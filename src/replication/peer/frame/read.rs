@@ -50,6 +50,8 @@ mod found {
 
 /// The field that marks a request's bucket as the name at the requesting site.
 const NAMES_DESTINATION: u32 = 7;
+/// The field that asks for the whole record in a resync.
+const ALL_ORIGINS: u32 = 8;
 
 impl ReadRequest {
     /// Marks `bucket` as the name at the requesting site. The peer then reads from the buckets that its rules replicate to
@@ -62,6 +64,16 @@ impl ReadRequest {
     /// Whether `bucket` is the name at the requesting site.
     pub(crate) fn names_destination(&self) -> bool {
         matches!(self.unknown.clone().take(NAMES_DESTINATION), Ok(Some(true)))
+    }
+
+    /// Extends `returns` to the parts that other sites wrote, if the requesting site may relay them.
+    pub(crate) fn of_all_origins(mut self) -> Self {
+        self.unknown.put(ALL_ORIGINS, &true);
+        self
+    }
+
+    pub(crate) fn has_all_origins(&self) -> bool {
+        matches!(self.unknown.clone().take(ALL_ORIGINS), Ok(Some(true)))
     }
 
     pub(super) fn to_fields(&self) -> Fields {

@@ -11,7 +11,7 @@ use crate::rule::RuleSet;
 use crate::rule::site_replication::Selection;
 use axum::Json;
 use axum::extract::{Query, State};
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const FRESH_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the local store or journal.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a command waits for the comparison of the current objects.
+const CONTENTS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most reasons that are accepted from a peer.
 const REASONS_MAX: usize = 64;
 
@@ -79,13 +81,19 @@ pub(super) async fn get(
     for peer in set.peers.keys().filter(|peer| !query.local && only.is_none_or(|only| only == peer.as_str())) {
         asked.push(ask(&replicator, &set, peer, &question));
     }
-    let (protection, received, answers) =
-        tokio::join!(Box::pin(protection), timeout(LOCAL_TIMEOUT, replicator.received.report()), join_all(asked));
+    let compared = only.filter(|peer| query.fresh && set.peers.contains_key(*peer));
+    let contents = OptionFuture::from(compared.map(|peer| replicator.recovery.compare(peer, CONTENTS_TIMEOUT)));
+    let (protection, received, answers, contents) = tokio::join!(
+        Box::pin(protection),
+        timeout(LOCAL_TIMEOUT, replicator.received.report()),
+        join_all(asked),
+        contents
+    );
     let report =
         if query.local { replicator.report() } else { status(&replicator, query.fresh && only.is_none()).await };
     let groups = replicator.failover.reports();
     let sites = vec![SiteView::of(&report, &groups)];
-    let mut view = SitesReport { sites, flows: Vec::new(), protection, received: received.ok(), groups };
+    let mut view = SitesReport { sites, flows: Vec::new(), protection, received: received.ok(), groups, contents };
     let members = replicator.members.report();
     view.protection.mark_conflicts(&members, only);
     if !query.local {

@@ -48,7 +48,8 @@ fn allowed(own_site: &str, peer: Option<PeerDoc>, question: &Question) -> Result
         return refuse("the receiving site no longer has a Peer resource for the sender".into());
     };
     let projection = question.projection.clone();
-    if projection.source.as_str() != peer.site_id || projection.target.as_str() != own_site {
+    let is_for_here = projection.target.as_str() == own_site || projection.has_all_origins();
+    if projection.source.as_str() != peer.site_id || !is_for_here {
         return refuse(format!("site {} may only request comparisons from itself to this site", peer.site_id));
     }
     if peer.suspend {

@@ -64,7 +64,7 @@ impl Pace {
 
 impl Default for Pace {
     /// Uses one fiftieth of the time, and more only where a page takes longer than a second. A page takes 0.1 s at both
-    /// sites on real drives, so that changes do not wait for it. A million versions take 40 minutes.
+    /// sites on real drives, so that changes do not wait for it.
     fn default() -> Self {
         Pace { page_items: 2_048, pause: Duration::from_secs(5), after_pass: Duration::ZERO, rest: 50 }
     }
@@ -195,7 +195,7 @@ impl Proof {
         turns.delay(self.pace.rest_after(started.elapsed()));
         let (versions, end) = (page.items.len() as u64, page.range.upto.clone());
         pass.tombstones.add(&page.items);
-        let mut deleted_there = Vec::new();
+        let (range, mut deleted_there) = (page.range.clone(), Vec::new());
         for fate in link.compare_and_repair(&sides, page).await? {
             if let Fate::Pending(missing) | Fate::Stands(missing, _) = &fate {
                 pass.tombstones.unacked += u64::from(link.is_purged(missing).await?);
@@ -204,6 +204,10 @@ impl Proof {
                 deleted_there.push((key.clone(), *id));
             }
             pass.is_proven &= self.count(fate);
+        }
+        if let Some(tally) = Box::pin(link.compare_current(range, &[])).await? {
+            pass.is_proven &= tally.faults() == 0;
+            self.count_current(tally.repaired, tally.faults());
         }
         pass.deleted_there += deleted_there.len() as u64;
         pass.to_recheck.extend(deleted_there.into_iter().take(RECHECKED_MAX - pass.to_recheck.len()));
@@ -228,13 +232,9 @@ impl Proof {
             Fate::DeletedThere(..) => return true,
             Fate::Pending(_) => return false,
             Fate::Repaired(difference) => (difference, None),
-            Fate::Stands(difference, reason) => (
-                difference,
-                Some(reason.unwrap_or_else(|| {
-                    "the version exists only at the peer; this site fetches versions back only after it detects data loss"
-                        .into()
-                })),
-            ),
+            Fate::Stands(difference, reason) => {
+                (difference, Some(reason.unwrap_or_else(|| "the version exists only at the peer".into())))
+            }
         };
         let kind = match &difference {
             Difference::OnlyHere { .. } => "missing there",
@@ -250,6 +250,20 @@ impl Proof {
             shown.repaired += u64::from(is_repaired);
         });
         is_repaired
+    }
+
+    /// Counts the current objects that a site had lost, or served although they were deleted.
+    fn count_current(&self, repaired: u64, remaining: u64) {
+        if repaired + remaining == 0 {
+            return;
+        }
+        let LinkLabels { rule, bucket, peer } = &self.labels;
+        tracing::warn!(%rule, %peer, %bucket, repaired, remaining, "Background verification found current objects that differ between this site and the peer.");
+        self.metrics.differed(&self.labels, repaired + remaining);
+        self.update(|shown| {
+            shown.differences += repaired + remaining;
+            shown.repaired += repaired;
+        });
     }
 
     fn end(&self, pass: &Pass) {

@@ -7,10 +7,12 @@
 //! `replicator/compare/proof.rs` runs the same
 //! check continuously.
 mod content;
+mod current;
 mod excluded;
 mod import;
 
 use super::reconcile::{Error, Page, Sides};
+use crate::link::current::Side;
 use crate::link::planted::{self, Planted};
 use crate::link::project::Projection;
 use crate::link::reconcile::{Difference, KeyRange};
@@ -19,7 +21,7 @@ use crate::replicator::refill::Refill;
 use crate::replicator::send::far_end::FarEnd;
 use crate::replicator::send::limits::JobLimit;
 use crate::replicator::send::link_watch::LinkWatch;
-use crate::replicator::send::push::{Pushed, is_too_old_for};
+use crate::replicator::send::push::{Pushed, erasure, is_too_old_for};
 use crate::report::LinkState;
 use crate::report::link::PEER_LOST_DATA;
 use crate::report::{LinkReport, LinkVerify, VerifyReport};
@@ -31,7 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_engine::clock::Clock;
-use storage_engine::version::VersionId;
+use storage_engine::version::{Version, VersionId};
 use tokio::sync::watch;
 
 /// Pages compared at once: one page is read while the answer for another is under way, which hides the round trip.
@@ -131,11 +133,17 @@ type Update<'a> = dyn Fn(&mut dyn FnMut(&mut LinkVerify)) + Sync + 'a;
 
 /// Compares the links one at a time and publishes the progress. Cancel-safe: completed repairs remain.
 pub async fn run(links: Vec<Comparison>, show: watch::Sender<VerifyReport>) {
-    run_with_retries(links, show, 0).await;
+    run_with_retries(links, show, 0, true).await;
 }
 
 /// Compares the links like [`run`], and restarts a comparison up to `retries` times if a store or the peer is unavailable.
-pub(crate) async fn run_with_retries(links: Vec<Comparison>, show: watch::Sender<VerifyReport>, retries: usize) {
+/// Without `current`, it compares only what the links send.
+pub(crate) async fn run_with_retries(
+    links: Vec<Comparison>,
+    show: watch::Sender<VerifyReport>,
+    retries: usize,
+    current: bool,
+) {
     for (at, link) in links.into_iter().enumerate() {
         let began = link.clock.now_millis();
         let update = |change: &mut dyn FnMut(&mut LinkVerify)| show.send_modify(|report| change(&mut report.links[at]));
@@ -143,7 +151,7 @@ pub(crate) async fn run_with_retries(links: Vec<Comparison>, show: watch::Sender
         let peer_loss = link.peer_loss();
         let sides = link.sides();
         let ended = match started {
-            Ok(()) => link.compare_with_retries(&sides, &update, retries).await,
+            Ok(()) => link.compare_with_retries(&sides, &update, retries, current).await,
             Err(elsewhere) => Err(elsewhere),
         };
         // What this site is to bring says nothing of what the peer wrote itself.
@@ -163,12 +171,6 @@ pub(crate) async fn run_with_retries(links: Vec<Comparison>, show: watch::Sender
             report.held = link.hold_reason();
             if let Some(ended) = ended.take() {
                 report.conclude(ended.err().map(|error| error.to_string()));
-            }
-            // Versions that only the peer holds do not matter here: an earlier bucket of the same name may have left
-            // them.
-            let lacks = report.missing_there + report.unlike + report.pending;
-            if link.repair && link.existing && report.error.is_none() && lacks == 0 {
-                link.report_covered();
             }
             tracing::info!(
                 peer = report.peer,
@@ -247,10 +249,29 @@ impl Comparison {
         Err(Error::NotPushedHere(report.owner.or(report.last_error).unwrap_or(report.state)))
     }
 
-    async fn compare_with_retries(&self, sides: &Sides, update: &Update<'_>, retries: usize) -> Result<(), Error> {
+    async fn compare_with_retries(
+        &self,
+        sides: &Sides,
+        update: &Update<'_>,
+        retries: usize,
+        current: bool,
+    ) -> Result<(), Error> {
+        let had_loss = self.peer_loss().is_some();
         let mut pauses = ExponentialBuilder::default().with_max_delay(RETRY_PAUSE_MAX).with_max_times(retries).build();
         loop {
-            match (self.compare(sides, update).await, pauses.next()) {
+            let mut ended = self.compare(sides, update).await;
+            let (mut lacks, mut missing_here) = (0, 0);
+            update(&mut |it| (lacks, missing_here) = (it.missing_there + it.unlike + it.pending, it.missing_here));
+            let is_delivered = ended.is_ok() && lacks == 0 && !had_loss && self.peer_loss().is_none();
+            // Versions that only the peer holds do not matter here: an earlier bucket of the same name may have left them.
+            if is_delivered && self.repair && self.existing {
+                self.report_covered();
+            }
+            // Otherwise the verdict is known, and the same objects would be counted again.
+            if is_delivered && missing_here == 0 && current {
+                ended = Box::pin(self.verify_current(update)).await;
+            }
+            match (ended, pauses.next()) {
                 (Err(error), Some(pause)) if error.is_transient() => {
                     tracing::warn!(peer = self.peer, bucket = self.bucket, %error, "The comparison failed; will restart it.");
                     tokio::time::sleep(pause).await;
@@ -399,10 +420,15 @@ impl Comparison {
         let version = self.store.stat(&self.bucket, key, id).await?;
         if let Difference::OnlyThere { is_gone, .. } = &difference {
             let rule = Projection::of(&self.settings);
+            let is_site = matches!(*self.watch.far_end.borrow(), Some(FarEnd::Site(_)));
+            let remedy = (self.repair && is_site && !is_gone).then(|| self.names().restore(Side::Here));
             let is_overwritten = !is_gone && version.is_some_and(|version| rule.is_overwritten(&version));
-            return Ok(if is_overwritten { Fate::Covered } else { Fate::Stands(difference, None) });
+            return Ok(if is_overwritten { Fate::Covered } else { Fate::Stands(difference, remedy) });
         }
         let Some(version) = version else { return Ok(Fate::Covered) };
+        if self.is_kept_at_target(&version).await {
+            return Ok(Fate::Covered);
+        }
         let oldest_pending = self.watch.report.borrow().oldest_pending;
         let is_braked = self.watch.route.borrow().as_ref().is_some_and(|route| route.held.borrow().deletes);
         // For versions relayed from other sites the stamp does not tell when they arrived here.
@@ -430,6 +456,13 @@ impl Comparison {
             Err(_) if !self.is_owned() => Fate::Pending(difference),
             Err(error) => Fate::Stands(difference, Some(error.to_string())),
         })
+    }
+
+    /// Whether an S3 target keeps this removed marker, because it hides data that was erased here.
+    async fn is_kept_at_target(&self, version: &Version) -> bool {
+        let is_meant = erasure::removes_marker(version) && matches!(*self.watch.far_end.borrow(), Some(FarEnd::S3(_)));
+        let Some(route) = self.watch.route.borrow().clone().filter(|_| is_meant) else { return false };
+        matches!(route.exposed(&self.settings, &version.key).await, Ok(Some(_)))
     }
 
     /// Why the link sends nothing at present, in words that help to fix it. `None` if it sends, or is not pushed

@@ -6,7 +6,7 @@ use crate::replicator::connections::Connections;
 use crate::replicator::drill_registry::{DrilledLink, Drills};
 use crate::replicator::links::Links;
 use crate::replicator::send::link_watch::LinkWatch;
-use crate::replicator::verifications::Verifications;
+use crate::replicator::verifications::{Scope, Verifications};
 use crate::report::LinkReport;
 use crate::report::LinkState;
 use crate::report::lateness::Judged;
@@ -35,7 +35,7 @@ impl Observer {
     pub(super) fn compare(&self, id: &str) -> anyhow::Result<()> {
         for DrilledLink { name, rule } in self.drills.drilled_links(id) {
             self.verifications
-                .start(&rule, Some(&name.peer), Default::default())
+                .start(&rule, Some(&name.peer), Scope { only_sent: true, ..Scope::default() })
                 .with_context(|| format!("the link of rule {rule} is not running"))?;
         }
         Ok(())
@@ -62,7 +62,7 @@ impl Observer {
             state.differences += link.differences() + if is_canary { link.pending } else { 0 };
             state.versions += link.versions;
             let severity = |outcome| match outcome {
-                Outcome::Equal => 0,
+                Outcome::Equal | Outcome::Withheld => 0,
                 Outcome::Behind => 1,
                 Outcome::Different => 2,
                 Outcome::Repaired | Outcome::Unknown => 3,

@@ -125,7 +125,7 @@ impl JobRunner {
         let links = vec![comparison];
         let (show, progress) = watch::channel(verify::begun(&request.rule, request.repair, &links));
         let stop = self.tasks.stopping.child_token();
-        self.tasks.spawn_until(stop.clone(), verify::run_with_retries(links, show, RETRIES));
+        self.tasks.spawn_until(stop.clone(), verify::run_with_retries(links, show, RETRIES, true));
         Some(LinkPart {
             request: request.clone(),
             progress,

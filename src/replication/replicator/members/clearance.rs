@@ -60,6 +60,10 @@ impl Clearance {
         self.members.with(&self.peer, |_, known| known.contact.sources.iter().any(|it| it == site)) == Some(true)
     }
 
+    pub(crate) fn shares_expiry(&self, bucket: &str) -> bool {
+        self.members.shares_expiry(&self.peer, bucket)
+    }
+
     pub fn now_millis(&self) -> u64 {
         self.members.clock.now_millis()
     }
@@ -96,6 +100,15 @@ impl Members {
         is_expected == Some(true)
     }
 
+    /// Whether a bucket has the same expiry rules here and at a peer.
+    pub(in crate::replicator) fn shares_expiry(&self, peer: &str, bucket: &str) -> bool {
+        self.binding(peer, bucket).is_some_and(|it| it.sends && it.receives && it.shares_settings)
+    }
+
+    pub(in crate::replicator) fn binding(&self, peer: &str, bucket: &str) -> Option<Binding> {
+        self.with(peer, |_, known| known.buckets.as_ref()?.buckets.get(bucket)?.binding.clone())?
+    }
+
     /// Whether a peer may write to a bucket only because it is shared.
     pub(crate) fn has_granted(&self, peer: &str, bucket: &str) -> bool {
         self.with(peer, |_, known| known.derivation.granted.contains(bucket)) == Some(true)
@@ -103,7 +116,12 @@ impl Members {
 
     /// Returns the name under which the store takes a version from a peer's link, or `None` if the link must wait.
     pub(in crate::replicator) async fn admit(&self, peer: &str, link: &str, bucket: &str) -> Option<String> {
-        let (session, source) = (self.store.session(), link.rsplit_once('/')?.1);
+        self.admit_from(peer, link.rsplit_once('/')?.1, bucket).await
+    }
+
+    /// The same for a version from the peer's bucket with the ID `source`.
+    pub(in crate::replicator) async fn admit_from(&self, peer: &str, source: &str, bucket: &str) -> Option<String> {
+        let session = self.store.session();
         let name_for = |binding: &Binding| (binding.peer_id == source).then(|| binding.exact_name(bucket));
         let cached = self.with(peer, |member, known| {
             let current = known.admitted.get(bucket).filter(|(admitted_in, _)| *admitted_in == session);

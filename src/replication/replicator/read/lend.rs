@@ -4,7 +4,7 @@
 use crate::link::part::own_part;
 use crate::link::{Settings, includes};
 use crate::peer::frame::read::{ReadAnswer, ReadRequest};
-use crate::rule::allow::{Facts, may};
+use crate::rule::allow::{Facts, may, origins};
 use crate::rule::{PeerDoc, RuleSet, plan};
 use crate::store::{Error, Store};
 use bytes::BytesMut;
@@ -98,14 +98,17 @@ impl PeerReader {
         Some(version)
     }
 
-    /// What the peer wrote of a version, if it may write it now; also of a version that is deleted.
+    /// What the peer wrote of a version, or on request all that it may relay; also of a version that is deleted.
     async fn own_version(&self, store: &dyn Store, read: &ReadRequest) -> Result<Option<Version>, Error> {
-        let Some(id) = read.version_id.filter(|_| self.may_bring(&read.bucket, &read.key, &[&self.peer.site_id]))
-        else {
-            return Ok(None);
-        };
-        let version = store.stat(&read.bucket, &read.key, id).await?;
-        Ok(version.and_then(|version| own_part(&version, &Origin::new(&self.peer.site_id))))
+        let ReadRequest { bucket, key, .. } = read;
+        let Some(id) = read.version_id else { return Ok(None) };
+        let Some(version) = store.stat(bucket, key, id).await? else { return Ok(None) };
+        if read.has_all_origins() && self.may_bring(bucket, key, &origins(&version)) {
+            return Ok(Some(version));
+        }
+        let is_sent = self.sent.iter().any(|(of, settings)| of == bucket && key.starts_with(&settings.prefix));
+        let may_return = is_sent || self.may_bring(bucket, key, &[&self.peer.site_id]);
+        Ok(own_part(&version, &Origin::new(&self.peer.site_id)).filter(|_| may_return))
     }
 
     fn may_bring(&self, bucket: &str, key: &str, origins: &[&str]) -> bool {

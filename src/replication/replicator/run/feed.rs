@@ -59,7 +59,7 @@ impl RunningLink<'_> {
             // A link that polls never closes its read, so it must not keep others from opening theirs.
             let reads = (activity.mode() != Mode::Polling).then(|| activity.reads.clone());
             let after = std::mem::take(&mut self.place.pause);
-            let (route, cursor) = (self.route.clone(), self.place.cursor.clone());
+            let (route, cursor, settings) = (self.route.clone(), self.place.cursor.clone(), self.settings.clone());
             self.under_way.reading = Some(Box::pin(async move {
                 tokio::time::sleep(after).await;
                 let read = match reads {
@@ -69,7 +69,7 @@ impl RunningLink<'_> {
                     }
                     None => route.changes(cursor.as_ref(), BATCH).await,
                 };
-                match read {
+                match async { Box::pin(route.with_erasures(&settings, read?)).await }.await {
                     Ok(batch) => Ok(batch),
                     Err(e) => Err(FeedError::of(&route, e).await),
                 }

@@ -8,7 +8,7 @@ use crate::link::{Action, Change, Failure, Op, Outcome, PushId, Record, Settings
 use crate::peer::client::Priority;
 use crate::replicator::send::attempts::Attempt;
 use crate::replicator::send::far_end::FarEnd;
-use crate::replicator::send::push::{Pushed, Route};
+use crate::replicator::send::push::{Pushed, Route, erasure};
 use futures::future::{BoxFuture, OptionFuture};
 use std::sync::Arc;
 use storage_engine::version::VersionId;
@@ -89,7 +89,9 @@ impl RunningLink<'_> {
         let is_urgent = is_new && (is_synchronous || !self.view.rule.is_bulk);
         let priority = if is_urgent { Priority::Urgent } else { Priority::Bulk };
         let attempt = self.attempts.push(&self.labels, &change, now);
+        let delay = erasure::delay(&settings, &change.version, now).filter(|_| !is_synchronous && !route.is_import);
         self.under_way.flights.push(Box::pin(async move {
+            OptionFuture::from(delay.map(tokio::time::sleep)).await;
             let Some(destination) = destination else { return landed(id, gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or_else(|| change.traceparent.clone());
             let pushing = destination.push_with(&route, &settings, &change.version, traceparent, priority);

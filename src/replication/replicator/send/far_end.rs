@@ -2,7 +2,7 @@
 //! target or, for an import, the local bucket.
 use super::foreign::{self, End};
 use super::import::Importer;
-use super::push::{Pushed, Route, unprepared};
+use super::push::{Pushed, Route, erasure, unprepared};
 use crate::link::{Outcome, Settings, includes};
 use crate::peer::client::{Connection, Priority};
 use std::borrow::Cow;
@@ -51,10 +51,25 @@ impl FarEnd {
             Ok(None) => return Pushed::Done(Outcome::Superseded),
             Err(error) => return unprepared(error),
         };
+        if erasure::removes_marker(version)
+            && let Err(pushed) = Box::pin(self.keep_hidden(route, settings, &version.key)).await
+        {
+            return pushed;
+        }
         match self {
             FarEnd::Import(importer) => importer.push(route, settings, version).await,
             FarEnd::Site(connection) => route.push_with(connection, settings, version, traceparent, priority).await,
             FarEnd::S3(end) => foreign::push(end, route, settings, version).await,
+        }
+    }
+
+    /// Makes sure that the removal of a marker shows nothing that this site has deleted. `Err` ends the transfer.
+    async fn keep_hidden(&self, route: &Route, settings: &Settings, key: &str) -> Result<(), Pushed> {
+        match self {
+            FarEnd::Site(connection) => route.keep_hidden(connection, settings, key).await,
+            // S3 cannot add a marker below newer versions, so the target keeps the one that it has.
+            FarEnd::S3(_) if route.exposed(settings, key).await?.is_some() => Err(Pushed::Done(Outcome::Superseded)),
+            FarEnd::S3(_) | FarEnd::Import(_) => Ok(()),
         }
     }
 

@@ -7,6 +7,7 @@
 //! at a time (`link/window.rs`, `key_locks.rs`).
 pub mod align;
 pub mod compare;
+pub(in crate::replicator) mod current;
 pub mod gate;
 pub(super) mod key_locks;
 mod known;

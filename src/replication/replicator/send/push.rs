@@ -1,6 +1,7 @@
 //! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
 //! response into a result for the link. Normal replication and repairs both use it.
 mod chunks;
+pub(in crate::replicator) mod erasure;
 mod shared_bucket;
 
 use super::claim::LinkClaim;

@@ -58,6 +58,7 @@ impl BucketSharing {
             Request::Configure { peers } => self.run(Input::Scopes(peers)).await,
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
+            Request::Restore { bucket, peer, origin } => self.run(Input::Restore { bucket, peer, origin }).await,
             Request::Answer { peer, message } => self.run(Input::Message { peer, message, answers: true }).await,
             Request::Take { peer, message } => self.run(Input::Message { peer, message, answers: false }).await,
             Request::Next { peer, wait_millis } => {

@@ -238,6 +238,21 @@ impl Case {
         }
     }
 
+    /// Makes the bucket a copy of an archive's. Returns whether the archive has one for this site.
+    pub async fn restore(&self, handler: &S3Handler, archive: &str, origin: &str) -> Result<bool, Error> {
+        let wanted = self.peers.iter().find(|peer| peer.name == archive).and_then(|peer| {
+            merge::restored(&self.notice(peer), &local::translated(handler, peer.theirs.as_ref()?), origin)
+        });
+        let Some(wanted) = wanted else { return Ok(false) };
+        let (name, change) = (&self.local.name, self.change(handler, &wanted));
+        if let Some(why) = &change.refused {
+            return Err(Error::Conflict(format!("cannot restore bucket {name}: this site cannot apply {why}")));
+        }
+        change.commit(handler, &self.local).await?;
+        record(handler, archive, format!("restored bucket {name}"));
+        Ok(true)
+    }
+
     /// Returns a peer that would send another bucket of this name.
     pub fn rival(&self) -> Option<&str> {
         let own = self.local.notice.bucket.as_ref()?;

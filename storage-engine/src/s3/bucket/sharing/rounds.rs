@@ -30,6 +30,7 @@ pub enum Input {
     Scopes(BTreeMap<String, Vec<Scope>>),
     Message { peer: String, message: Message, answers: bool },
     Resolve { bucket: String, merge_with: Option<String> },
+    Restore { bucket: String, peer: String, origin: String },
 }
 
 pub struct Rounds {
@@ -79,7 +80,7 @@ impl Rounds {
     pub fn run(&self, input: Input) -> BoxFuture<'_, Result<Response, Error>> {
         Box::pin(async move {
             let _turn = self.turn.lock().await;
-            let mut answer_to = None;
+            let (mut answer_to, mut response) = (None, Response::Done);
             match input {
                 Input::Nothing => {}
                 Input::Scopes(scopes) => self.configure(scopes).await?,
@@ -88,6 +89,12 @@ impl Rounds {
                         return Ok(Response::Unconfigured);
                     }
                     answer_to = answers.then_some(peer);
+                }
+                Input::Restore { bucket, peer, origin } => {
+                    name::check(&bucket)?;
+                    let case = self.case(Local::read(&self.handler, &bucket).await?);
+                    let is_restored = case.restore(&self.handler, &peer, &origin).await?;
+                    response = Response::Buckets(Vec::from_iter(is_restored.then_some(bucket)));
                 }
                 Input::Resolve { bucket, merge_with } => {
                     name::check(&bucket)?;
@@ -100,7 +107,7 @@ impl Rounds {
             self.save().await;
             let mut state = self.state.lock();
             let answer = answer_to.and_then(|peer| Some(state.peers.get_mut(&peer)?.exchange.message(PAGE_NOTICES)));
-            Ok(answer.map_or(Response::Done, Response::Message))
+            Ok(answer.map_or(response, Response::Message))
         })
     }
 

@@ -1,0 +1,50 @@
+//! Confirms that clients read the same at both sites, once the links have delivered everything.
+use super::State;
+use crate::cli::restore;
+use crate::cli::socket::Error;
+use crate::report::contents::{ContentsReport, Outlook};
+use crate::words::some_of;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Returns the verdict that replaces REPLICATED, if any. `began` is when the command began to wait.
+pub(super) async fn objection(
+    site: &Path,
+    peer: &str,
+    bucket: Option<&str>,
+    began: Instant,
+) -> Option<(State, String)> {
+    let waited = began.elapsed();
+    match restore::follow(site, peer, bucket, false).await {
+        Ok(report) => judge(&report, peer, waited),
+        Err(Error::Refused(why)) => {
+            let why = if why.is_empty() { "the running site is an older version".into() } else { why };
+            Some((
+                State::Sent,
+                format!("the links have delivered everything, but the objects were not compared: {why}"),
+            ))
+        }
+        Err(Error::Unknown(error)) => Some((State::Unknown, format!("cannot confirm the result: {error:#}"))),
+    }
+}
+
+fn judge(report: &ContentsReport, peer: &str, waited: Duration) -> Option<(State, String)> {
+    let sent = |but: String| (State::Sent, format!("the links have delivered everything, but {but}"));
+    if report.is_unsupported {
+        return Some(sent(format!("{peer} runs an older version, so the objects were not compared")));
+    }
+    // A busy link always has a backlog. It is enough that nothing in it is older than the command.
+    let began_at = report.began_at.saturating_sub(waited.as_millis() as u64);
+    let lasting = report
+        .describe(|it| it.outlook == Outlook::Lasting || it.outlook == Outlook::Pending && it.oldest_at < began_at);
+    let buckets = some_of(&report.missing_buckets, ", ");
+    let missing = (!buckets.is_empty())
+        .then(|| format!("only {peer} has {buckets}; to restore, run: isthmus peer restore {peer}"));
+    let verdicts = [
+        report.unchecked().map(|why| (State::Unknown, format!("cannot confirm the result: {why}"))),
+        lasting.map(|why| (State::Partial, why)),
+        missing.or(report.describe(|it| it.outlook == Outlook::Extra)).map(sent),
+        report.describe(|it| it.outlook == Outlook::Withheld).map(|why| (State::Withheld, why)),
+    ];
+    verdicts.into_iter().flatten().next()
+}

@@ -1,0 +1,86 @@
+//! `isthmus peer restore`: gets back every bucket and version that a peer or an archive has.
+use super::client::{api, call};
+use super::output::{self, bytes, count};
+use super::resource::OnePeer;
+use super::socket::Error;
+use crate::exit;
+use crate::report::contents::{ContentsReport, Outlook};
+use crate::words::some_of;
+use serde::Serialize;
+use std::io::IsTerminal;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The time between two lines of progress in a log.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Args {
+    #[command(flatten)]
+    peer: OnePeer,
+    /// Restore only this bucket.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    bucket: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Printed<'a> {
+    verdict: &'a str,
+    #[serde(flatten)]
+    report: &'a ContentsReport,
+}
+
+/// Starts a repair or a restore, and shows its progress until it ends.
+pub(super) async fn follow(
+    site: &Path,
+    peer: &str,
+    bucket: Option<&str>,
+    restores: bool,
+) -> Result<ContentsReport, Error> {
+    let mut query = vec![("peer", peer)];
+    query.extend(bucket.map(|bucket| ("bucket", bucket)));
+    query.extend(restores.then_some(("restore", "true")));
+    let mut report = call(site, api::START_RECOVERY).query(&query).send().await?;
+    let mut logged_at = Instant::now();
+    while report.is_running {
+        let line =
+            format!("{} of {} done, {}", report.finished_buckets, count(report.buckets, "bucket"), totals(&report));
+        output::progress(&format!("{line} (Ctrl-C does not stop this)"));
+        if !std::io::stderr().is_terminal() && logged_at.elapsed() >= LOG_EVERY {
+            logged_at = Instant::now();
+            eprintln!("{line}");
+        }
+        report = call(site, api::GET_RECOVERY).query(&query).read().await.map_err(Error::Unknown)?;
+    }
+    output::progress("");
+    Ok(report)
+}
+
+fn totals(report: &ContentsReport) -> String {
+    let (versions, objects) = (count(report.fetched_versions, "version"), count(report.objects, "object"));
+    format!("{versions} ({}) fetched, {objects} compared", bytes(report.fetched_bytes))
+}
+
+/// Exit code: 0 if this site has everything that the peer has, 1 if not, and 2 if this site does not answer.
+pub(super) async fn run(args: &Args) -> Result<u8, Error> {
+    let (request, peer) = (&args.peer.request, args.peer.name());
+    let report = follow(&request.socket, peer, args.bucket.as_deref(), true).await?;
+    let missing = (!report.missing_buckets.is_empty())
+        .then(|| format!("not created: {}", some_of(&report.missing_buckets, ", ")));
+    let is_new = |outlook, at| outlook == Outlook::Pending && at >= report.began_at;
+    let lacking =
+        report.describe(|it| !it.is_at_peer && it.outlook != Outlook::Withheld && !is_new(it.outlook, it.oldest_at));
+    let problem = report.unchecked().or(missing).or(lacking);
+    let verdict = if problem.is_some() { "PARTIAL" } else { "RESTORED" };
+    if request.output.is_data() {
+        output::data(request.output, &Printed { verdict, report: &report });
+    } else if let Some(problem) = &problem {
+        say!("{verdict}  {problem}\n{}. Repeat the command to continue.", totals(&report));
+    } else {
+        say!("{verdict}  {} from {peer}: {}", count(report.buckets, "bucket"), totals(&report));
+        if let Some(withheld) = report.describe(|it| it.outlook == Outlook::Withheld) {
+            say!("What was permanently deleted or has expired stays so: {withheld}");
+        }
+    }
+    Ok(if problem.is_some() { exit::DEGRADED } else { exit::OK })
+}
