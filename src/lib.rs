@@ -12,6 +12,8 @@
 #[macro_use]
 #[path = "support/words/mod.rs"]
 pub mod words;
+#[path = "support/crash.rs"]
+mod crash;
 #[path = "support/exit.rs"]
 pub mod exit;
 #[path = "support/https/mod.rs"]

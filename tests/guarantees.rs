@@ -2,6 +2,7 @@
 //!
 //! `delta` and `opentofu` use real clients from `target/tables`, which `.ci/run` and `just guarantees` install.
 mod conditional;
+mod crashes;
 mod delta;
 mod distance;
 mod latency;

@@ -65,11 +65,23 @@ pub fn logs() -> String {
 
 /// Runs a command in `dir` to its end.
 pub fn isthmus(dir: &Path, args: &[&str]) -> Output {
-    command().current_dir(dir).args(args).output().expect("run isthmus")
+    without_panic(command().current_dir(dir).args(args).output().expect("run isthmus"))
 }
 
-/// Returns the standard output followed by the standard error.
+/// Returns the first lines of the first panic in the output of a process.
+fn panic_in(output: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(output);
+    Some(Vec::from_iter(text[text.find("panicked at ")?..].lines().take(4)).join("\n"))
+}
+
+fn without_panic(output: Output) -> Output {
+    assert_eq!(panic_in(&output.stderr), None);
+    output
+}
+
+/// Returns the standard output followed by the standard error. It fails if the command has panicked.
 pub fn text(output: &Output) -> String {
+    assert_eq!(panic_in(&output.stderr), None);
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 

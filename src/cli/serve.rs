@@ -2,7 +2,7 @@
 use super::socket::Error;
 use super::{output, site};
 use crate::setup::node::REPLICATOR;
-use crate::{exit, role, telemetry};
+use crate::{crash, exit, role, telemetry};
 use clap::Args as _;
 use futures::future::LocalBoxFuture;
 use std::path::{Path, PathBuf};
@@ -76,31 +76,32 @@ pub(super) async fn site(args: &site::Args) -> u8 {
     let reserved = std::mem::take(&mut site.reserved);
     let listening = |addresses: &_| site.say_how_to_reach(addresses);
     if site.is_external() {
-        return with_telemetry(Box::pin(role::external::run_on(&site.config, reserved, &listening))).await;
+        return run_role(Some(&site.config), Box::pin(role::external::run_on(&site.config, reserved, &listening)))
+            .await;
     }
     if site.is_node {
         let replicator = site.config.with_file_name(REPLICATOR);
         let node = role::site_node::run(&site.config, &replicator, args.new_store, reserved, &listening);
-        return with_telemetry(Box::pin(node)).await;
+        return run_role(Some(&site.config), Box::pin(node)).await;
     }
-    with_telemetry(Box::pin(role::site::run_on(&site.config, args.new_store, reserved, listening))).await
+    run_role(Some(&site.config), Box::pin(role::site::run_on(&site.config, args.new_store, reserved, listening))).await
 }
 
 pub(super) async fn store(config: &Path, new_store: bool, volumes: VolumeArgs) -> u8 {
-    with_telemetry(Box::pin(role::store::run_with(config, new_store, volumes.into()))).await
+    run_role(Some(config), Box::pin(role::store::run_with(config, new_store, volumes.into()))).await
 }
 
 pub(super) async fn replicator(config: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
-    with_telemetry(Box::pin(role::replicator::run(config, kubeconfig))).await
+    run_role(config, Box::pin(role::replicator::run(config, kubeconfig))).await
 }
 
-/// Runs a role with logs and traces; sends the last spans when it has ended.
-async fn with_telemetry(role: LocalBoxFuture<'_, u8>) -> u8 {
+/// Runs a role with logs and traces; sends the last spans when it has ended. A panic ends the process.
+async fn run_role(config: Option<&Path>, role: LocalBoxFuture<'_, u8>) -> u8 {
     if let Err(e) = telemetry::init() {
         output::error(format_args!("isthmus: {e}"));
         return exit::USAGE;
     }
-    let code = role.await;
+    let code = crash::exit_on_panic(config, role).await;
     telemetry::trace::flush().await;
     code
 }

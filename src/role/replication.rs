@@ -46,7 +46,7 @@ use storage_engine::version::Origin;
 use storage_engine::worker::{Worker, Workers};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// A replicator whose resources, certificates and journal are loaded, but whose ports are not bound yet.
 pub struct Replication {
@@ -276,6 +276,7 @@ impl Bound {
         neighbours: Arc<Neighbours>,
     ) {
         let workers = self.opened.workers.clone();
+        let _supervisor = AbortOnDropHandle::new(tokio::spawn(workers.supervise(&stop)));
         workers.scope(self.replicate(store, metrics, clock, tasks, stop, ended, neighbours)).await;
     }
 
@@ -294,6 +295,7 @@ impl Bound {
         let owns_socket = matches!(local, Listener::Socket(_));
         let Replication { settings, site, refs, source, identity, journal, workers, compact_metrics } = opened;
         metrics.keep_link_records(compact_metrics, clock.clone());
+        metrics.collect(crate::telemetry::crashes::CrashMetrics);
         let counters = Arc::new(Counters::default());
         metrics.collect(crate::telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
         if let Some(counts) = trace::counts() {

@@ -6,7 +6,9 @@ use super::Failed::{Configuration, Internal};
 use super::private_files::PrivateFiles;
 use super::{attach_services, bind, exit_code, print_problems, write_ports};
 use crate::config;
+use crate::crash;
 use crate::shutdown;
+use crate::telemetry::crashes::CrashMetrics;
 use crate::telemetry::exported_spans::SpanMetrics;
 use crate::telemetry::metrics::{self, CONTENT_TYPE};
 use crate::telemetry::store::StoreMetrics;
@@ -26,6 +28,7 @@ use storage_engine::durable;
 use storage_engine::node::{OpenOptions, StoreNode};
 use storage_engine::object::Completeness;
 use storage_engine::version::Origin;
+use storage_engine::worker::{self, Worker};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -73,6 +76,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
     let objects = node.objects();
+    tokio::spawn(objects.workers().scope(report_crash()));
     let readiness = Box::new(move || match objects.completeness() {
         Some(Completeness::Unchecked) => Err(NotReady::Unchecked),
         _ => Ok(()),
@@ -86,6 +90,14 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
         tokio::spawn(async { node.run(stop).await.context("cannot serve S3") }),
     )
     .await
+}
+
+/// Lists a recent crash as a failing worker, which the replicator includes in the site's status.
+async fn report_crash() {
+    let Some(earlier) = crash::recent() else { return };
+    let reporter = Worker::start_temporary(crash::WORKER);
+    reporter.sync_pass(|| worker::fail_quietly(earlier));
+    crash::forgotten().await;
 }
 
 /// A file beside the configuration, which records that there was a store. This role has no journal to remember that.
@@ -118,6 +130,7 @@ impl StartMarker {
 fn registry(origin: &str, store: StoreMetrics) -> Registry {
     let mut registry = metrics::registry(origin);
     registry.register_collector(Box::new(store));
+    registry.register_collector(Box::new(CrashMetrics));
     trace::at_site(origin);
     if let Some(counts) = trace::counts() {
         registry.register_collector(Box::new(SpanMetrics(counts)));

@@ -419,6 +419,7 @@ impl StoreNode {
 
     /// Runs the background workers until `stop` is cancelled.
     async fn run_workers(&self, stop: &CancellationToken) {
+        let supervisor = self.objects.workers().supervise(stop);
         let heal = OptionFuture::from(self.healer.as_ref().map(|healer| healer.run(stop)));
         let (collector, expirer) = (Collector::new(self.objects.clone()), Expirer::new(self.objects.clone()));
         let accounts = self.accounts.keep_fresh(self.read_again.clone(), stop);
@@ -439,6 +440,7 @@ impl StoreNode {
         let attach = configured.map(|pools| Box::pin(pools.run(&self.objects, self.read_again.clone(), stop)));
         let chores = async {
             tokio::join!(
+                supervisor,
                 collector.run(stop),
                 expirer.run(stop),
                 tiers.run(stop),

@@ -24,8 +24,18 @@ use crate::sync::Mutex;
 use state::{End, Record, WARNING_INTERVAL};
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// How long before its supervisor a worker may stop. A shutdown does not reach all tasks at the same moment.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+
+/// The worker that panics in its first pass. Only tests of a debug build can name one.
+static PANICKING: LazyLock<Option<String>> =
+    LazyLock::new(|| std::env::var("ISTHMUS_TEST_PANICKING_WORKER").ok().filter(|_| cfg!(debug_assertions)));
 
 tokio::task_local! {
     /// The registry that lists the workers which the current future starts.
@@ -42,17 +52,35 @@ pub struct Workers {
     clock: Arc<dyn Clock>,
     /// By order of registration.
     entries: Arc<Mutex<BTreeMap<u64, Arc<Entry>>>>,
+    /// The name of the last worker that ended although it was meant to keep running.
+    ended: watch::Sender<String>,
 }
 
 impl Workers {
     /// Creates an empty registry whose timestamps come from `clock`.
     pub fn new(clock: Arc<dyn Clock>) -> Workers {
-        Workers { clock, entries: Arc::default() }
+        Workers { clock, entries: Arc::default(), ended: watch::Sender::default() }
     }
 
     /// Runs `work`, and lists the workers that it starts in this registry.
     pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         REGISTRY.scope(self.clone(), work)
+    }
+
+    /// Watches the workers from now until `stop` is cancelled.
+    ///
+    /// # Panics
+    /// If a worker ends that was meant to keep running. Nothing would do its work, so the process has to restart.
+    pub fn supervise(&self, stop: &CancellationToken) -> impl Future<Output = ()> + use<> {
+        let mut ended = self.ended.subscribe();
+        let stop = stop.clone();
+        async move {
+            if let Some(Ok(())) = stop.run_until_cancelled(ended.changed()).await {
+                let name = ended.borrow().clone();
+                _ = tokio::time::timeout(STOP_GRACE, stop.cancelled()).await;
+                assert!(stop.is_cancelled(), "the background worker {name} has ended unexpectedly");
+            }
+        }
     }
 
     /// Returns the status of every worker, sorted by name. It never waits for a pass.
@@ -85,7 +113,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Registers a worker that is meant to run until the process stops. It stays listed if it ends earlier.
+    /// Registers a worker that is meant to run until the process stops. [`Workers::supervise`] notices if it ends earlier.
     pub fn start(name: impl Into<String>) -> Worker {
         let registry = Workers::current();
         let entry = Arc::new(Entry { name: name.into(), clock: registry.clock.clone(), record: Mutex::default() });
@@ -144,6 +172,11 @@ impl Worker {
     pub fn finish(self) {
         self.entry.record.lock().end(End::Done);
     }
+
+    /// Ends a worker whose task cannot succeed any more, even after a restart. It is listed as stopped.
+    pub fn give_up(self) {
+        self.entry.record.lock().end(End::Stopped);
+    }
 }
 
 /// Drops work that is no longer needed. Its workers leave the list instead of being reported as stopped.
@@ -157,8 +190,11 @@ impl Drop for Worker {
             self.entry.fail(None, &"the worker's task panicked");
         } else if self.is_temporary || DISMISSED.try_with(|()| ()).is_ok() {
             self.registry.entries.lock().remove(&self.number);
+            return;
         }
-        self.entry.record.lock().end(End::Stopped);
+        if self.entry.record.lock().end(End::Stopped) {
+            self.registry.ended.send_replace(self.entry.name.clone());
+        }
     }
 }
 
@@ -229,6 +265,7 @@ struct Pass<'a>(&'a Entry);
 
 impl<'a> Pass<'a> {
     fn begin(entry: &'a Entry) -> Self {
+        assert!(PANICKING.as_ref() != Some(&entry.name), "a test has asked for this panic");
         entry.record.lock().begin_pass(Instant::now());
         Pass(entry)
     }

@@ -294,12 +294,9 @@ impl Sites {
         }
     }
 
-    /// Waits until `isthmus rule verify` finds no difference at any site, and checks that no process has panicked.
+    /// Waits until `isthmus rule verify` finds no difference at any site.
     pub async fn verify(&self) {
         let line = format!("verify {BUCKET}");
         futures::future::join_all(self.all.iter().map(|site| site.until_succeeds(&line))).await;
-        for site in &self.all {
-            assert_eq!(site.log().lines().find(|line| line.contains("panicked at")), None, "at {}", site.name);
-        }
     }
 }

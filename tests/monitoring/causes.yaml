@@ -425,6 +425,22 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusSynchronousDegraded", alertstate="firing"}) or vector(0)'
         eval_time: 8m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusCrashed fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_process_crashed{site="fra", instance="a"}', values: '0 1 stale'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusCrashed", alertstate="firing"}) or vector(0)'
+        eval_time: 8m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusCrashed is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_process_crashed{site="fra", instance="a"}', values: '0x9'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusCrashed", alertstate="firing"}) or vector(0)'
+        eval_time: 8m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusScanFailing fires
     interval: 1m
     input_series:

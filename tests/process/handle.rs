@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use isthmus::cli::{socket, status};
 use isthmus::report::SiteReport;
 use std::fs;
+use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,6 +14,7 @@ use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
 /// A server that can be started any number of times. Dropping it kills it, and prints its log if the test has failed.
+/// It also fails the test if the server has panicked.
 pub struct Process {
     /// The directory with its files and its admin socket.
     pub dir: PathBuf,
@@ -28,6 +30,8 @@ pub struct Process {
 struct State {
     environment: Vec<(String, String)>,
     child: Option<Child>,
+    /// The log, from where it has not been searched for panics. It stays readable after its directory is removed.
+    unread_log: Option<fs::File>,
 }
 
 /// Building.
@@ -117,6 +121,8 @@ impl Process {
     /// Starts a prepared command instead of the described one.
     pub fn spawn_as(&self, command: std::process::Command) {
         let mut command = Command::from(super::with_log(command, &self.log));
+        self.assert_no_panic();
+        self.follow_log();
         let child = command.kill_on_drop(true).spawn();
         self.state().child = Some(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")));
     }
@@ -174,7 +180,28 @@ impl Process {
     }
 
     pub fn clear_log(&self) {
+        self.assert_no_panic();
         fs::write(&self.log, "").expect("empty the log");
+        self.follow_log();
+    }
+
+    fn follow_log(&self) {
+        let mut log = fs::File::open(&self.log).expect("open the log");
+        log.seek(SeekFrom::End(0)).expect("skip the earlier output");
+        self.state().unread_log = Some(log);
+    }
+
+    /// Returns a panic that was logged since the last call. That panic no longer fails the test.
+    pub fn take_panic(&self) -> Option<String> {
+        let mut output = Vec::new();
+        self.state().unread_log.as_mut()?.read_to_end(&mut output).expect("read the log");
+        super::panic_in(&output)
+    }
+
+    fn assert_no_panic(&self) {
+        if let Some(panic) = self.take_panic() {
+            panic!("{:?} in {} {panic}", self.args, self.dir.display());
+        }
     }
 
     /// Replaces text in one of its files, which must contain it.
@@ -197,7 +224,7 @@ impl Process {
 
     /// Runs a CLI command against its admin socket.
     pub async fn cli(&self, args: &[&str]) -> Output {
-        self.command(args).output().await.expect("run isthmus")
+        super::without_panic(self.command(args).output().await.expect("run isthmus"))
     }
 
     pub async fn status(&self) -> Result<SiteReport> {
@@ -246,7 +273,9 @@ impl Drop for Process {
             std::thread::sleep(Duration::from_millis(1));
         }
         if std::thread::panicking() {
-            eprintln!("{}:\n{}", self.log.display(), tail(&self.log));
+            eprintln!("{}:\n{}\n{}", self.log.display(), tail(&self.log), self.take_panic().unwrap_or_default());
+        } else {
+            self.assert_no_panic();
         }
     }
 }

@@ -42,7 +42,7 @@ impl Joining {
                 .await;
             match &attempt {
                 Attempt::Over => return worker.finish(),
-                Attempt::Expired => return,
+                Attempt::Expired => return worker.give_up(),
                 Attempt::Failed(why) if attempt != last => {
                     tracing::warn!(why, file = %file.display(), "Cannot join the other site yet; retrying.");
                 }

@@ -20,6 +20,7 @@ const HEAL_STATUS: &str = "isthmus storage status";
 
 /// The reason codes of the conditions among a report's problems, and what each counts.
 const CONDITIONS: &[(&str, &str)] = &[
+    ("Crashed", "processes that have crashed within the last hour"),
     ("FailoverProblem", "problems of failover groups"),
     (super::protection::NOT_RELAYED, "buckets of which a peer will never get a third site's versions"),
     (super::contents::NOT_RECOVERED, "recoveries from a peer that are not complete"),

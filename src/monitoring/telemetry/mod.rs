@@ -3,6 +3,7 @@
 pub mod api_server;
 pub mod catalogue;
 mod compact;
+pub(crate) mod crashes;
 mod drill;
 pub mod exported_spans;
 pub(crate) mod failover;

@@ -1,8 +1,9 @@
 //! Periodically checks the health of the store and the journal and caches the result, so that status reports do not
 //! wait for them. Commands that scripts rely on ask the store again first.
+use crate::crash;
 use crate::journal::Journal;
 use crate::report::cause::{Failure, JournalCause};
-use crate::report::{JournalReport, StoreReport};
+use crate::report::{JournalReport, ProblemReport, StoreReport};
 use crate::store::{ConsumerUsage, Error, Store, StoreHealth};
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -69,6 +70,8 @@ pub(super) struct Health {
     /// Why the last periodic read of the journal failed, if it did.
     pub journal_failure: LastSeen<Failure<JournalCause>>,
     pub consumers: LastSeen<Vec<ConsumerUsage>>,
+    /// The description of a recent crash of a separate store.
+    store_crash: LastSeen<String>,
 }
 
 impl Health {
@@ -81,6 +84,14 @@ impl Health {
             }
             Some((_, state)) => state,
         }
+    }
+
+    /// Returns a condition of the Site named `site` for a recent crash of this process, and for one of its store.
+    pub(super) fn crashes(&self, site: &str) -> Vec<ProblemReport> {
+        let own = crash::recent().map(|earlier| format!("this process {earlier}"));
+        let of_store = self.store_crash.get().map(|earlier| format!("the store {earlier}"));
+        let condition = |message| ProblemReport::condition(&format!("Site/{site}"), "Crashed", message);
+        own.into_iter().chain(of_store).map(condition).collect()
     }
 
     /// Checks the store now, so that [`Health::store`] reflects everything that happened before the call.
@@ -117,6 +128,16 @@ impl Health {
                 sleep(pause.max(CONSUMERS_EVERY)).await;
             }
         };
+        let crashes = async {
+            loop {
+                // The check of its health reports a store that does not answer.
+                if let Ok(Some(workers)) = store.workers().await {
+                    let reporter = workers.into_iter().find(|worker| worker.name == crash::WORKER);
+                    self.store_crash.set(reporter.and_then(|worker| worker.last_error).map(|error| error.message));
+                }
+                sleep(storage_engine::clock::poll_interval(STORE_EVERY)).await;
+            }
+        };
         let store = async {
             let worker = Worker::start("health/store");
             loop {
@@ -133,7 +154,7 @@ impl Health {
                 sleep(JOURNAL_EVERY).await;
             }
         };
-        tokio::join!(store, journal, consumers);
+        tokio::join!(store, journal, consumers, crashes);
     }
 }
 

@@ -515,6 +515,7 @@ impl Replicator {
                 .problems
                 .iter()
                 .map(ProblemReport::from)
+                .chain(self.health.crashes(&self.site))
                 .chain(of_members)
                 .chain(of_groups)
                 .chain(of_data)

@@ -1,6 +1,7 @@
 //! The role `store` with a `cluster` section: one node of a store that spans several.
 use super::{AdminState, StartMarker, registry, serve_until_stopped};
 use crate::config;
+use crate::crash;
 use crate::role::Failed::{self, Configuration, Internal};
 use crate::role::private_files::PrivateFiles;
 use crate::role::{attach_services, bind, console, take_reserved, write_ports};
@@ -80,6 +81,7 @@ pub(in crate::role) async fn start(
     tracing::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
+    tokio::spawn(report_crash(node.handle()));
     let handle = node.handle();
     let after_joining = AbortOnDropHandle::new(tokio::spawn(async move {
         handle.joined().await;
@@ -107,4 +109,13 @@ pub(in crate::role) async fn start(
         .await
     };
     Ok((addresses, handle, serving.boxed()))
+}
+
+/// Tells the other nodes about a recent crash of this one.
+async fn report_crash(handle: ClusterHandle) {
+    const SUBJECT: &str = "crash";
+    let Some(earlier) = crash::recent() else { return };
+    handle.update_replicator(|state| _ = state.problems.insert(SUBJECT.into(), format!("it {earlier}")));
+    crash::forgotten().await;
+    handle.update_replicator(|state| _ = state.problems.remove(SUBJECT));
 }

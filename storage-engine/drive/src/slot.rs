@@ -176,7 +176,9 @@ impl DriveSlot {
         });
         match tokio::task::spawn_blocking(work).await {
             Ok(done) => done,
-            Err(panicked) => std::panic::resume_unwind(panicked.into_panic()), // nobody cancels a blocking task
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // Only the end of the runtime cancels a blocking task, and it drops this future next.
+            Err(_) => std::future::pending().await,
         }
     }
 

@@ -136,6 +136,7 @@ impl Standby {
                 }
             };
             tokio::join!(
+                node.objects.workers().supervise(stop),
                 node.reload_certificate(stop),
                 node.keep_master_keys("node/master-keys", stop),
                 stop.run_until_cancelled(accounts),

@@ -193,9 +193,11 @@ impl Record {
         }
     }
 
-    /// Records the end of the worker. Only the first call has an effect.
-    pub(super) fn end(&mut self, end: End) {
+    /// Records the end of the worker. Only the first call has an effect, and returns true.
+    pub(super) fn end(&mut self, end: End) -> bool {
+        let is_first = self.end.is_none();
         self.end.get_or_insert(end);
+        is_first
     }
 
     fn state(&self, now: Instant) -> WorkerState {

@@ -313,6 +313,12 @@ spec:
           for: 5m
           labels: {severity: warning}
           annotations: {summary: "Site {{ $labels.site }} has not passed a failover drill with {{ $labels.peer }} in 90 days", runbook: docs/runbooks/IsthmusDrillOverdue.md}
+        - alert: IsthmusCrashed
+          # A process that keeps crashing is scraped only now and then.
+          expr: >-
+            max by (site, instance) (max_over_time(isthmus_process_crashed[10m])) == 1
+          labels: {severity: warning}
+          annotations: {summary: "A failed task has ended a process of site {{ $labels.site }}", runbook: docs/runbooks/IsthmusCrashed.md}
         - alert: IsthmusDegraded
           expr: >-
             max by (site, reason) (isthmus_site_degraded) > 0

@@ -7,6 +7,11 @@ pub(super) const SITE: Section = Section {
     metrics: &[
         gauge(&["build_info"], &["version"], "Always 1; the label is the running version and commit"),
         gauge(
+            &["process_crashed"],
+            &[],
+            "1 for an hour after a [failed task](runbooks/IsthmusCrashed.md) has ended the process. Stores export it too",
+        ),
+        gauge(
             &["site_degraded"],
             &["reason"],
             "Number of drives, peers, links, versions or resources affected by each \
