@@ -13,6 +13,7 @@ mod reports;
 mod s3;
 mod sites;
 mod synchronous;
+mod unmet;
 
 use serde_json::{Value as Json, json};
 use std::path::{Path, PathBuf};

@@ -154,8 +154,8 @@ async fn a_restarted_site_does_not_claim_that_the_peer_has_its_acknowledged_writ
 
     fra.kill().await;
     fra.start();
-    fra.until_reason(|it| it.synchronous, "TooFewPeers").await;
-    assert!(!fra.page("/metrics").await.contains("rule_synchronous_degraded{"));
+    fra.until_reason(|it| it.synchronous, ASYNCHRONOUS).await;
+    until_metric(fra, "rule_synchronous_degraded", "", 1).await;
 
     ams.start();
     until_metric(fra, "rule_synchronous_degraded", "", 0).await;

@@ -1,9 +1,11 @@
 //! What the directory watcher and the Kubernetes watcher share: the form in which they remember a valid resource, and the
 //! building and publishing of snapshots.
 use super::Problem;
+use super::accept::Doc;
 use super::extension::{self, Entry, Objection};
 use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
 use super::refs::{MISSING_REASONS, Refs};
+use super::requested::{self, Requested};
 use super::validate::{Draft, NAMESPACE, check_namespace, common_namespace, validate_borrowed};
 use super::watch_directory::{AcceptedSpec, Snapshot};
 use crate::document::Node;
@@ -118,8 +120,14 @@ impl Active {
     }
 }
 
-/// Checks the resources against each other. `problems` are those of single resources and files.
-pub(super) fn snapshot(documents: &[&Active], mut problems: Vec<Problem>, previous: &Snapshot) -> Snapshot {
+/// Checks the resources against each other. `problems` are those of single resources and files, and `options` is
+/// what the invalid ones among them ask for.
+pub(super) fn snapshot(
+    documents: &[&Active],
+    mut problems: Vec<Problem>,
+    mut options: Vec<Requested>,
+    previous: &Snapshot,
+) -> Snapshot {
     let drafts: Vec<&Draft> = documents.iter().filter_map(|document| document.draft()).collect();
     let (mut rules, mismatches) = validate_borrowed(&drafts, Some(&previous.rules));
     problems.extend(mismatches);
@@ -145,6 +153,11 @@ pub(super) fn snapshot(documents: &[&Active], mut problems: Vec<Problem>, previo
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
     }
     problems.extend(super::kms_key::suspend_unsupported(&mut rules, &accepted));
+    options.extend(drafts.iter().filter_map(|draft| match &draft.value {
+        Doc::Rule(rule) => Requested::of_rule(rule),
+        _ => None,
+    }));
+    requested::add_unmet(&mut accepted, options, &rules);
     Snapshot { rules, problems, accepted }
 }
 

@@ -24,6 +24,7 @@ mod pattern;
 pub mod plan;
 pub mod refs;
 pub mod request;
+pub(crate) mod requested;
 pub mod resource;
 pub(crate) mod site_replication;
 pub mod validate;

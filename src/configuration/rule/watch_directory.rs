@@ -234,7 +234,8 @@ impl LoadedFolder {
     fn of(files: Files, previous: &Snapshot) -> LoadedFolder {
         let documents: Vec<&Active> = files.values().flat_map(|file| &file.documents).map(Arc::as_ref).collect();
         let problems = files.values().flat_map(|file| file.problems.clone()).collect();
-        let snapshot = active::snapshot(&documents, problems, previous);
+        let requested = files.values().flat_map(|file| file.requested.clone()).collect();
+        let snapshot = active::snapshot(&documents, problems, requested, previous);
         LoadedFolder { files, snapshot }
     }
 }

@@ -18,6 +18,7 @@ use super::active::{self, Active, update_missing};
 use super::extension::is_declared;
 use super::judge::{Finding, Input};
 use super::refs::Refs;
+use super::requested::Requested;
 use super::watch_directory::Snapshot;
 use crate::document::Node;
 use cluster::Cluster;
@@ -122,13 +123,15 @@ pub struct Judge {
     last: Option<Snapshot>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Verdict {
     /// Uid and generation that were judged; `None`: the document comes from the journal.
     judged: Option<(String, u64)>,
     /// The last valid form.
     in_force: Option<Box<Active>>,
     problems: Vec<Problem>,
+    /// The options that it asks for, if it is an invalid rule.
+    requested: Option<Requested>,
 }
 
 impl Judge {
@@ -140,7 +143,7 @@ impl Judge {
             let id = (kind, name.to_owned());
             judge
                 .verdicts
-                .insert(id, Verdict { judged: None, in_force: Some(Box::new(document)), problems: Vec::new() });
+                .insert(id, Verdict { judged: None, in_force: Some(Box::new(document)), ..Verdict::default() });
         }
         judge.last = Some(judge.combine(&Snapshot::default()));
         judge
@@ -179,7 +182,9 @@ impl Judge {
 
     fn combine(&self, previous: &Snapshot) -> Snapshot {
         let documents: Vec<&Active> = self.verdicts.values().filter_map(|v| v.in_force.as_deref()).collect();
-        active::snapshot(&documents, self.verdicts.values().flat_map(|v| v.problems.clone()).collect(), previous)
+        let problems = self.verdicts.values().flat_map(|v| v.problems.clone()).collect();
+        let requested = self.verdicts.values().filter_map(|v| v.requested.clone()).collect();
+        active::snapshot(&documents, problems, requested, previous)
     }
 
     fn verdict(object: &Object, namespace: &str, active: Option<Box<Active>>) -> Verdict {
@@ -187,13 +192,13 @@ impl Judge {
         let text = format!("{namespace} {} {} {}", object.uid, object.generation, object.spec);
         let input = Some(Input { digest: Input::digest_of(&text), line: 0 });
         if active.as_ref().is_some_and(|restored| restored.input == input) {
-            return Verdict { judged, in_force: active, problems: Vec::new() };
+            return Verdict { judged, in_force: active, ..Verdict::default() };
         }
         // An object that was deleted and created again under the same name is a new one.
         let last = active.filter(|last| last.has_uid(&object.uid));
         let node = Node::from_json(&object.document(namespace));
         match Active::judge(Path::new(""), &node, String::new(), last.as_deref(), Some(object.generation), input) {
-            Ok(document) => Verdict { judged, in_force: Some(Box::new(document)), problems: Vec::new() },
+            Ok(document) => Verdict { judged, in_force: Some(Box::new(document)), ..Verdict::default() },
             Err(findings) => {
                 let document = format!("{}/{namespace}/{}", object.kind, object.name);
                 let stays =
@@ -204,7 +209,12 @@ impl Judge {
                     reason: f.reason,
                     message: format!("{}{stays}", f.message),
                 };
-                Verdict { judged, in_force: last, problems: findings.into_iter().map(problem).collect() }
+                Verdict {
+                    judged,
+                    in_force: last,
+                    problems: findings.into_iter().map(problem).collect(),
+                    requested: Requested::of_invalid(&node),
+                }
             }
         }
     }

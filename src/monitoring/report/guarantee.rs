@@ -52,6 +52,11 @@ fn list(sites: &BTreeSet<String>) -> String {
     sites.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
+/// Says what happens to the writes of a synchronous rule that has too few peers.
+pub(crate) fn without_peers(continues: bool) -> &'static str {
+    if continues { "writes continue asynchronously" } else { "writes get 503" }
+}
+
 impl OptionState {
     fn new(works: bool, reason: &str, message: String) -> Self {
         OptionState { works: Some(works), reason: reason.into(), message }
@@ -65,6 +70,13 @@ impl OptionState {
     /// The state of an option that the local store's release ignores.
     pub fn store_too_old() -> Self {
         Self::new(false, "StoreTooOld", "the local store's release ignores this option; upgrade the store".into())
+    }
+
+    /// The state of an option whose rule is invalid or lacks a Peer. `effect` says what clients see.
+    pub(crate) fn not_in_effect(effect: &str) -> Self {
+        let message =
+            format!("{effect}, because the rule is invalid or lacks a Peer; correct it, or remove the option");
+        Self::new(false, "RuleNotInEffect", message)
     }
 
     /// The state of conditional writes while the link to the deciding site is suspended.
@@ -136,7 +148,7 @@ impl OptionState {
     /// Describes a synchronous rule. `continues` is its behaviour after a timeout, and `too_old` lists the peers whose
     /// release does not support it.
     pub fn of_synchronous(status: &SynchronousStatus, continues: bool, too_old: &BTreeSet<String>) -> Self {
-        let effect = if continues { "writes continue asynchronously" } else { "writes get 503" };
+        let effect = without_peers(continues);
         if status.is_degraded {
             let message = "writes were acknowledged before enough peers had them, and are lost if this site fails now";
             Self::new(false, ASYNCHRONOUS, message.into())

@@ -15,8 +15,9 @@ use super::resources::SiteResources;
 use super::send::far_end::FarEnd;
 use super::send::push::link_name;
 use crate::peer::client::Connection;
-use crate::report::guarantee::{GuaranteeReport, OptionState};
+use crate::report::guarantee::{GuaranteeReport, OptionState, without_peers};
 use crate::rule::plan::{self, LinkName, LinkView};
+use crate::rule::requested::Requested;
 use crate::rule::{Rule, RuleSet};
 use crate::store::Store;
 use parking_lot::Mutex;
@@ -63,6 +64,8 @@ pub(super) struct Coordination {
     links: Arc<Links>,
     refill: Arc<Refill>,
     option_links: watch::Sender<Arc<[OptionLink]>>,
+    /// The options that rules ask for, but that are not in effect.
+    unmet: Mutex<Vec<Requested>>,
     known: Mutex<Known>,
     /// When the last exchange of views that each link's peer answered began. The peer has heard from this site since then.
     answered: Mutex<BTreeMap<LinkName, Instant>>,
@@ -71,12 +74,14 @@ pub(super) struct Coordination {
 impl Coordination {
     pub fn new(site: String, shared: &SiteResources, links: Arc<Links>, refill: Arc<Refill>) -> Self {
         let (store, clock) = (shared.store.clone(), shared.clock.clone());
-        let (option_links, known, answered) = Default::default();
-        Coordination { site, store, clock, links, refill, option_links, known, answered }
+        let (option_links, unmet, known, answered) = Default::default();
+        Coordination { site, store, clock, links, refill, option_links, unmet, known, answered }
     }
 
-    /// Takes the links with options from a new rule set.
-    pub fn apply(&self, set: &RuleSet) {
+    /// Takes the links with options from a new rule set, and the options that it does not provide.
+    pub fn apply(&self, set: &RuleSet, unmet: Vec<Requested>) {
+        // An external store cannot refuse writes, so its rules are only reported as rejected.
+        *self.unmet.lock() = if self.store.external().is_some() { Vec::new() } else { unmet };
         let links = set.rules.values().any(Rule::has_guarantees).then(|| plan::links(set, &self.site));
         let links = links.into_iter().flatten().filter(|(_, view)| view.rule.has_guarantees());
         let with_id = |(name, view)| OptionLink { destination: destinations::id_of(&view), name, view };
@@ -125,7 +130,23 @@ impl Coordination {
         for link in links.iter() {
             by_rule.entry(&link.view.rule.name).or_default().push(link);
         }
-        by_rule.into_values().map(|links| self.report(&links[0].view.rule, &links)).collect()
+        let mut reports: BTreeMap<String, GuaranteeReport> =
+            by_rule.into_iter().map(|(name, links)| (name.into(), self.report(&links[0].view.rule, &links))).collect();
+        for unmet in self.unmet.lock().iter() {
+            let report = reports.entry(unmet.rule.clone()).or_insert_with(|| GuaranteeReport {
+                rule: unmet.rule.clone(),
+                bucket: unmet.bucket.clone(),
+                prefix: unmet.filter.prefix.clone(),
+                ..GuaranteeReport::default()
+            });
+            if unmet.is_conditional {
+                report.conditional_writes = Some(OptionState::not_in_effect("conditional writes get 503"));
+            }
+            if let Some(settings) = unmet.synchronous {
+                report.synchronous = Some(OptionState::not_in_effect(without_peers(settings.continues)));
+            }
+        }
+        reports.into_values().collect()
     }
 
     /// Describes a role. The store learns of a lost connection only from seconds of silence, but writes fail at once.

@@ -6,6 +6,7 @@
 use crate::drill::is_canary;
 use crate::link::Scope;
 use crate::rule::plan::{self, LinkView};
+use crate::rule::requested::Requested;
 use crate::rule::{FarDoc, RuleSet};
 use crate::store::s3::Identity;
 use crate::store::{self, Store};
@@ -13,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use storage_engine::feed::delivery::{Destination, Destinations, Guarantees};
+use storage_engine::feed::delivery::{Destination, Destinations, Guarantees, Selection, Synchronous};
 use storage_engine::worker::{self, Worker};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -35,6 +36,34 @@ pub(super) fn update(all: &mut Destinations, old: &RuleSet, new: &RuleSet, site:
         let (list, added) = (all.entry(view.rule.bucket.clone()).or_default(), destination(view));
         list.reserve_exact(1);
         list.insert(list.partition_point(|other| other.name <= added.name), added);
+    }
+}
+
+/// Replaces the placeholders, which make the store refuse the writes of the rules whose options are `unmet`. No link serves a
+/// placeholder, so a store of an earlier release takes it for a peer that is down.
+pub(super) fn set_placeholders(all: &mut Destinations, unmet: &[Requested]) {
+    all.retain(|_, list| {
+        list.retain(|destination| !destination.is_placeholder());
+        !list.is_empty()
+    });
+    for requested in unmet {
+        all.entry(requested.bucket.clone()).or_default().push(Destination {
+            name: requested.rule.clone(),
+            bucket: requested.bucket.clone(),
+            selection: Selection { filter: requested.filter.clone(), excluded: Vec::new() },
+            is_suspended: true,
+            sends_delete_markers: true,
+            guarantees: Some(Guarantees {
+                rule: requested.rule.clone(),
+                sends_version_deletes: true,
+                sends_tags: true,
+                sends_object_lock: true,
+                synchronous: requested.synchronous.map(|settings| Synchronous { timeout_millis: 0, ..settings }),
+                deciding_site: requested.is_conditional.then(String::new),
+                ..Guarantees::default()
+            }),
+            ..Destination::default()
+        });
     }
 }
 

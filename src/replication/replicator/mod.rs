@@ -412,23 +412,27 @@ impl Replicator {
         stop.run_until_cancelled(reloader.first_suspensions()).await;
         self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
-            let (Snapshot { rules: mut set, accepted, .. }, is_loading) = {
+            let (Snapshot { rules: mut set, mut accepted, .. }, is_loading) = {
                 let snapshot = rules.borrow_and_update();
                 (snapshot.clone(), self.members.is_loading())
             };
+            let unmet = crate::rule::requested::take_unmet(&mut accepted, &set, &self.site);
             self.links.kms_keys.send_replace(crate::rule::kms_key::of_rules(&accepted));
             self.migrations.lay_over(&mut set);
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
-            self.destinations.send_modify(|all| match all {
-                Some(all) => destinations::update(all, &self.links.applied(), &set, &self.site),
-                // The store keeps its list until the derived rules are known.
-                None if is_loading => {}
-                None => {
-                    destinations::update(all.insert(Destinations::default()), &Default::default(), &set, &self.site)
+            self.destinations.send_modify(|all| {
+                match all {
+                    Some(all) => destinations::update(all, &self.links.applied(), &set, &self.site),
+                    // The store keeps its list until the derived rules are known.
+                    None if is_loading => {}
+                    None => destinations::update(all.get_or_insert_default(), &Default::default(), &set, &self.site),
+                }
+                if let Some(all) = all {
+                    destinations::set_placeholders(all, &unmet);
                 }
             });
-            self.coordination.apply(&set);
+            self.coordination.apply(&set, unmet);
             let apply = async {
                 self.connections.apply(&set, &self.dial).await;
                 self.links.apply(set, &self.connections).await;

@@ -100,7 +100,7 @@ pub struct Destination {
 pub struct Guarantees {
     /// The name of the replication rule. The destinations of one rule are counted together.
     pub rule: String,
-    /// The ID of the destination's site.
+    /// The ID of the destination's site. It is empty for a placeholder, which stands for a rule whose options cannot take effect.
     pub site: String,
     /// Whether the versions of other sites are sent too.
     pub relays: bool,
@@ -203,6 +203,11 @@ pub fn status<'a>(
 }
 
 impl Destination {
+    /// Whether nothing is replicated there, and it only makes the store refuse the writes of a rule that is not in effect.
+    pub fn is_placeholder(&self) -> bool {
+        self.guarantees.as_ref().is_some_and(|guarantees| guarantees.site.is_empty())
+    }
+
     fn selects(&self, version: &Version) -> bool {
         let has = |name: &String| version.birth.as_ref().is_some_and(|birth| birth.metadata.contains_key(name));
         self.selection.contains(version) && !self.excluded_metadata.iter().any(has)

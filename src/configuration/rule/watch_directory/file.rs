@@ -4,6 +4,7 @@ use crate::document::{Malformed, Node, section};
 use crate::rule::Problem;
 use crate::rule::active::Active;
 use crate::rule::judge::{Finding, Input};
+use crate::rule::requested::Requested;
 use crate::rule::validate::NAMESPACE;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ pub(super) type Files = BTreeMap<OsString, File>;
 pub(super) struct File {
     pub documents: Vec<Arc<Active>>,
     pub problems: Vec<Problem>,
+    /// The options that its invalid rules ask for.
+    pub requested: Vec<Requested>,
 }
 
 /// Reads files, given what the directory held before.
@@ -39,7 +42,8 @@ impl<'a> Reader<'a> {
             return same.clone();
         }
         let kept = last.map(|last| last.documents.as_slice()).unwrap_or_default();
-        let (line, reason, message) = match read_text(path).map(|text| self.parse(path, &text, kept)) {
+        let text = read_text(path);
+        let (line, reason, message) = match text.as_ref().map(|text| self.parse(path, text, kept)) {
             Ok(Ok(file)) => return file,
             Ok(Err(malformed)) => (malformed.line, "NotYaml", malformed.message),
             Err(error) => (1, "FileUnreadable", format!("cannot be read: {error}")),
@@ -48,6 +52,10 @@ impl<'a> Reader<'a> {
         let (document, message) = (shown(path), format!("{message}{stays}"));
         File {
             documents: kept.to_vec(),
+            requested: match &text {
+                Ok(text) => Requested::of_malformed(&path.file_name().unwrap_or_default().to_string_lossy(), text),
+                Err(_) => last.map(|last| last.requested.clone()).unwrap_or_default(),
+            },
             problems: vec![Problem { document, place: place(path, line), reason, message }],
         }
     }
@@ -84,6 +92,7 @@ impl<'a> Reader<'a> {
             Ok(document) => return file.documents.push(Arc::new(document)),
             Err(findings) => findings,
         };
+        file.requested.extend(Requested::of_invalid(node));
         file.documents.extend(active.and_then(|last| last.moved_to(path)).map(Arc::new));
         let document = match (kind, meta("name")) {
             ("", _) | (_, None) => shown(path),

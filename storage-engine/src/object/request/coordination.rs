@@ -147,7 +147,8 @@ impl Coordinator {
 
     /// Returns the options of a bucket's destinations, or `None` if no destination has one.
     pub(crate) async fn policy(&self, bucket: &str) -> Result<Option<Policy>, Error> {
-        let policy = self.feed.destinations(bucket).await?.and_then(|destinations| Policy::of(bucket, destinations));
+        let destinations = self.feed.destinations_and_placeholders(bucket).await?;
+        let policy = destinations.and_then(|destinations| Policy::of(bucket, destinations));
         Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()).map(|policy| self.excusing(policy)))
     }
 

@@ -125,6 +125,20 @@ impl Feed {
 
     /// Returns the replication destinations of a bucket, or `None` if it has none.
     pub async fn destinations(&self, bucket: &str) -> Result<Option<Arc<[Destination]>>, Error> {
+        Ok(match self.destinations_and_placeholders(bucket).await? {
+            Some(all) if all.iter().any(Destination::is_placeholder) => {
+                let real: Arc<[Destination]> = all.iter().filter(|it| !it.is_placeholder()).cloned().collect();
+                (!real.is_empty()).then_some(real)
+            }
+            all => all,
+        })
+    }
+
+    /// Like [`Feed::destinations`], including the placeholders of rules that are not in effect.
+    pub(crate) async fn destinations_and_placeholders(
+        &self,
+        bucket: &str,
+    ) -> Result<Option<Arc<[Destination]>>, Error> {
         match self.deliveries.destinations(bucket) {
             Some(known) => Ok(known),
             None => Box::pin(self.load_destinations(bucket)).await,

@@ -100,6 +100,9 @@ impl Coordinator {
         let Some((policy, scope)) = policy.zip(scope.filter(|scope| scope.peers.contains_key(site))) else {
             return Ok(Outcome::Failed(format!("site {own} has no rule with a deciding site for this key and site")));
         };
+        if let Err(error) = policy.check_conditional(&version.key) {
+            return Ok(Outcome::Failed(format!("at site {own}: {error}")));
+        }
         if !self.hold_role(&scope).await?.role.is_deciding {
             return Ok(self.not_deciding());
         }

@@ -60,6 +60,11 @@ impl Links {
         self.read(destination, |state| state.lag_millis.filter(|lag| state.is_up && *lag < millis)).is_some()
     }
 
+    /// Whether the link's lag is known to be above `millis`.
+    pub(super) fn is_behind(&self, destination: &str, millis: u64) -> bool {
+        self.read(destination, |state| state.lag_millis).is_some_and(|lag| lag > millis)
+    }
+
     /// The newest barrier of this process that the link has passed.
     pub(super) fn passed(&self, destination: &str) -> Option<Barrier> {
         self.read(destination, |state| state.passed.filter(|barrier| Some(&barrier.session) == self.session.get()))

@@ -1,5 +1,6 @@
 //! Derives the deciding site and the synchronous requirements of a write from a bucket's destinations. It does no I/O.
 use crate::feed::delivery::{Destination, Guarantees, Synchronous};
+use crate::object::Error;
 use crate::version::Version;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,7 +59,19 @@ pub(super) struct Requirement {
     pub(super) is_excused: bool,
 }
 
+/// Returns the error for a write under a rule that asks for `option`, but is not in effect.
+fn not_in_effect(rule: &str, option: &str) -> Error {
+    let why = "is invalid or lacks a Peer; nothing was written; see `isthmus status`";
+    Error::Replication(format!("rule {rule} requires {option}, but {why}"))
+}
+
 impl Requirement {
+    /// Refuses a write that could only time out, because the rule needs a placeholder to confirm it.
+    pub(super) fn check_in_effect(&self) -> Result<(), Error> {
+        let can_succeed = self.settings.continues || self.is_met(|target| !target.site.is_empty());
+        if can_succeed { Ok(()) } else { Err(not_in_effect(&self.rule, "synchronous replication")) }
+    }
+
     /// Whether enough of the destinations fulfil `holds`.
     pub(super) fn is_met(&self, holds: impl Fn(&Target) -> bool) -> bool {
         if self.settings.needs_all { self.targets.iter().all(holds) } else { self.targets.iter().any(holds) }
@@ -81,7 +94,7 @@ impl Policy {
     /// Lists the prefixes that have a deciding site. None of them contains another.
     pub(super) fn scopes(&self) -> Vec<Scope> {
         let mut scopes: BTreeMap<&str, Scope> = BTreeMap::new();
-        for (destination, guarantees) in self.with_options() {
+        for (destination, guarantees) in self.with_options().filter(|(it, _)| !it.is_placeholder()) {
             let Some(named) = &guarantees.deciding_site else { continue };
             let prefix = &destination.selection.filter.prefix;
             let scope = scopes.entry(prefix).or_insert_with(|| Scope {
@@ -98,6 +111,14 @@ impl Policy {
     /// Returns the scope that contains a key, or `None` if each site decides the key's conditional writes itself.
     pub(crate) fn scope_of(&self, key: &str) -> Option<Scope> {
         self.scopes().into_iter().find(|scope| key.starts_with(&scope.prefix))
+    }
+
+    /// Refuses a conditional write of `key` if a rule asks for a deciding site there, but is not in effect.
+    pub(crate) fn check_conditional(&self, key: &str) -> Result<(), Error> {
+        let unmet = self.with_options().find(|(it, guarantees)| {
+            it.is_placeholder() && guarantees.deciding_site.is_some() && key.starts_with(&it.selection.filter.prefix)
+        });
+        unmet.map_or(Ok(()), |(_, guarantees)| Err(not_in_effect(&guarantees.rule, "a deciding site")))
     }
 
     /// Lists the requirements of all synchronous rules.

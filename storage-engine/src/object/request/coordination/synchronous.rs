@@ -147,6 +147,7 @@ impl Coordinator {
         if requirements.is_empty() {
             return Ok(None);
         }
+        requirements.iter().try_for_each(Requirement::check_in_effect)?;
         let (links, waiters) = (&self.links, &self.waiters);
         let (began, mut changes) = (Instant::now(), links.changes());
         let is_reachable = |target: &Target| links.is_up(&target.id) || Some(&*target.site) == holder;
@@ -242,12 +243,16 @@ impl Coordinator {
                 confirmed_past.insert(name.clone());
             }
             let has_enough_links = requirement.is_met(|target| links.is_up(&target.id));
+            let has_unconfirmed_past = requirement.settings.continues && !confirmed_past.contains(&name);
+            // An earlier process has acknowledged the writes that have been pending for longer than the timeout.
+            let is_overdue = |target: &Target| links.is_behind(&target.id, requirement.settings.timeout_millis);
             SynchronousStatus {
                 has_enough_links,
                 is_degraded: requirement.is_excused && !has_enough_links
+                    || has_unconfirmed_past && !requirement.is_met(|target| !is_overdue(target))
                     || degraded.get(&name).is_some_and(|state| state.last.is_some()),
                 has_timed_out: timed_out.contains_key(&name),
-                has_unconfirmed_past: requirement.settings.continues && !confirmed_past.contains(&name),
+                has_unconfirmed_past,
                 bucket: name.0,
                 rule: name.1,
             }

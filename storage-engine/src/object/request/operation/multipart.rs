@@ -218,6 +218,9 @@ impl Operations {
             let (order, found) = read_upload(&self.system, bucket.id, key, upload).await?;
             let _change = self.quotas.changing_upload(bucket.id, key, upload);
             let is_conditional = found.whole().map_or(&conditions, |whole| &whole.conditions).are_set();
+            if let Some(policy) = policy.as_ref().filter(|_| is_conditional && found.can_complete()) {
+                policy.check_conditional(key)?;
+            }
             // The deciding site evaluates the conditions, and applies the synchronous rules.
             let is_forwarded = is_conditional && policy.as_ref().is_some_and(|it| it.scope_of(key).is_some());
             let admitted = match policy.as_ref().filter(|_| !is_forwarded && found.can_complete()) {
@@ -425,6 +428,7 @@ impl Operations {
         let key = &document.upload.key;
         let version = document.version(whole);
         let policy = self.coordinator.policy(&bucket.name).await?.filter(|_| whole.conditions.are_set());
+        policy.iter().try_for_each(|policy| policy.check_conditional(key))?;
         if let Some((policy, scope)) = policy.and_then(|policy| policy.scope_of(key).map(|scope| (policy, scope))) {
             let (write, traceparent) = ((version, whole.content.data.clone()), document.traceparent.clone());
             let write =

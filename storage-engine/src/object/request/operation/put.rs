@@ -158,6 +158,9 @@ impl Operations {
         };
         let mut admitted = None;
         if let Some(policy) = self.coordinator.policy(&bucket.name).await? {
+            if conditions.are_set() {
+                policy.check_conditional(key)?;
+            }
             let (hlc, id) = self.coordinator.proposed_place();
             let proposed = make(hlc, id, None);
             if let Some(scope) = policy.scope_of(key).filter(|_| conditions.are_set()) {
