@@ -7,6 +7,7 @@ mod delta;
 mod distance;
 mod latency;
 mod layouts;
+mod lost_journal;
 mod moves;
 mod opentofu;
 mod reports;

@@ -55,7 +55,7 @@ pub use metadata::site_roles;
 pub(crate) use metadata::system;
 pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};
-pub use metadata::{audit, bucket, cluster, journal, locations};
+pub use metadata::{audit, bucket, cluster, holds, journal, locations};
 pub use objects::Objects;
 pub use objects::term::Term;
 pub use request::operation::delete::Deleted;

@@ -132,6 +132,8 @@ pub(super) struct Links {
     pub activity: Arc<Activity>,
     /// Set before the rules that it belongs to are applied.
     pub kms_keys: watch::Sender<KmsKeys>,
+    /// Set once the applied rules include every suspension. Until then, no link starts.
+    pub may_start: watch::Sender<bool>,
     /// The external stores that imports read.
     sources: Sources,
     /// The pace of background verification, which the links share.
@@ -178,6 +180,7 @@ impl Links {
             turns: Arc::default(),
             activity,
             kms_keys,
+            may_start: watch::Sender::new(false),
             state,
         }
     }
@@ -440,6 +443,7 @@ impl Links {
             route: tell_route,
             journal_failure: tell_journal_failure,
             watch: bucket.clone(),
+            may_start: self.may_start.subscribe(),
         };
         let task = tokio::spawn(run_after(former, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();

@@ -191,7 +191,7 @@ impl Replicator {
             tasks.clone(),
         );
         let links = Arc::new(links);
-        let suspensions = Arc::new(SuspensionStore::new(journal.clone(), replan.clone()));
+        let suspensions = Arc::new(SuspensionStore::new(journal.clone(), store.clone(), replan.clone()));
         let status = LinkStatus {
             observations: refill.observations.clone(),
             store: store.clone(),
@@ -403,6 +403,8 @@ impl Replicator {
         self.tasks.spawn(forget_pieces);
         let watch_health = self.health.clone().watch(self.shared.store.clone(), self.shared.journal.clone());
         self.tasks.spawn(watch_health);
+        let backed_up = self.suspensions.clone();
+        self.tasks.spawn(async move { backed_up.keep_backup().await });
         let mut documents = AcceptedDocuments::default();
         let planner = Worker::start("link-planner");
         let Replicator { shared, suspensions, jobs, refill, health, replan, .. } = self;
@@ -419,6 +421,7 @@ impl Replicator {
             let unmet = crate::rule::requested::take_unmet(&mut accepted, &set, &self.site);
             self.links.kms_keys.send_replace(crate::rule::kms_key::of_rules(&accepted));
             self.migrations.lay_over(&mut set);
+            let has_all_suspensions = self.suspensions.is_restored();
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
             self.destinations.send_modify(|all| {
@@ -436,6 +439,7 @@ impl Replicator {
             let apply = async {
                 self.connections.apply(&set, &self.dial).await;
                 self.links.apply(set, &self.connections).await;
+                self.links.may_start.send_replace(has_all_suspensions);
                 documents.keep(&*self.shared.journal, &accepted).await
             };
             let warning = "Cannot save the accepted resources in the journal; will retry.";

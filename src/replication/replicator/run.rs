@@ -19,6 +19,7 @@ pub mod question;
 mod receipt;
 pub mod recreated;
 pub mod removal;
+mod saved_brake;
 
 use super::refill::Losses;
 use super::send::attempts::Attempts;

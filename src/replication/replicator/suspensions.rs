@@ -1,13 +1,17 @@
 //! Tracks what operators have paused with `isthmus rule suspend`. Suspensions are stored in the journal, which a site's
 //! replicators share, and are applied to the rule set before links are planned. They stop only outgoing replication.
+mod backup;
+
 use crate::journal::{self, Journal};
 use crate::report::answer::Suspended;
 use crate::rule::{Destination, Rule, RuleSet};
+use crate::store::Store;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 /// The target of `isthmus rule suspend`: a rule, a peer or a single link.
@@ -142,21 +146,35 @@ impl Suspensions {
     }
 }
 
-/// Keeps a site's suspensions in the journal, and a copy in memory.
+/// Keeps a site's suspensions in the journal, and copies in memory and in the store.
 pub(super) struct SuspensionStore {
     journal: Arc<dyn Journal>,
+    store: Arc<dyn Store>,
     /// Notified when a command has changed the suspensions, so that the links are planned again.
     replan: Arc<Notify>,
     /// Held while the journal is read or written, so that commands and reloads cannot interleave.
     stored: tokio::sync::Mutex<Suspensions>,
     /// A copy of `stored` that reports can read without waiting for the journal.
     current: Mutex<Suspensions>,
+    /// Whether the journal has been compared with the store's copy since the start.
+    is_restored: AtomicBool,
+    /// The journal's revision at the last such comparison.
+    revision: AtomicU64,
+    /// Held during a comparison. It is taken before `stored`.
+    backup_turn: tokio::sync::Mutex<()>,
+    backup_due: Notify,
 }
 
 impl SuspensionStore {
     /// Creates a store without suspensions. [`SuspensionStore::begin_reload`] loads them.
-    pub fn new(journal: Arc<dyn Journal>, replan: Arc<Notify>) -> Self {
-        SuspensionStore { journal, replan, stored: Default::default(), current: Mutex::default() }
+    pub fn new(journal: Arc<dyn Journal>, store: Arc<dyn Store>, replan: Arc<Notify>) -> Self {
+        let (stored, current, is_restored, revision, backup_turn, backup_due) = Default::default();
+        SuspensionStore { journal, store, replan, stored, current, is_restored, revision, backup_turn, backup_due }
+    }
+
+    /// Whether [`Self::current`] includes the suspensions that the journal may have lost before the start.
+    pub fn is_restored(&self) -> bool {
+        self.is_restored.load(Ordering::SeqCst)
     }
 
     /// Returns the suspensions as last read from or written to the journal.
@@ -173,6 +191,8 @@ impl SuspensionStore {
         stored.suspend(&*self.journal, subject, now).await?;
         self.publish(&stored);
         self.replan.notify_one();
+        drop(stored);
+        self.back_up().await;
         Ok(())
     }
 
@@ -185,6 +205,8 @@ impl SuspensionStore {
         let resumed = stored.resume(&*self.journal, subject).await;
         self.publish(&stored);
         self.replan.notify_one();
+        drop(stored);
+        self.back_up().await;
         resumed
     }
 
@@ -208,6 +230,11 @@ pub(super) struct Reload<'a> {
 impl Reload<'_> {
     /// Replaces the suspensions with those in `states`, the journal's key-value entries. Returns whether they changed.
     pub fn finish(mut self, states: &[(String, String)]) -> bool {
+        if backup::revision_in(states) < self.store.revision.load(Ordering::SeqCst) {
+            // The database was emptied or restored while this process ran.
+            self.store.backup_due.notify_one();
+            return false;
+        }
         let former = std::mem::replace(&mut *self.stored, Suspensions::of(states));
         self.store.publish(&self.stored);
         former != *self.stored

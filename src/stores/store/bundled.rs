@@ -16,6 +16,7 @@ use storage_engine::api::{PoolList, PoolRequest};
 use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination::{Reply, Request};
+use storage_engine::object::holds::{self, Holds};
 use storage_engine::object::locations::Locations;
 use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
 use storage_engine::object::site_roles;
@@ -189,6 +190,9 @@ impl Store for BundledStore {
     }
     async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
         self.0.forwarding(request).await.map(Some)
+    }
+    async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
+        self.0.holds(request).await.map(Some)
     }
     async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
         self.0.failover(request).await.map(Some)

@@ -26,6 +26,7 @@ pub use storage_engine::feed::delivery::{Destinations, Progress};
 pub use storage_engine::feed::{Backlog, Cursor, FeedBatch, Interest};
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
+use storage_engine::object::holds::{self, Holds};
 use storage_engine::object::locations::Locations;
 use storage_engine::object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
 use storage_engine::object::site_roles;
@@ -202,6 +203,10 @@ pub trait Store: Send + Sync + 'static {
     }
     /// Executes a request about the forwarding of a migration. Returns `None` if the store does not know such requests.
     async fn forwarding(&self, _request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        Ok(None)
+    }
+    /// Reads or changes the store's copy of suspensions and engaged brakes. Returns `None` if the store keeps no such copy.
+    async fn holds(&self, _request: holds::Request) -> Result<Option<Holds>, Error> {
         Ok(None)
     }
     /// Executes a request about the roles in failover groups. Returns `None` if the store does not know such requests.

@@ -8,6 +8,7 @@ pub(crate) mod damage;
 pub(crate) mod encryption;
 pub(crate) mod feed;
 pub(crate) mod freshness;
+pub mod holds;
 pub mod journal;
 pub(crate) mod leftovers;
 pub mod locations;

@@ -43,6 +43,11 @@ impl Link {
         Holdback { all: is_all, deletes: is_all || self.brake.engaged_at().is_some() }
     }
 
+    /// Returns the state of the mass-delete brake if it is engaged.
+    pub(crate) fn engaged_brake(&self) -> Option<crate::link::BrakeState> {
+        self.brake.state().filter(|state| state.engaged_at.is_some())
+    }
+
     /// Returns the link's statistics. They exclude changes after [`Link::cursor`], so the caller adds the store's
     /// backlog.
     pub fn shown(&self, now: Millis) -> LinkFigures {

@@ -1,8 +1,8 @@
 //! Chooses a link's starting position: its checkpoint in the journal or, if there is none, the position saved in the
 //! store. The position is made durable before the first read, so a restart neither repeats nor skips changes.
-use super::{consumer_name, recreated};
+use super::{consumer_name, recreated, saved_brake};
 use crate::journal::{self, LinkId};
-use crate::link::{Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
+use crate::link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
 use crate::replicator::refill::Refill;
 use crate::replicator::resources::SiteResources;
 use crate::rule::FarDoc;
@@ -28,6 +28,8 @@ pub(super) enum Blocked {
     MissingImportBucket(String),
     #[error("bucket {0} is not versioned; enable versioning to replicate it")]
     Unversioned(String),
+    #[error("the suspensions have not been read from the store and the journal yet; see isthmus status --workers")]
+    SuspensionsUnknown,
     #[error("store: {0}")]
     Store(#[from] store::Error),
     #[error(transparent)]
@@ -49,7 +51,7 @@ impl Blocked {
         match self {
             Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some("BucketNotFound"),
             Blocked::Unversioned(_) => Some("VersioningDisabled"),
-            Blocked::Store(_) | Blocked::Journal(_) => None,
+            Blocked::SuspensionsUnknown | Blocked::Store(_) | Blocked::Journal(_) => None,
         }
     }
 }
@@ -61,6 +63,8 @@ pub(super) struct Loaded {
     pub rows: Vec<Row>,
     /// Whether the journal had no record of the link.
     pub is_new: bool,
+    /// The store's copy of the link's engaged brake.
+    pub saved_brake: Option<BrakeState>,
 }
 
 /// Loads a link's position and failed versions from the journal. From then on, the store retains the changes that the link
@@ -87,6 +91,10 @@ pub(super) async fn load(
     }
     let former_buckets = recreated::former(&known, id);
     let is_new = checkpoint.is_none();
+    let saved_brake = saved_brake::load(&*shared.store, id).await?;
+    // A new link releases the deletes that predate it, but one that has lost its journal must count those that it has not sent.
+    let unreleased = BrakeState { release: view.rule.brake_release, ..BrakeState::default() };
+    let assumed_brake = (is_new && floor.is_some()).then_some(unreleased);
     if is_new {
         let has_former = !former_buckets.is_empty();
         checkpoint = match after_loss(shared, &known, &former_buckets, bucket, refill).await? {
@@ -104,7 +112,11 @@ pub(super) async fn load(
         };
     }
     recreated::retire(shared, bucket, former_buckets).await;
-    Ok(Loaded { checkpoint, rows, is_new })
+    let in_journal = checkpoint.as_ref().and_then(|checkpoint| checkpoint.brake);
+    if let Some(brake) = saved_brake::latest(in_journal, saved_brake).or(assumed_brake) {
+        checkpoint.get_or_insert_default().brake = Some(brake);
+    }
+    Ok(Loaded { checkpoint, rows, is_new, saved_brake })
 }
 
 /// Loads the position of an import. Without a checkpoint it reads the whole catalog, and skips what the local bucket has.
@@ -119,7 +131,7 @@ pub(super) async fn load_import(
     // An import has one link, so the rule's others belong to an earlier bucket, source or direction.
     let known = shared.journal.links(Some(&id.rule)).await?.into_iter().map(|(other, _)| other);
     recreated::retire(shared, bucket, known.filter(|other| other != id).collect()).await;
-    Ok(Loaded { is_new: checkpoint.is_none(), checkpoint, rows })
+    Ok(Loaded { is_new: checkpoint.is_none(), checkpoint, rows, saved_brake: None })
 }
 
 /// Where a link begins whose former bucket was in a store that is lost: at the beginning of the new one, with the same

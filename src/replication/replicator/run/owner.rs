@@ -35,6 +35,8 @@ use tokio::sync::{Notify, mpsc, watch};
 
 /// Time between two attempts to start a link that another process owns or that could not start.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long a link waits for the suspensions to be known before it reports that.
+const SUSPENSIONS_WAIT: Duration = Duration::from_secs(5);
 
 /// The connection to a peer, and the limits that links to it share.
 pub struct LinkPath {
@@ -55,6 +57,8 @@ enum Start<'a> {
     Run(Box<RunningLink<'a>>),
     /// Another process owns the link (with its name), or is given time to take it.
     Elsewhere(LinkId, Option<String>),
+    /// A command is queued, which may suspend the link.
+    AfterCommand,
 }
 
 /// Publishes the journal error that stops a link, or `None` while there is none.
@@ -71,7 +75,8 @@ pub async fn own(
     route: watch::Sender<Option<Arc<Route>>>,
 ) {
     let (watch, journal_failure) = (BucketWatch::polling(), JournalFailure::default());
-    Owner { shared, view, path, commands, shown, route, journal_failure, watch }.run().await;
+    let (_, may_start) = watch::channel(true);
+    Owner { shared, view, path, commands, shown, route, journal_failure, watch, may_start }.run().await;
 }
 
 /// The inputs and outputs of the task that runs one link.
@@ -84,6 +89,8 @@ pub(crate) struct Owner {
     pub route: watch::Sender<Option<Arc<Route>>>,
     pub journal_failure: JournalFailure,
     pub watch: Arc<BucketWatch>,
+    /// Becomes true once `view` or a queued command shows every suspension.
+    pub may_start: watch::Receiver<bool>,
 }
 
 impl Owner {
@@ -136,6 +143,7 @@ impl Owner {
                 let ended = run.run_in_place().await;
                 Ok((ended, run.route.clone()))
             }
+            Ok(Start::AfterCommand) => return Some(self.turn_after(tokio::time::sleep(PAUSE / 100))),
             Ok(Start::Elsewhere(id, by)) => Err(NotStarted::Elsewhere(id, by)),
             Err(blocked) => Err(NotStarted::Blocked(Box::new(blocked), turn)),
         };
@@ -273,7 +281,7 @@ async fn start<'a>(
     wanted: &mut Option<WantedLink>,
     epoch_min: u64,
 ) -> Result<Start<'a>, Blocked> {
-    let Owner { shared, view, path, commands, shown, journal_failure, watch: bucket_watch, .. } = owner;
+    let Owner { shared, view, path, commands, shown, journal_failure, watch: bucket_watch, may_start, .. } = owner;
     let bucket = match bucket(&*path.source, view).await {
         Ok(bucket) => bucket,
         Err(blocked) => {
@@ -282,6 +290,12 @@ async fn start<'a>(
             return Err(blocked);
         }
     };
+    if !tokio::time::timeout(SUSPENSIONS_WAIT, may_start.wait_for(|may| *may)).await.is_ok_and(|set| set.is_ok()) {
+        return Err(Blocked::SuspensionsUnknown);
+    }
+    if !commands.is_empty() {
+        return Ok(Start::AfterCommand);
+    }
     wanted.get_or_insert_with(|| shared.claims.want());
     let id = LinkId { rule: view.rule.uid.clone(), bucket: bucket.id, peer: view.far_end() };
     let claim = match claim(shared, &id, &path.far_end, epoch_min).await? {
@@ -293,7 +307,7 @@ async fn start<'a>(
     } else {
         begin::load(shared, view, &id, claim.epoch, &bucket.name, &path.refill).await
     };
-    let Loaded { checkpoint, rows, is_new } = match loaded {
+    let Loaded { checkpoint, rows, is_new, saved_brake } = match loaded {
         Ok(loaded) => loaded,
         Err(blocked) => {
             shared.claims.free(&id, &claim).await;
@@ -349,7 +363,7 @@ async fn start<'a>(
         place: Place { cursor, ..Place::default() },
         measures: Measures::new(),
         idle: Idle::new(bucket_watch.clone(), seed.finish()),
-        reports: ProgressReports::new(path.refill.clone()),
+        reports: ProgressReports::new(path.refill.clone(), saved_brake),
         errors: LastErrors { journal_failure: journal_failure.clone(), ..LastErrors::default() },
         brought: Brought::default(),
         ending: Ending::default(),

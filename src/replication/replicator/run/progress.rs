@@ -3,9 +3,9 @@
 //! The report is included in the commit that follows each checkpoint, so it needs no extra write. It is sent
 //! separately, at most twice a second, if it changed without a checkpoint or the store did not accept it. Each link has
 //! at most one report in flight, so an older report cannot overwrite a newer one.
-use super::{RunningLink, consumer_name};
+use super::{RunningLink, consumer_name, saved_brake};
 use crate::drill::is_canary;
-use crate::link::Link;
+use crate::link::{BrakeState, Link};
 use crate::replicator::destinations::{self, REFRESH_INTERVAL};
 use crate::replicator::refill::Refill;
 use crate::replicator::send::push::Route;
@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::feed::delivery::Start;
+use storage_engine::worker;
 use tokio::time::Instant;
 
 /// The shortest time from one report to a report without a commit.
@@ -26,6 +27,8 @@ pub(super) struct ProgressReports {
     /// Where the link stood when it was first seen to leave out older versions.
     start: Option<Start>,
     last: Arc<Mutex<Option<LastReport>>>,
+    /// The store's copy of the link's engaged brake.
+    saved_brake: Arc<Mutex<Option<BrakeState>>>,
 }
 
 struct LastReport {
@@ -41,8 +44,8 @@ enum Outcome {
 }
 
 impl ProgressReports {
-    pub fn new(refill: Arc<Refill>) -> Self {
-        ProgressReports { refill, start: None, last: Arc::default() }
+    pub fn new(refill: Arc<Refill>, saved_brake: Option<BrakeState>) -> Self {
+        ProgressReports { refill, start: None, last: Arc::default(), saved_brake: Arc::new(Mutex::new(saved_brake)) }
     }
 
     /// Records the link's change feed position whenever the cutoff time before which it skips existing versions changes. Call
@@ -71,7 +74,26 @@ impl RunningLink<'_> {
     /// Returns a future that sends the link's progress and position to the store after a checkpoint. `place` holds two change
     /// feed positions, if the link has both: how far it has read, and how far all changes are durable at the peer.
     pub(super) fn commit(&self, place: Option<(Cursor, Cursor)>) -> BoxFuture<'static, ()> {
-        Box::pin(send(self.route.clone(), self.reports.last.clone(), place, self.progress()))
+        self.report_to_store(place, self.progress())
+    }
+
+    /// Returns a future that sends a report, and updates the store's copy of the brake. If either fails, both are repeated.
+    fn report_to_store(&self, place: Option<(Cursor, Cursor)>, progress: Progress) -> BoxFuture<'static, ()> {
+        let (route, last, saved) = (self.route.clone(), self.reports.last.clone(), self.reports.saved_brake.clone());
+        // The deletes that an import holds are in its catalog, and so are lost together with the journal.
+        let brake = self.link.engaged_brake().filter(|_| !route.is_import);
+        Box::pin(async move {
+            let is_saved = *saved.lock() == brake;
+            let saving = if is_saved { Ok(()) } else { saved_brake::save(&*route.store, &route.id, brake).await };
+            send(route, last.clone(), place, progress).await;
+            match saving {
+                Ok(()) => *saved.lock() = brake,
+                Err(error) => {
+                    worker::fail("Cannot save the mass-delete brake in the store; will retry.", error);
+                    *last.lock() = Some(LastReport { at: Instant::now(), outcome: Outcome::Failed });
+                }
+            }
+        })
     }
 
     /// Starts reporting the link's progress to the store without committing a cursor, if a report is due.
@@ -89,8 +111,7 @@ impl RunningLink<'_> {
         }
         let progress = self.progress();
         if self.reports.last.lock().as_ref().is_none_or(|last| last.is_outdated_by(&progress)) {
-            let report = send(self.route.clone(), self.reports.last.clone(), None, progress);
-            self.under_way.reporting = Some(Box::pin(report));
+            self.under_way.reporting = Some(self.report_to_store(None, progress));
         }
     }
 

@@ -1,6 +1,6 @@
 //! Cleans up after a link is removed from its rule: incomplete uploads at an external S3 target, the checkpoint in the
 //! journal and the change feed consumer in the store. If the link is added again, it starts from scratch.
-use super::consumer_name;
+use super::{consumer_name, saved_brake};
 use crate::journal::{self, LinkId};
 use crate::replicator::resources::SiteResources;
 use crate::replicator::send::claim::Claimed;
@@ -37,7 +37,7 @@ pub(super) async fn forget(shared: &SiteResources, bucket: &str, id: &LinkId, ep
     shared.journal.release(id, epoch).await?;
     match shared.store.deregister(bucket, &consumer_name(id)).await {
         // The consumer was deleted with its bucket.
-        Ok(()) | Err(store::Error::NoSuchBucket(_)) => Ok(()),
+        Ok(()) | Err(store::Error::NoSuchBucket(_)) => Ok(saved_brake::save(&*shared.store, id, None).await?),
         Err(e) => Err(e.into()),
     }
 }

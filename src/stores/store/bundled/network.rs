@@ -41,6 +41,7 @@ use storage_engine::feed::delivery::{Destinations, Progress};
 use storage_engine::identity::Identity;
 use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::coordination;
+use storage_engine::object::holds::{self, Holds};
 use storage_engine::object::locations::{self, Locations};
 use storage_engine::object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
@@ -570,6 +571,10 @@ impl Store for NetworkStore {
 
     async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
         self.ask_json(FORWARDING_OPERATION, request, BRIEF).await
+    }
+
+    async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
+        self.ask_json(holds::OPERATION, request, BRIEF).await
     }
 
     async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {

@@ -5,6 +5,7 @@ use crate::account::sharing;
 use crate::api::framing::MessageReader;
 use crate::api::message::{ApiAnswer, UNKNOWN_OPERATION, status_of};
 use crate::feed::activity;
+use crate::object::holds;
 use crate::object::migration::FORWARDING_OPERATION;
 use crate::object::{Error, journal, locations, site_roles};
 use crate::s3::admin::relay::SEND_OPERATION;
@@ -23,6 +24,7 @@ pub(super) const OPERATIONS: &[&str] = &[
     team_buckets::OPERATION,
     endpoint::OPERATION,
     journal::OPERATION,
+    holds::OPERATION,
     site_roles::OPERATION,
     serving::OPERATION,
     remote_upload::OPERATION,
@@ -63,6 +65,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         },
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (holds::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.holds(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (site_roles::OPERATION, _) => {
             serde_json::to_vec(&server.objects.failover(serde_json::from_slice(&message).map_err(invalid)?).await?)

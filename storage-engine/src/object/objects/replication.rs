@@ -4,6 +4,7 @@ use crate::feed::delivery::{Destinations, Progress};
 use crate::feed::{Backlog, Cursor, FeedBatch, Interest};
 use crate::object::coordination::{Reply, Request};
 use crate::object::metadata::freshness::Verdict;
+use crate::object::metadata::holds::{self, Holds};
 use crate::object::metadata::journal::JournalRequest;
 use crate::object::{
     Applied, Body, Completeness, Consumer, ConsumerUsage, Destination, Error, Objects, PieceLayout, Stretch,
@@ -15,6 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Objects {
+    /// Reads or changes the store's copy of what holds replication back.
+    ///
+    /// # Errors
+    /// After [`Error::Unavailable`], a change may still take effect.
+    pub fn holds(&self, request: holds::Request) -> BoxFuture<'_, Result<Holds, Error>> {
+        Box::pin(holds::execute(&self.0.system, request))
+    }
+
     forward! { feed:
         /// Lists the buckets that may have changed since the response with this token. It waits up to `wait` for a change of
         /// settings, or for the first write to a bucket since its [backlog](Objects::backlog) was measured.

@@ -16,11 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The prefixes of the system objects that are copied. Each comes after those that it refers to.
-const ESSENTIAL: [&str; 8] = [
+const ESSENTIAL: [&str; 9] = [
     "master-key/",
     "account-pages/",
     "accounts",
     "deciding-site/",
+    "replication-hold/",
     "minio-compatibility",
     "deleted-bucket/",
     "bucket-document/",

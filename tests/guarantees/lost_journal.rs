@@ -1,0 +1,78 @@
+//! Losing the journal neither ends a suspension nor releases the deletes that a brake holds.
+use super::s3::{BUCKET, content};
+use super::sites::{Layout, Site, Sites};
+use serde_json::json;
+
+async fn restart_without_journal(site: &Site) {
+    site.kill().await;
+    std::fs::remove_file(site.dir.join("journal.sqlite")).unwrap();
+    for suffix in ["wal", "shm"] {
+        _ = std::fs::remove_file(site.dir.join(format!("journal.sqlite-{suffix}")));
+    }
+    site.start();
+    site.until_ready_to_send().await;
+}
+
+impl Site {
+    async fn until_ready_to_send(&self) {
+        self.until_serving().await;
+        self.until_status("the link runs, and its peer is up", |report| {
+            report.peers.iter().any(|peer| peer.is_up) && report.links.iter().any(|link| link.lag_seconds.is_some())
+        })
+        .await;
+    }
+
+    async fn until_listed(&self, prefix: &str, count: usize) {
+        self.until(&format!("{count} keys under {prefix}"), async || self.keys(prefix).await.len() == count).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_suspension_lasts_until_it_is_resumed() {
+    let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
+    let [fra, ams] = sites.pair();
+    fra.run("suspend --peer ams").await.unwrap();
+    fra.until_status("the link is suspended", |report| report.links[0].state == "suspended").await;
+    fra.write_object("held", &content("body", 10)).await;
+    restart_without_journal(fra).await;
+    assert_eq!(fra.status().await.unwrap().links[0].state, "suspended");
+    assert!(ams.keys("").await.is_empty());
+
+    fra.run("resume --peer ams").await.unwrap();
+    restart_without_journal(fra).await;
+    fra.write_object("later", &content("body", 10)).await;
+    ams.until_listed("", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn held_deletes_wait_until_they_are_released() {
+    let brake = json!({"brake": {"percent": 10, "window": "1h", "minVersions": 4}});
+    let sites = Sites::write(&[Layout::OneProcess; 2], brake).await;
+    let [fra, ams] = sites.pair();
+    let body = content("body", 10);
+    sites.all.iter().for_each(Site::start);
+    fra.until_ready_to_send().await;
+    for number in 0..5 {
+        fra.write_object(&format!("data/{number}"), &body).await;
+    }
+    // The two deletes that are held would be too few to engage the brake again.
+    for number in 0..5 {
+        ams.until_listed("data/", 5 - number.min(3)).await;
+        fra.delete(&format!("data/{number}")).await;
+    }
+    fra.until_status("the brake holds both", |report| report.links[0].braked_versions == 2).await;
+    fra.stop().await;
+    restart_without_journal(fra).await;
+    fra.write_object("other", &body).await;
+    ams.until_listed("other", 1).await;
+    assert!(fra.status().await.unwrap().links[0].braked_since.is_some());
+    assert_eq!(ams.keys("data/").await, ["data/3", "data/4"]);
+
+    fra.run(&format!("release {BUCKET}")).await.unwrap();
+    ams.until_listed("data/", 0).await;
+    fra.stop().await;
+    restart_without_journal(fra).await;
+    assert_eq!(fra.status().await.unwrap().links[0].braked_since, None);
+}
