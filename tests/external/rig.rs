@@ -59,6 +59,11 @@ impl Minio {
         self.process.kill().await;
     }
 
+    /// Returns the directory of an object on the server's drive, given as `BUCKET/KEY`.
+    pub fn directory_of(&self, object: &str) -> PathBuf {
+        self.process.dir.join("data").join(object)
+    }
+
     /// Restarts the server without its buckets and accounts.
     pub async fn restart_empty(&mut self) {
         self.kill().await;

@@ -2,9 +2,10 @@
 //!
 //! `sources` keeps one external store per Peer, and `gate` checks the two buckets of each link. `send/import.rs` copies the
 //! versions. [`Import`] gives a migration the progress of a link, and the proof that both buckets are equal.
-//! `read_back` finds the writes that the migration has forwarded.
+//! `read_back` finds the writes that the migration has forwarded, and `review` the versions that its old store has lost.
 mod gate;
 mod read_back;
+mod review;
 mod sources;
 
 pub use super::send::endpoint::endpoint;

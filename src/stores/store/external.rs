@@ -13,6 +13,7 @@
 mod batch;
 mod bucket;
 mod catalog;
+mod deletes;
 mod digest;
 pub mod events;
 mod failed_keys;
@@ -246,6 +247,11 @@ impl ExternalStore {
     /// Returns the state of every watched bucket.
     pub fn states(&self) -> Vec<BucketState> {
         self.watched.borrow().values().map(|watched| watched.state(self)).collect()
+    }
+
+    /// Returns the known deletes of a bucket, if it is watched for an import.
+    pub(crate) fn known_deletes(&self, bucket: &str) -> Option<Arc<deletes::KnownDeletes>> {
+        self.watched.borrow().get(bucket)?.deletes.clone()
     }
 
     /// Returns the state of a bucket if it is watched.

@@ -1,6 +1,6 @@
 //! A cutover is refused, or repairs the copy, while switching the old store off would lose something.
 use super::whole_path::add_user;
-use super::{Stores, create, has_problem, remove, write};
+use super::{Stores, contents, create, has_problem, remove, write};
 use crate::external::rig::{self, Endpoint, Fault, Proxy, get};
 use hyper::Method;
 use isthmus::store::s3::rest::Rest;
@@ -118,5 +118,41 @@ async fn minio_compatibility_decides_about_regions_and_leading_slashes() {
         elsewhere.region = "auto".into();
         let read = Rest::new(&elsewhere).await.unwrap().object(Method::GET, "plain", "/key").send().await;
         assert_eq!(read.is_ok(), is_on);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
+async fn objects_that_minio_loses_stay_in_the_copy_and_deleted_ones_go() {
+    let mut stores = Stores::start().await;
+    let (old, new) = (&stores.old.clone(), &stores.new.clone());
+    create(old, "plain").await;
+    rig::create_versioned(old, "restored").await;
+    for key in ["direct", "forwarded", "kept", "lost"] {
+        write(old, "plain", key, key).await;
+        write(old, "restored", key, key).await;
+    }
+    stores.migrate("start", 0, "SYNCED").await;
+    for (client, key) in [(old, "direct"), (new, "forwarded")] {
+        remove(client, "plain", key).await;
+        let id = client.head_object().bucket("restored").key(key).send().await.unwrap().version_id;
+        client.delete_object().bucket("restored").key(key).set_version_id(id).send().await.unwrap();
+    }
+    let backup = stores.site.dir.join("backup");
+    fs::remove_dir_all(stores.minio.directory_of("plain/lost")).unwrap();
+    fs::rename(stores.minio.directory_of("restored/lost"), &backup).unwrap();
+    stores.migrate("cutover", 1, "VersionsVanished").await;
+    stores.until("only the loss is named", |bucket| bucket.problem.iter().any(|it| it.examples == ["lost"])).await;
+
+    stores.run("migrate start --no-wait").await;
+    stores.site.kill().await;
+    stores.site.start().await;
+    stores.until("the loss is found again", |it| !it.is_refused && has_problem(it, "VersionsVanished")).await;
+    fs::rename(backup, stores.minio.directory_of("restored/lost")).unwrap();
+    stores.migrate("cutover --bucket restored", 0, "restored").await;
+    assert_eq!(stores.run("migrate abandon --bucket plain --accept-data-loss").await.0, 0);
+    stores.minio.kill().await;
+    for bucket in ["plain", "restored"] {
+        assert_eq!(Vec::from_iter(contents(new, bucket).await.values()), ["kept", "lost"]);
     }
 }

@@ -132,7 +132,7 @@ impl Commands {
         Ok(count)
     }
 
-    /// Releases the deletes that the brake of a rule holds back; returns how many.
+    /// Releases the deletes that the brake of a rule or a migration holds back; returns how many.
     ///
     /// # Errors
     /// [`AdminError`]: there is no such rule, or this process owns none of its links.
@@ -141,7 +141,8 @@ impl Commands {
         let named = self.named(Some(rule), None)?;
         for link in &named {
             if let Some(deletes) = self.links.ask(&link.name, LinkQuestion::Release).await {
-                (released, answered) = (released + deletes, answered + 1);
+                let vanished = self.links.import(&link.name).map_or(0, |import| import.release_vanished());
+                (released, answered) = (released + deletes + vanished, answered + 1);
             }
         }
         if answered == 0 { Err(not_pushed_here()) } else { Ok(released) }

@@ -37,8 +37,15 @@ impl Import {
     }
 
     async fn read_key_back(&self, key: &str, receipts: &[&Receipt]) -> Result<bool, Error> {
+        let deletes =
+            self.importer.remote.open().await.map_err(Error::Source)?.known_deletes(&self.importer.source_bucket);
         let mut is_known = true;
         for receipt in receipts {
+            if let Some((deletes, millis)) = deletes.as_ref().zip(receipt.deleted_at) {
+                deletes.note(key, local_id(receipt), millis);
+                is_known = is_known && self.records(receipt).await?.iter().all(Option::is_none);
+                continue;
+            }
             let is_written =
                 |version: &Version| !version.id.is_null() || version.birth.iter().any(|it| it.etag == receipt.etag);
             is_known =

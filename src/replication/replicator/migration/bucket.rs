@@ -1,6 +1,7 @@
 //! The task that takes one bucket to its desired phase. `decide.rs` chooses each step, and this file performs it.
 use super::cutover::Cutover;
 use super::decide::{Step, decide};
+use super::losses::check_vanished;
 use super::old_store::OldStore;
 use super::progress::{self, Meter};
 use super::setup::Setup;
@@ -265,7 +266,12 @@ impl BucketTask {
         if self.report.phase == Phase::Synced {
             // The link retries and reports the versions that cannot be copied.
             let read_back = Box::pin(self.migrations.receipts(&self.id.bucket).read_back(&import, false, |_| ()));
-            timeout(READ_BACK_MAX, read_back).await.ok().transpose()?;
+            // The receipts explain the forwarded deletes, so only then can a version count as vanished.
+            if timeout(READ_BACK_MAX, read_back).await.ok().transpose()?.is_some() {
+                let reviewed = timeout(READ_BACK_MAX, Box::pin(import.review_vanished())).await;
+                reviewed.ok().transpose().map_err(|error| Problem::new("CopyFails", error))?;
+                check_vanished(&self.id.bucket, import.vanished_keys(false))?;
+            }
         }
         record.last_error.map(progress::forwarding_failure).map_or(Ok(()), Err)
     }

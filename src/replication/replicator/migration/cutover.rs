@@ -6,7 +6,7 @@
 mod changes;
 mod direct;
 
-use super::losses::Losses;
+use super::losses::{Losses, check_vanished};
 use super::receipts::Receipts;
 use super::{Migrations, store_problem};
 use crate::replicator::import::{self, Difference, Frozen, Import, Proof};
@@ -282,6 +282,9 @@ impl<'a> Cutover<'a> {
     }
 
     fn require_equal(&self, proof: &Proof) -> Result<(), Problem> {
+        let mut vanished = self.import.vanished_keys(true);
+        vanished.retain(|key| proof.differences.iter().any(|difference| difference.key == *key));
+        check_vanished(self.bucket, vanished)?;
         let message = format!(
             "the stores have {}; see `isthmus rule backlog --failed` for the cause, or delete these objects, then repeat the cutover",
             count(proof.count, "difference")

@@ -1,7 +1,8 @@
 //! The versions whose data the local drives have lost. Their records still equal the old store's, so no comparison finds them.
+//! Also describes the versions that the old store has lost.
 use crate::report::migration::Problem;
 use crate::store::{self, Store};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most keys that a problem names.
 const EXAMPLES_MAX: usize = 20;
@@ -38,4 +39,15 @@ impl Losses {
             .get(bucket)
             .map_or(Ok(()), |keys| Err(Problem { examples: keys.clone(), ..Problem::new("DataLost", message) }))
     }
+}
+
+/// Fails if versions of these keys have vanished from the old bucket.
+pub(super) fn check_vanished(bucket: &str, keys: BTreeSet<String>) -> Result<(), Problem> {
+    let message = format!(
+        "versions have vanished from the old store without a known delete, and are kept in the copy; restore them there, or \
+         serve the copy with `isthmus migrate abandon --bucket {bucket} --accept-data-loss`; if they were deleted on \
+         purpose, run: isthmus rule release migration:{bucket}"
+    );
+    let examples = Vec::from_iter(keys.into_iter().take(EXAMPLES_MAX));
+    if examples.is_empty() { Ok(()) } else { Err(Problem { examples, ..Problem::new("VersionsVanished", message) }) }
 }

@@ -9,6 +9,7 @@ mod copy;
 mod plan;
 mod ranges;
 mod source;
+pub(crate) mod vanished;
 
 pub use compare::{Difference, Kind, Proof};
 pub use copy::Memory;
@@ -61,6 +62,7 @@ pub struct Importer {
     /// Whether the source bucket had never had versioning at the last health check.
     pub(crate) is_unversioned: AtomicBool,
     pub(crate) source_bucket: String,
+    pub(crate) vanished: parking_lot::Mutex<vanished::Vanished>,
     rule_uid: String,
     rule_name: String,
     kms_keys: watch::Receiver<KmsKeys>,
@@ -102,6 +104,7 @@ impl Importer {
             suspect: Notify::new(),
             is_unversioned: false.into(),
             source_bucket: view.destination.bucket.clone(),
+            vanished: Default::default(),
             rule_uid: view.rule.uid.clone(),
             rule_name: view.rule.name.clone(),
             kms_keys,

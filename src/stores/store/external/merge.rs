@@ -335,6 +335,10 @@ fn displace_null(rows: &mut Rows) {
 /// Adds a version that a client of the store has written, between its neighbours in the listing. Returns its HLC value.
 fn add_local(rows: &mut Rows, entry: &Entry, mut below: Hlc, above: Option<Hlc>, context: &Context) -> Hlc {
     let id = version_id(entry);
+    // The source of an import has restored a version that it had lost. Its tombstone would delete the imported copy.
+    if !context.has_replicas && !id.is_null() && rows.get(&id).is_some_and(|row| row.version.purged().is_some()) {
+        rows.remove(&id);
+    }
     if entry.is_latest || id.is_null() {
         let is_older = |row: &&Row| if row.version.is_live() { entry.is_latest } else { row.version.id == id };
         let older = rows.values().filter(is_older).filter_map(|row| order_of(&row.version));

@@ -1,5 +1,6 @@
 //! The background work for each watched bucket: following its events, acting on hints, and scanning when that is due.
 use super::catalog::POLL;
+use super::deletes::KnownDeletes;
 use super::events::{EventSettings, FeedStatus};
 use super::events::{Hint, Hints};
 use super::hints::{HintQueue, Outcome, Pending};
@@ -65,6 +66,8 @@ pub struct Watched {
     bucket: String,
     pub prefixes: Mutex<Prefixes>,
     pub hints: HintQueue,
+    /// Only an import has them.
+    pub(super) deletes: Option<Arc<KnownDeletes>>,
     /// Why this replicator cannot use the catalog.
     failure: Mutex<Option<Problem>>,
 }
@@ -122,6 +125,9 @@ pub async fn probe(store: &ExternalStore) {
 impl Hints for Watched {
     fn hint(&self, hint: Hint) {
         if self.prefixes.lock().contains(&hint.key) {
+            if let Some(deletes) = &self.deletes {
+                deletes.hear(&hint);
+            }
             self.hints.hint(hint);
         }
     }
@@ -137,6 +143,8 @@ impl Watched {
             bucket,
             prefixes: Mutex::default(),
             hints: HintQueue::new(store.clock.clone()),
+            deletes: (store.purpose == super::Purpose::Import)
+                .then(|| Arc::new(KnownDeletes::new(store.clock.clone()))),
             failure: Mutex::default(),
         }
     }

@@ -70,7 +70,13 @@ impl Changes {
     pub fn add_receipts(&mut self, receipts: &[Receipt]) {
         for receipt in receipts {
             let is_vague = receipt.version_id.is_empty() && receipt.etag.is_empty();
-            let cause = if is_vague { Cause::Anything } else { Cause::Object(local_id(receipt), &receipt.etag) };
+            let cause = if receipt.deleted_at.is_some() {
+                Cause::Delete
+            } else if is_vague {
+                Cause::Anything
+            } else {
+                Cause::Object(local_id(receipt), &receipt.etag)
+            };
             self.causes.extend([cause, Cause::Delete].map(|cause| hash(&receipt.key, cause)));
         }
     }

@@ -122,6 +122,9 @@ impl Transfer {
         let external = remote.open().await.map_err(Error::Source)?;
         let held = store.stat(bucket, &self.key, self.id).await.map_err(Error::Local)?;
         let wanted = self.wanted(&external, held.as_ref()).await.map_err(Error::Source)?;
+        if self.policy.is_mirror && self.has_vanished(&external, wanted.as_ref(), held.as_ref()) {
+            return Ok(Outcome::Superseded);
+        }
         match (self.policy.plan(wanted.as_ref(), held.as_ref(), clock.now_millis()), live(wanted.as_ref())) {
             (Step::Equal, _) => Ok(Outcome::AlreadyPresent),
             (Step::Excluded | Step::Stuck(_), _) => Ok(Outcome::Superseded),
@@ -146,6 +149,19 @@ impl Transfer {
                 self.commit(version, Data::None, held.as_ref()).await
             }
         }
+    }
+
+    /// Whether the source lacks a local version without a known delete, so that the version must stay.
+    fn has_vanished(&self, external: &ExternalStore, wanted: Option<&Version>, held: Option<&Version>) -> bool {
+        let Importer { source_bucket, vanished, clock, .. } = &*self.importer;
+        let deleted_at = external.known_deletes(source_bucket).and_then(|deletes| deletes.time_of(&self.key, self.id));
+        let mut vanished = vanished.lock();
+        let only_here = held.filter(|held| held.is_live() && live(wanted).is_none());
+        let is_kept = only_here.is_some_and(|held| vanished.keeps(held, wanted, deleted_at, clock.now_millis()));
+        if !is_kept {
+            vanished.kept.remove(&(self.key.clone(), self.id));
+        }
+        is_kept
     }
 
     /// Returns the source's record. A change from the feed may be older than a repair, so the catalog is asked again. That

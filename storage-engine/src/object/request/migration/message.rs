@@ -125,6 +125,9 @@ pub struct Receipt {
     /// Whether the write has changed an existing version, for example its tags.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_update: bool,
+    /// When the write deleted the version permanently, in Unix milliseconds. Earlier releases take it for an update.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<u64>,
 }
 
 /// Receipts that are removed together, oldest first.

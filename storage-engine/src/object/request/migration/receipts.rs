@@ -1,4 +1,4 @@
-//! The durable log of what forwarded writes have created at the old store.
+//! The durable log of what forwarded writes have created or deleted at the old store.
 //!
 //! MinIO omits some keys from every listing, and events can be missed, so nothing else proves that an acknowledged write
 //! exists. The replicator removes each batch once the local copy has its versions. A batch is one system object, which
@@ -44,19 +44,34 @@ struct Tail {
 }
 
 /// Returns the receipts for a successful write.
-fn receipts_of(request: &OldRequest, reply: &Reply) -> Vec<Receipt> {
+fn receipts_of(request: &OldRequest, reply: &Reply, now_millis: u64) -> Vec<Receipt> {
     let has = |name: &str| request.query.contains_key(name);
     let receipt = |key: String, id: &str, etag: &str| match id {
         "" | "null" => Receipt { key, etag: etag.trim_matches('"').into(), ..Receipt::default() },
         id => Receipt { key, version_id: id.into(), ..Receipt::default() },
     };
+    let deleted = |key: String, id: Option<&String>| Receipt {
+        is_update: true,
+        deleted_at: Some(now_millis),
+        ..receipt(key, id.map_or("", String::as_str), "")
+    };
     if has("delete") {
-        let marker = |entry| Some(receipt(xml::text(entry, "Key")?, &xml::text(entry, "DeleteMarkerVersionId")?, ""));
-        return xml::elements(&reply.document, "Deleted").into_iter().filter_map(marker).collect();
+        let of_entry = |entry| {
+            let key = xml::text(entry, "Key")?;
+            Some(match (xml::text(entry, "VersionId"), xml::text(entry, "DeleteMarkerVersionId")) {
+                (None, Some(marker)) => receipt(key, &marker, ""),
+                (id, _) => deleted(key, id.as_ref()),
+            })
+        };
+        return xml::elements(&reply.document, "Deleted").into_iter().filter_map(of_entry).collect();
+    }
+    let is_delete = request.method == Method::DELETE && !has("tagging");
+    if has("uploads") || has("partNumber") || is_delete && has("uploadId") {
+        return Vec::new();
     }
     let creates_marker = reply.header("x-amz-delete-marker").is_some() && !has("versionId");
-    if has("uploads") || has("partNumber") || request.method == Method::DELETE && !has("tagging") && !creates_marker {
-        return Vec::new();
+    if is_delete && !creates_marker {
+        return vec![deleted(request.key.clone(), request.query.get("versionId"))];
     }
     // MinIO lists another ETag for an encrypted object than it returns.
     let is_encrypted = reply.headers.keys().any(|name| name.as_str().starts_with("x-amz-server-side-encryption"));
@@ -69,8 +84,8 @@ fn receipts_of(request: &OldRequest, reply: &Reply) -> Vec<Receipt> {
 
 impl ReceiptLog {
     /// Queues the receipts of a write. They are saved even if its request is cancelled afterwards.
-    pub(super) fn add(&self, request: &OldRequest, reply: &Reply) {
-        let receipts = receipts_of(request, reply);
+    pub(super) fn add(&self, request: &OldRequest, reply: &Reply, now_millis: u64) {
+        let receipts = receipts_of(request, reply, now_millis);
         let (waiting, added) = &mut *self.waiting.lock();
         *added += receipts.len() as u64;
         waiting.extend(receipts);

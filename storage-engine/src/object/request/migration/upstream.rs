@@ -174,7 +174,7 @@ impl Upstream {
             }
             let result = exchange(&*client, &request, payload).await;
             if let (Some(_), Ok(reply)) = (write, &result) {
-                self.traffic.receipts.add(&request, reply);
+                self.traffic.receipts.add(&request, reply, self.migrations.sets.clock.now_millis());
             }
             unread = lent.lock().take();
             let is_unknown = matches!(result, Err(ForwardError::Unknown(_))) && unread.is_none();
