@@ -21,7 +21,7 @@ use super::object::acl::NewBucketAccess;
 use super::request::text;
 use super::security::access::sender;
 use crate::access::Ownership;
-use crate::object::{DocumentKind, Error, Versioning};
+use crate::object::{BucketLock, DocumentKind, Error, Versioning};
 use s3s::dto::{
     Bucket, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput, DeleteBucketInput,
     DeleteBucketOutput, GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
@@ -65,7 +65,11 @@ pub async fn create(
     if !tags.is_empty() {
         sender.may_with_new_bucket("s3:PutBucketTagging", &input.bucket)?;
     }
-    match handler.objects.create_bucket_of(owner, &input.bucket, is_locked).await {
+    let is_sent = Box::pin(sharing::selection::includes(&handler.objects, &input.bucket)).await;
+    let is_versioned = is_sent.map_err(|e| handler.fail(e))? || is_locked;
+    let versioning = if is_versioned { Versioning::Enabled } else { Versioning::Unversioned };
+    let lock = is_locked.then(BucketLock::default);
+    match handler.objects.make_bucket(&input.bucket, versioning, lock, Some(owner.to_owned()), None).await {
         Ok(_) => {
             access.set(handler, &input.bucket).await?;
             if !tags.is_empty() {

@@ -11,6 +11,7 @@ mod expiry;
 mod follow;
 mod local;
 mod rounds;
+pub(super) mod selection;
 mod state;
 mod values;
 mod write;

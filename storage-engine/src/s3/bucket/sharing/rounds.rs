@@ -3,7 +3,7 @@ use super::bindings::{self, page_of};
 use super::follow::{Case, PeerCase};
 use super::local::{self, Local};
 use super::state::{Peer, State};
-use super::values;
+use super::{selection, values};
 use crate::account::Roster;
 use crate::entropy;
 use crate::object::Error;
@@ -122,6 +122,8 @@ impl Rounds {
             // A revision of an earlier process must not look current.
             (state.is_configured, state.revision) = (true, u64::from_le_bytes(entropy::secret()) >> 16);
         }
+        let sending = scopes.values().flatten().filter(|scope| scope.sends && scope.class.is_none());
+        state.unsaved_selection = Some(sending.cloned().collect());
         let new_peer = || Peer { exchange: Exchange::new(entropy::id().to_string()), ..Peer::default() };
         let mut earlier = std::mem::take(&mut state.peers);
         if earlier.is_empty() && !scopes.is_empty() {
@@ -288,8 +290,16 @@ impl Rounds {
         }
     }
 
-    /// Writes the bindings that have changed. A store that takes no writes must still send, so a failure waits for the next round.
+    /// Writes the selection and the bindings that have changed. A store that takes no writes must still send, so a failure
+    /// waits for the next round.
     async fn save(&self) {
+        let scopes = self.state.lock().unsaved_selection.clone();
+        if let Some(scopes) = scopes {
+            match Box::pin(selection::save(&self.handler.objects, &scopes)).await {
+                Ok(()) => self.state.lock().unsaved_selection = None,
+                Err(error) => tracing::warn!(%error, "Cannot save which new buckets need versioning; will retry."),
+            }
+        }
         let mut writes = Vec::new();
         {
             let state = self.state.lock();

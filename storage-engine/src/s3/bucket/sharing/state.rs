@@ -36,6 +36,8 @@ pub struct State {
     pub failed: BTreeSet<String>,
     /// The pages of bindings to write, by peer.
     pub unsaved: BTreeSet<(String, u32)>,
+    /// The scopes that send buckets by name, until they are saved.
+    pub unsaved_selection: Option<Vec<Scope>>,
     /// The buckets that receive inventory reports.
     pub report_buckets: BTreeSet<String>,
 }
