@@ -463,7 +463,7 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
     let before = vec!["lost/1", "lost/2"];
     let world = World::with(Setup { leaves_existing: true, loses: true, before, ..Setup::default() }).await;
     world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
-    world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets fit", |link| link.state == "live").await;
     let old = world.fra.versions(BUCKET, "lost/1").await.unwrap().remove(0);
     let ams = BundledStore(world.ams.clone());
@@ -611,7 +611,7 @@ async fn a_repair_sends_nothing_on_a_link_that_is_held_and_says_why() {
     let found = world.verify(true).await;
     assert!(found.repaired == 0 && found.held.as_ref().is_some_and(|why| why.contains("suspended")), "{found:?}");
     world.replicator.resume(Some("to-ams"), None).await.unwrap();
-    world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets do not fit", |link| link.blocked_reason.is_some()).await;
     let found = world.verify(true).await;
     let is_said = found.held.as_ref().is_some_and(|why| why.contains("ObjectLockMismatch"));

@@ -333,7 +333,6 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
         ("wrong-keys", "CredentialsInvalid"),
         ("missing", "TargetBucketNotFound"),
         ("unversioned", "TargetNotVersioned"),
-        ("unlocked", "ObjectLockMismatch"),
         ("changes-ids", "TargetChangesVersionIds"),
         ("unreachable", "the S3 endpoint cannot be reached"),
         ("unbelieved", "the S3 endpoint cannot be reached"),
@@ -365,6 +364,13 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
     there.put_bucket_versioning().bucket("nowhere").versioning_configuration(enabled).send().await.expect("enable");
     fra.drained("missing").await;
     assert_eq!(read(&there, "nowhere").await.len(), 1);
+    // A target may be stricter than its source, but not the reverse.
+    put(&here, "orders", "unlocked/key", "arrives").await;
+    fra.drained("unlocked").await;
+    there.head_object().bucket("locked").key("unlocked/key").send().await.expect("it has arrived");
+    here.create_bucket().bucket("held").object_lock_enabled_for_bucket(true).send().await.expect("make the bucket");
+    fra.rule(Rule { name: "held", bucket: "held", peer: "ams", target: "nowhere", more: "" });
+    fra.stopped_by("held", "ObjectLockMismatch").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

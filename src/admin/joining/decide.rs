@@ -61,11 +61,11 @@ pub fn with_texts(settings: &BucketSettings, kept: &BTreeSet<Copyable>) -> Bucke
     settings
 }
 
-/// Checks that two sites' buckets, both named `bucket`, can be replicated with each other.
+/// Checks that two sites' buckets, both named `bucket`, can be replicated with each other. `terms` are those of the first site.
 ///
 /// # Errors
-/// The buckets have different owners, or only one has Object Lock.
-pub fn check_compatible(bucket: &str, sites: [(&str, &BucketSettings); 2]) -> Result<(), Error> {
+/// The buckets have different owners, or one with Object Lock would be sent to one without it.
+pub fn check_compatible(bucket: &str, terms: &Terms, sites: [(&str, &BucketSettings); 2]) -> Result<(), Error> {
     let [(first_site, first), (second_site, second)] = sites;
     if let (Some(a), Some(b)) = (&first.owner, &second.owner)
         && !a.is_same(b)
@@ -75,10 +75,11 @@ pub fn check_compatible(bucket: &str, sites: [(&str, &BucketSettings); 2]) -> Re
             a.name, b.name
         )));
     }
-    if first.object_lock != second.object_lock {
+    let sends_locks = if first.object_lock { terms.send } else { terms.receive };
+    if sends_locks && first.object_lock != second.object_lock {
         let (with, without) = if first.object_lock { (first_site, second_site) } else { (second_site, first_site) };
         return Err(Error::Conflict(format!(
-            "bucket {bucket} has Object Lock at {with} but not at {without}. Enable it at {without}, or write a rule with replicate.objectLock: Disabled by hand"
+            "bucket {bucket} has Object Lock at {with} but not at {without}. Run `isthmus bucket set {bucket} --object-lock` at {without}, or write a rule with replicate.objectLock: Disabled by hand"
         )));
     }
     Ok(())
@@ -170,7 +171,7 @@ mod tests {
             owner: Some(BucketOwner { name: name.into(), is_first_user, ..BucketOwner::default() }),
             ..BucketSettings::default()
         };
-        let check = |a, b| check_compatible("b", [("fra", &a), ("ams", &b)]).is_ok();
+        let check = |a, b| check_compatible("b", &terms(3), [("fra", &a), ("ams", &b)]).is_ok();
         assert!(check(owned("admin", true), owned("root", true)));
         assert!(check(owned("red", true), owned("red", false)));
         assert!(!check(owned("red", false), owned("blue", false)));

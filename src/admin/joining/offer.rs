@@ -115,7 +115,7 @@ async fn judge(
         half.check_no_conflict().await?;
     }
     if let (Some(own), Some(theirs), true) = (&here.bucket, theirs, decision != Decision::NeedsConsent) {
-        check_compatible(half.bucket, [(&half.joining.own()?.site_id, own), (&half.peer.site_id, theirs)])?;
+        check_compatible(half.bucket, wanted, [(&half.joining.own()?.site_id, own), (&half.peer.site_id, theirs)])?;
     }
     Ok((decision, here))
 }

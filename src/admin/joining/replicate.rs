@@ -132,7 +132,7 @@ impl<'a> Command<'a> {
     pub fn check_buckets(&self) -> Result<(), Error> {
         let Half { joining, peer, bucket } = &self.half;
         let Some(theirs) = self.there.side().and_then(|there| there.bucket.as_ref()) else { return Ok(()) };
-        check_compatible(bucket, [(&joining.own()?.site_id, &self.offered), (&peer.name, theirs)])
+        check_compatible(bucket, self.terms, [(&joining.own()?.site_id, &self.offered), (&peer.name, theirs)])
     }
 
     pub async fn run(&mut self) -> Result<(), Error> {

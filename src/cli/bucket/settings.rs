@@ -26,6 +26,9 @@ pub(in crate::cli) struct Settings {
     /// Encrypt new objects by default: sse-s3, sse-kms, or sse-kms:KEY with the name of a master key.
     #[arg(long, value_name = "KIND|none", value_parser = encryption)]
     encryption: Option<Document>,
+    /// Enable Object Lock permanently, and leave the default retention as it is.
+    #[arg(long, conflicts_with = "retention")]
+    object_lock: bool,
     /// Lock new versions by default, such as governance:30d or compliance:1y. This enables Object Lock permanently.
     #[arg(long, value_name = "MODE:PERIOD|none", value_parser = retention)]
     retention: Option<Document>,
@@ -84,15 +87,19 @@ impl Settings {
         let lock = |rule: Document| {
             Some(wrap("ObjectLockConfiguration", &(wrap("ObjectLockEnabled", "Enabled") + &rule.unwrap_or_default())))
         };
-        // Removing the default retention must not enable Object Lock.
-        let stays_unlocked = self.retention == Some(None) && read(bucket, "?object-lock").await?.is_none();
+        // One request does both, but removing the default retention must not enable Object Lock, nor the reverse.
+        let retention = if self.object_lock || self.retention == Some(None) {
+            (read(bucket, "?object-lock").await?.is_none() == self.object_lock).then_some(None)
+        } else {
+            self.retention
+        };
         let changes = [
             ("?versioning", self.versioning.map(|switch| Some(versioning(switch)))),
             ("?encryption", self.encryption),
             ("?tagging", self.tags),
             ("?lifecycle", self.lifecycle.map(|_| None)),
             ("?policy", policy.transpose().map_err(Error::refused)?),
-            ("?object-lock", self.retention.filter(|_| !stays_unlocked).map(lock)),
+            ("?object-lock", retention.map(lock)),
         ];
         let mut saved: Vec<&str> = Vec::new();
         for (query, document) in changes {

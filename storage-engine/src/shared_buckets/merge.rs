@@ -37,7 +37,8 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
         return Some(Step::Remember(tombstones));
     }
     let offered = theirs.living(ours);
-    let takes = |setting: Setting| ours.takes(theirs, setting);
+    // Object Lock follows even where settings do not, because a copy without it could receive no more objects.
+    let takes = |setting: Setting| ours.takes(theirs, setting) || setting == Setting::Lock && !ours.has_lock();
     let starts_with = |setting: Setting| setting.is_initial() || takes(setting);
     let Some(own) = &ours.bucket else {
         return offered.map(|offered| Step::Write(join(&SharedBucket::default(), offered, &starts_with)));

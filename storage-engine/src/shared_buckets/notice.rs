@@ -88,6 +88,11 @@ impl Notice {
         agreed.receives && agreed.settings && self.compares(theirs, setting) && !self.declared.contains(&setting)
     }
 
+    /// Whether the bucket exists and has Object Lock.
+    pub(super) fn has_lock(&self) -> bool {
+        self.bucket.as_ref().is_some_and(|bucket| bucket.digest(Setting::Lock).is_some())
+    }
+
     /// Returns the bucket, unless either site knows that it was deleted.
     pub fn living(&self, theirs: &Notice) -> Option<&SharedBucket> {
         self.bucket.as_ref().filter(|it| !it.is_deleted(&self.tombstones) && !it.is_deleted(&theirs.tombstones))

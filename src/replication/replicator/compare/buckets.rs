@@ -174,7 +174,8 @@ impl BucketWatcher {
             });
         }
         let refused = brought.as_ref().filter(|_| there.is_some()).and_then(|brought| brought.refused.clone());
-        let mut conditions = judge(&own, there.as_deref(), link.settings.object_lock, &link.peer, &link.peer_bucket);
+        let (carries_lock, is_shared) = (link.settings.object_lock, is_derived(&route.id.rule));
+        let mut conditions = judge(&own, there.as_deref(), carries_lock, is_shared, &link.peer, &link.peer_bucket);
         conditions.extend(refused.map(|why| condition("DocumentsRefused", why, false)));
         if let Some(there) = &there {
             let are_compatible = conditions.is_empty();
@@ -250,11 +251,13 @@ fn condition(reason: &str, message: String, holds: bool) -> ConditionReport {
     ConditionReport { reason: reason.into(), message, holds }
 }
 
-/// Lists what does not fit between the two buckets. A pure function.
+/// Lists what does not fit between the two buckets. A destination may be stricter than its source. `is_shared` says
+/// whether the rule is derived, and so cannot be edited. A pure function.
 fn judge(
     own: &BucketInfo,
     there: Option<&BucketState>,
     carries_lock: bool,
+    is_shared: bool,
     peer: &str,
     bucket: &str,
 ) -> Vec<ConditionReport> {
@@ -268,15 +271,14 @@ fn judge(
         let message = format!("bucket {bucket} at {peer} is not versioned; enable versioning there");
         conditions.push(condition("VersioningDisabled", message, true));
     }
-    if carries_lock && own.object_lock != there.object_lock {
-        let word = |on: bool| if on { "has" } else { "lacks" };
-        let message = format!(
-            "local bucket {} {} Object Lock, but bucket {bucket} at {peer} {} it; use the same setting for both, or \
-             set replicate.objectLock: Disabled",
-            own.name,
-            word(own.object_lock),
-            word(there.object_lock)
-        );
+    if carries_lock && own.object_lock && !there.object_lock {
+        let remedy = if is_shared {
+            format!("{peer} enables it within seconds, unless it needs an upgrade")
+        } else {
+            format!("run `isthmus bucket set {bucket} --object-lock` there, or set replicate.objectLock: Disabled")
+        };
+        let message =
+            format!("local bucket {} has Object Lock, but bucket {bucket} at {peer} lacks it; {remedy}", own.name);
         conditions.push(condition("ObjectLockMismatch", message, true));
     }
     conditions
@@ -290,7 +292,7 @@ mod tests {
         let own = BucketInfo { name: "logs".into(), versioned: true, object_lock: own_lock, ..BucketInfo::default() };
         let there =
             there.map(|(versioned, object_lock)| BucketState { versioned, object_lock, ..BucketState::default() });
-        let conditions = judge(&own, there.as_ref(), carries_lock, "ams", "logs-there");
+        let conditions = judge(&own, there.as_ref(), carries_lock, false, "ams", "logs-there");
         assert!(
             conditions.iter().all(|c| c.message.contains("ams") && c.message.contains("logs-there")),
             "{conditions:?}"
@@ -301,8 +303,8 @@ mod tests {
     #[test]
     fn a_missing_bucket_is_to_be_created_like_the_local_one() {
         let own = BucketInfo { object_lock: true, ..BucketInfo::default() };
-        assert!(judge(&own, None, true, "ams", "logs")[0].message.ends_with("with Object Lock enabled"));
-        assert!(judge(&own, None, false, "ams", "logs")[0].message.ends_with("with versioning enabled"));
+        assert!(judge(&own, None, true, false, "ams", "logs")[0].message.ends_with("with Object Lock enabled"));
+        assert!(judge(&own, None, false, false, "ams", "logs")[0].message.ends_with("with versioning enabled"));
     }
 
     #[test]
@@ -313,7 +315,7 @@ mod tests {
         assert_eq!(reasons(true, None, true), holding("BucketNotFound"));
         assert_eq!(reasons(false, Some((false, false)), true), holding("VersioningDisabled"));
         assert_eq!(reasons(true, Some((true, false)), true), holding("ObjectLockMismatch"));
-        assert_eq!(reasons(false, Some((true, true)), true), holding("ObjectLockMismatch"));
+        assert_eq!(reasons(false, Some((true, true)), true), [], "the destination is stricter");
         assert_eq!(reasons(true, Some((true, false)), false), [], "the rule carries no lock");
     }
 }

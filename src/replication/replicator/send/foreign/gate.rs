@@ -210,24 +210,18 @@ impl<E> Gate<E> {
         Canary { prefix: settings.prefix.clone(), id, now_millis: self.clock.now_millis() }
     }
 
-    /// If the rule replicates retention and legal hold, either both buckets have object lock or neither.
+    /// If the rule replicates retention and legal hold, the target needs Object Lock if the local bucket has it.
     async fn fits(&self, has_lock_there: bool) -> Result<(), Error> {
         let rule = self.view.borrow().rule.clone();
-        if !rule.replicate.object_lock {
+        if !rule.replicate.object_lock || has_lock_there {
             return Ok(());
         }
         let here = self.store.bucket(&rule.bucket).await.map_err(|e| Error::Body(e.to_string()))?;
-        let message = match (here.object_lock, has_lock_there) {
-            (true, false) => {
-                "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
-                 be lost; create the target bucket with Object Lock, or set replicate.objectLock: Disabled"
-            }
-            (false, true) => {
-                "the target bucket has Object Lock but the local bucket does not, so its default retention could \
-                 block deletes; use a target bucket without Object Lock, or set replicate.objectLock: Disabled"
-            }
-            _ => return Ok(()),
-        };
+        if !here.object_lock {
+            return Ok(());
+        }
+        let message = "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
+                       be lost; create the target bucket with Object Lock, or set replicate.objectLock: Disabled";
         Err(Error::Unfit { reason: "ObjectLockMismatch", message: message.into() })
     }
 
