@@ -315,6 +315,24 @@ async fn versions_dated_ahead_arrive_at_once_and_later_writes_there_sort_above_t
 }
 
 #[tokio::test]
+async fn a_backlog_that_is_dated_ahead_has_an_unknown_lag_until_it_is_sent() {
+    let ahead = Arc::new(Ahead(AtomicU64::new(600_000)));
+    let world = World::with_clock(&["good"], "{bucket: good}", ahead.clone()).await;
+    world.run();
+    world.shows("good", "it runs", |l| l.state == "live").await;
+    world.replicator.suspend(Some("good"), None).await.unwrap();
+    world.shows("good", "it is suspended", |l| l.state == "suspended").await;
+    let early = world.put("good").await;
+    ahead.0.store(0, Ordering::Relaxed);
+    assert_eq!(world.shows("good", "one waits", |l| l.backlog_versions == Some(1)).await.lag_seconds, None);
+    world.put("good").await;
+    assert_eq!(world.shows("good", "two wait", |l| l.backlog_versions == Some(2)).await.lag_seconds, None);
+    world.replicator.resume(Some("good"), None).await.unwrap();
+    world.arrives("good", &early).await;
+    world.shows("good", "the lag is known again", |l| l.lag_seconds == Some(0.0)).await;
+}
+
+#[tokio::test]
 async fn a_retention_is_not_ended_early_by_the_clock_of_another_site() {
     let (ahead, grants) = (Arc::<Ahead>::default(), "{bucket: good}, {bucket: retained, versionDeletes: Enabled}");
     let world = World::with_clock(&["retained"], grants, ahead.clone()).await;

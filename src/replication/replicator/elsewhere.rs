@@ -17,6 +17,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_engine::clock::SKEW_MAX_MILLIS;
 
 /// How many failed versions of a link are read. The reported number does not exceed it.
 const FAILED_MAX: usize = 1_000;
@@ -142,12 +143,13 @@ async fn measured(
     let compares = checkpoint.reach.as_ref().and_then(|r| r.existing.as_ref()).is_some_and(|e| e.compares);
     let has_pass = checkpoint.reach.as_ref().is_some_and(|reach| reach.existing.is_some());
     let lag = backlog.oldest_pending_since.map_or(0.0, |at| now.saturating_sub(at) as f64 / 1000.0);
+    let is_dated_ahead = backlog.oldest_pending_since > Some(now + SKEW_MAX_MILLIS);
     Some(LinkReport {
         measured_at: now,
         rule_generation: Some(view.rule.generation),
         oldest_pending: backlog.oldest_pending_since,
         // While existing versions are still being sent, only the owner knows how old the oldest is.
-        lag_seconds: (!has_pass).then_some(lag),
+        lag_seconds: (!has_pass && !is_dated_ahead).then_some(lag),
         backlog_versions: Some(backlog.versions),
         backlog_bytes: Some(backlog.bytes),
         parked_versions,

@@ -7,6 +7,7 @@ mod apply;
 mod batch;
 mod begin;
 mod count;
+mod dates;
 pub mod existing;
 pub mod feed;
 mod idle;

@@ -141,6 +141,7 @@ impl RunningLink<'_> {
             Ok(batch) => {
                 self.errors.feed = None;
                 self.place.cursor = Some(batch.cursor.clone());
+                self.measures.dates.note(batch.events.iter().map(|event| event.pending_since));
                 Event::Changed { changes: changes(batch.events), cursor: batch.cursor }
             }
             Err(last_error) => {

@@ -1,5 +1,6 @@
 //! Measures a link's lag and backlog by combining the store's count of unread changes with the link's own state, and
 //! publishes the result.
+use super::dates::Dates;
 use super::{RunningLink, recreated};
 use crate::link::Event;
 use crate::link::planted::{self, Planted};
@@ -37,6 +38,7 @@ pub(super) struct Measures {
     /// Versions done since the link started, and how many of those that arrived were late.
     done: u64,
     lateness: Lateness,
+    pub dates: Dates,
     pub traffic: TrafficMeter,
     /// The link is measured rarely, because a change to its feed would wake it.
     is_idle: bool,
@@ -59,6 +61,7 @@ impl Measures {
             next_at: Instant::now(),
             done,
             lateness,
+            dates: Dates::default(),
             traffic,
             is_idle,
             is_asleep,
@@ -272,6 +275,8 @@ impl RunningLink<'_> {
         }
         let recreated_bucket = recreated::condition(&self.view.rule, self.link.remade(), figures.copies_since);
         let in_flight = figures.in_flight;
+        let unread = [behind, existing].into_iter().filter_map(|backlog| backlog?.oldest_pending_since);
+        self.measures.dates.note(unread.chain(figures.oldest_pending));
         let mut report = LinkReport::new(&self.labels, at, figures, behind, existing);
         report.rule_generation = Some(self.view.rule.generation);
         report.conditions.extend(recreated_bucket);
@@ -281,6 +286,7 @@ impl RunningLink<'_> {
         report.feed_stalls = behind.is_none() || feed.is_some();
         let last_error = self.errors.journal.clone().or(self.errors.backfill.clone()).or(feed);
         report.last_error = last_error.or(report.last_error);
+        self.measures.dates.check(&mut report, self.measures.done, self.clock.now_millis());
         if let Some(pending) = report.backlog_versions {
             let Measures { done, lateness, .. } = &mut self.measures;
             self.metrics.late(&self.labels, lateness.measured(at, *done, pending));
