@@ -7,6 +7,7 @@ mod following;
 mod membership;
 mod outages;
 mod recovery;
+mod receiving;
 mod replication_calls;
 mod shared_buckets;
 mod site;

@@ -26,6 +26,7 @@ const CONDITIONS: &[(&str, &str)] = &[
     (super::contents::NOT_RECOVERED, "recoveries from a peer that are not complete"),
     ("MemberNotReady", "peers with which site replication is not ready"),
     ("IntroductionPending", "sites of the group that are not members here"),
+    (super::received::NOT_RECEIVING, "peers whose writes do not reach this archive"),
     ("BucketConflict", "peers with conflicting buckets"),
     ("BucketsPending", "peers with pending buckets or settings"),
     ("AccountsLate", "peers whose accounts may differ"),

@@ -123,10 +123,12 @@ impl Failover {
         let replies = join_all(asking).await;
         let answering = members.iter().zip(replies).filter(|(_, reply)| reply.is_ok()).map(|(site, _)| site.clone());
         let answering = BTreeSet::from_iter(answering);
-        if let Some(why) = obstacles::against_force(&self.groups.current(name).await?, &lost, &answering) {
+        let group = self.groups.current(name).await?;
+        if let Some(why) = obstacles::against_force(&group, &lost, &answering) {
             return Err(AdminError::Conflict(why));
         }
-        let since = |site: &String| self.received.until(&self.groups.peer_name(site)?);
+        let since =
+            |site: &String| self.received.until(&self.groups.peer_name(site)?, |it| group.buckets().contains(it));
         let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
         tracing::warn!(group = name, ?lost, "Forcing a failover.");
         self.groups.step(name, Event::Force { lost, is_shared, feed_end: None }).await?;

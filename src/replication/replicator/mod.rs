@@ -507,7 +507,7 @@ impl Replicator {
         };
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
-        let of_data = [self.protection.conditions(), self.resync.conditions()].concat();
+        let of_data = [self.protection.conditions(), self.resync.conditions(), self.received.conditions(&links)].concat();
         let guarantees = self.coordination.reports();
         let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
         let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());

@@ -1,21 +1,26 @@
 //! Finds out until when this site has each peer's writes, and tells the store whether it should ask for clients.
 //!
 //! Only the sender knows what it has not sent, so `contact` asks each peer, whose `sender` sums up its links (`progress`).
-//! `figures` keeps the result for the time when the peer is gone. `catch_up` decides on the store's health URLs.
+//! `figures` keeps the resulting `table` for the time when the peer is gone. `catch_up` decides on the store's health URLs, and
+//! `stall` on the health of an archive.
 mod catch_up;
 mod contact;
 mod figures;
 mod progress;
 pub(super) mod sender;
+mod stall;
+mod table;
 
 use super::resources::SiteResources;
 use super::tasks::Tasks;
+use crate::drill::is_canary;
 use crate::peer::channel::{CallError, SiteChannel};
-use crate::report::received::{Received, ReceivedReport};
+use crate::report::received::{NOT_RECEIVING, Received, ReceivedBucket, ReceivedReport};
+use crate::report::{LinkReport, ProblemReport};
 use crate::rule::PeerDoc;
 use crate::store::Store;
 use catch_up::{Gap, Offer, Source};
-use contact::{Answer, Contact};
+use contact::{Answer, Contact, Heard};
 use figures::Figures;
 use parking_lot::Mutex;
 use sender::{Request, Sender};
@@ -64,10 +69,11 @@ impl Receipts {
         Arc::new(Receipts { store: shared.store.clone(), channel, tasks, sender, figures, contacts, verdict, answered })
     }
 
-    /// Returns until when this site has the writes of the peer with this name or site ID, in Unix milliseconds.
-    pub fn until(&self, peer: &str) -> Option<u64> {
+    /// Returns until when this site has what the peer with this name or site ID wrote to the selected buckets, in Unix
+    /// milliseconds.
+    pub fn until(&self, peer: &str, selects: impl Fn(&str) -> bool) -> Option<u64> {
         let site = self.sender.status.rules.borrow().rules.peers.get(peer).map(|doc| doc.site_id.clone());
-        self.figures.get(site.as_deref().unwrap_or(peer))?.until
+        self.figures.get(site.as_deref().unwrap_or(peer))?.table.until(selects)
     }
 
     /// Reports on each peer that replicates to this site.
@@ -76,7 +82,15 @@ impl Receipts {
             let heard = self.contacts.lock().get(&doc.name).map(|(contact, _)| contact.heard.lock().clone());
             let heard = heard.unwrap_or_default();
             let figure = self.figures.get(&doc.site_id);
-            let until = figure.and_then(|figure| figure.until);
+            let heard_at = figure.as_ref().map(|figure| figure.heard_at);
+            let figure = figure.unwrap_or_default();
+            let (until, table) = (figure.until, &figure.table);
+            let buckets = table.buckets.iter().map(|(name, entry)| ReceivedBucket {
+                bucket: name.clone(),
+                until: table.time_of(entry),
+                only: entry.only.clone(),
+                limited_by: entry.behind.map(|(_, cause)| format!("it {}", cause.phrase())),
+            });
             let sends = match heard.answer {
                 Answer::Sends(..) => true,
                 Answer::SendsNothing => false,
@@ -87,11 +101,37 @@ impl Receipts {
                 peer: doc.name.clone(),
                 site: doc.site_id.clone(),
                 until,
-                heard_at: figure.map(|figure| figure.heard_at),
+                heard_at,
+                is_everything: table.is_everything(),
+                buckets: buckets.collect(),
                 limited_by: resync.or(heard.note),
             })
         };
         self.sender.status.links.applied().peers.values().filter_map(report).collect()
+    }
+
+    /// Returns a condition for each peer whose archive this site is, and whose writes do not arrive. `links` are this site's own.
+    pub(super) fn conditions(&self, links: &[LinkReport]) -> Vec<ProblemReport> {
+        let outgoing = || links.iter().filter(|link| !link.is_import && !is_canary(&link.bucket));
+        let condition = |doc: &PeerDoc| {
+            let peer = &doc.name;
+            let Heard { answer, stall, .. } = self.contacts.lock().get(peer)?.0.heard.lock().clone();
+            let (stall, _) = stall.filter(|(stall, since)| since.elapsed() >= stall.grace)?;
+            let is_archive = self.sender.members.with(peer, |member, _| !member.sends && member.receives);
+            let is_archive = is_archive.unwrap_or_else(|| match answer {
+                Answer::Sends(..) => outgoing().all(|link| link.peer != *peer),
+                // A site that sends may keep an unused grant for a failback.
+                _ => {
+                    outgoing().next().is_none()
+                        && doc.inbound.iter().any(|it| !it.is_pattern() && !is_canary(&it.bucket))
+                }
+            });
+            let message = format!("writes of {peer} do not arrive: {}; run isthmus status at {peer}", stall.why);
+            // A peer that is down already degrades the site.
+            (is_archive && self.channel.is_connected(peer))
+                .then(|| ProblemReport::condition(&format!("Peer/{peer}"), NOT_RECEIVING, message))
+        };
+        self.sender.status.links.applied().peers.values().filter_map(condition).collect()
     }
 
     /// Reports on the peers and on the store's health URLs.

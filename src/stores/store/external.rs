@@ -74,6 +74,8 @@ use watch::Watched;
 
 /// How long a bucket's settings are cached.
 const SETTINGS_TTL: Duration = Duration::from_secs(2);
+/// The time that is allowed for the event of a write to pass through a working stream.
+const EVENT_DELAY: Duration = Duration::from_secs(1);
 
 /// How to reach an external store and learn its changes.
 #[derive(Clone)]
@@ -257,6 +259,15 @@ impl ExternalStore {
     /// Returns the state of a bucket if it is watched.
     pub fn state(&self, bucket: &str) -> Option<BucketState> {
         self.watched.borrow().get(bucket).map(|watched| watched.state(self))
+    }
+
+    /// Returns until when the store is known to have reported the changes of a bucket, in Unix milliseconds. A lack of events
+    /// proves nothing, so only a scan or a message on the bucket's stream of events advances this time.
+    pub(crate) fn reported_until(&self, bucket: &str) -> Option<u64> {
+        let now = self.clock.now_millis();
+        let heard = self.events.silence(bucket).map(|it| now.saturating_sub((it + EVENT_DELAY).as_millis() as u64));
+        let state = self.state(bucket)?;
+        Some(state.known_until_millis?).max(heard.min(state.unread_since_millis.or(heard)))
     }
 
     /// Returns why the store does not answer or rejects the credentials, if it does.

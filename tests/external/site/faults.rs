@@ -1,6 +1,31 @@
 //! Tests a site whose external store loses events, refuses requests or answers nonsense.
 use super::pair::Pair;
-use crate::external::rig::{Fault, Minio, Proxy, get, put, read};
+use crate::external::rig::{Endpoint, Fault, Minio, Proxy, get, put, read};
+use crate::wait;
+use std::time::Duration;
+use storage_engine::clock::{Clock, SystemClock};
+use test_support::latency::{LineState, Wire};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MinIO"]
+async fn a_peer_does_not_claim_the_writes_of_a_store_that_has_fallen_silent() {
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let (scheme, address) = minio.endpoint.url.split_once("://").unwrap();
+    let wire = Wire::start(address.parse().unwrap(), LineState::Up(Duration::ZERO)).await.unwrap();
+    let pair = Pair::start(&Endpoint { url: format!("{scheme}://{}", wire.addr), ..minio.endpoint.clone() }, "").await;
+    let bucket = &pair.replicate(false).await;
+    let received = async |field: &str| {
+        let status: serde_json::Value = serde_json::from_str(&pair.ams.until_ok("status -o json").await).unwrap();
+        status["received"]["peers"][0][field].as_u64()
+    };
+    let started_at = SystemClock.now_millis();
+    wait::until("the time advances", async || received("until").await > Some(started_at)).await;
+    wire.set(LineState::Silent);
+    put(&minio.endpoint.client().await, bucket, "unseen", "text").await;
+    let written_at = SystemClock.now_millis();
+    wait::until("fra has answered again", async || received("heard_at").await > Some(written_at + 2_000)).await;
+    assert!(received("until").await <= Some(written_at));
+}
 
 #[tokio::test]
 #[ignore = "release: waits for scans, and needs MinIO"]
@@ -17,7 +42,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
     for _ in 0..5 {
         put(&direct, bucket, "a", "found by verify").await;
         // An event counts as lost after five seconds.
-        tokio::time::sleep(std::time::Duration::from_millis(5100)).await;
+        tokio::time::sleep(Duration::from_millis(5100)).await;
         fra.until_ok(&format!("verify {bucket}-to-ams")).await;
         if fra.report().await.scans.iter().any(|scan| scan.events_error.is_some()) {
             break;

@@ -1,10 +1,15 @@
 //! Asks one peer about its progress, again and again, and keeps the last answer.
 use super::catch_up::{Flow, Gap, Offer};
 use super::figures::Figure;
+use super::progress::Progress;
 use super::sender::{Request, Response};
+use super::stall::Stall;
+use super::table::{Entry, Table};
 use super::{Receipts, TOPIC};
 use crate::peer::channel::CallError;
+use crate::store::Cursor;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::worker::Worker;
@@ -18,7 +23,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE: Duration = Duration::from_secs(5);
 /// How often a figure that advances is saved. A crash sets it back by at most this much.
 const SAVE_MILLIS: u64 = 60_000;
-/// A figure that is further ahead of this site's clock is ignored.
+/// The times of a peer whose clock is further ahead of this site's are ignored.
 const AHEAD_MILLIS_MAX: u64 = 60_000;
 /// The most characters that are kept of a peer's explanation.
 const NOTE_CHARS_MAX: usize = 200;
@@ -37,6 +42,28 @@ pub(super) struct Heard {
     pub answer: Answer,
     pub gap: Gap,
     pub note: Option<String>,
+    /// Why the peer's writes do not arrive, and since when.
+    pub stall: Option<(Stall, Instant)>,
+}
+
+/// What the two sites have told each other, and do not repeat.
+#[derive(Default)]
+struct Exchanged {
+    digest: Option<u64>,
+    buckets: BTreeMap<String, Entry>,
+    /// The end of this site's change feed.
+    end: Option<Cursor>,
+}
+
+impl Exchanged {
+    /// Gives an answer its whole table.
+    fn complete(&mut self, progress: &mut Progress) {
+        match progress.digest {
+            None => progress.table = Table::without_buckets(progress.until),
+            digest if digest == self.digest => progress.table.buckets.clone_from(&self.buckets),
+            digest => (self.digest, self.buckets) = (digest, progress.table.buckets.clone()),
+        }
+    }
 }
 
 /// One peer, by its name and site ID, with its last answer.
@@ -52,8 +79,9 @@ impl Contact {
         let worker = Worker::start_temporary(format!("received/{}", self.peer));
         let mut answered_at = Instant::now();
         let mut saved = receipts.figures.get(&self.site).unwrap_or_default();
+        let mut exchanged = Exchanged::default();
         loop {
-            let asked = self.ask(&receipts).await;
+            let asked = Box::pin(self.ask(&receipts, &mut exchanged)).await;
             match &asked {
                 Ok(()) => answered_at = Instant::now(),
                 Err(error) => self.note_failure(error, answered_at.elapsed()),
@@ -61,7 +89,7 @@ impl Contact {
             let figure = receipts.figures.get(&self.site).filter(|new| is_worth_saving(&saved, new, asked.is_ok()));
             let save = async {
                 if let Some(figure) = figure {
-                    receipts.figures.save(&self.site, figure).await?;
+                    receipts.figures.save(&self.site, &figure).await?;
                     saved = figure;
                 }
                 anyhow::Ok(())
@@ -84,10 +112,11 @@ impl Contact {
         }
     }
 
-    async fn ask(&self, receipts: &Receipts) -> Result<(), CallError> {
+    async fn ask(&self, receipts: &Receipts, exchanged: &mut Exchanged) -> Result<(), CallError> {
         let Receipts { figures, sender, channel, .. } = receipts;
         let loss = figures.past_loss();
-        let request = Request { wants_mark: !sender.refill.has_heard(&self.site) };
+        let request =
+            Request { wants_mark: !sender.refill.has_heard(&self.site), digest: exchanged.digest, mark: None };
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
         if let Some(mark) = &response.mark
             && !sender.refill.check_remembered(&self.site, mark).await
@@ -95,39 +124,70 @@ impl Contact {
             return Ok(());
         }
         let now = sender.status.clock.now_millis();
-        let mut until = None;
-        let mut heard = Heard { answer: Answer::SendsNothing, ..Heard::default() };
-        if let Some(progress) = response.progress {
-            // A peer whose store has failed can tell nothing new, and that is when the last figure is needed.
-            let plausible = progress.until.filter(|until| *until <= now + AHEAD_MILLIS_MAX);
-            until = plausible.or_else(|| figures.get(&self.site)?.until);
-            heard.answer = Answer::Sends(progress.flow, response.offer);
-            heard.note = progress.limited_by.map(|why| why.chars().take(NOTE_CHARS_MAX).collect());
+        let mut table = Table::default();
+        if let Some(mut progress) = response.progress {
+            exchanged.complete(&mut progress);
+            if progress.flow.now > now + AHEAD_MILLIS_MAX {
+                progress.withdraw("the clock of that site is ahead");
+            }
+            progress.limited_by = progress.limited_by.map(|why| why.chars().take(NOTE_CHARS_MAX).collect());
+            self.note(Answer::Sends(progress.flow, response.offer), progress.limited_by.clone(), Stall::of(&progress));
+            if !self.mark_store(receipts, exchanged).await {
+                return Ok(());
+            }
+            table = progress.table.keeping(&figures.get(&self.site).unwrap_or_default().table, progress.flow.now);
+        } else {
+            self.note(Answer::SendsNothing, None, Some(Stall::passing("it has no rule that sends to this site")));
         }
         if let Some(loss) = loss {
-            figures.set(&self.site, until, now, loss);
+            figures.set(&self.site, table, now, loss);
         }
-        let mut last = self.heard.lock();
-        if let Answer::Sends(flow, _) = &heard.answer {
-            heard.gap = last.gap.after(flow);
-        }
-        *last = heard;
         Ok(())
+    }
+
+    /// Moves the high-water mark of the local store past what the peer has confirmed, here and at the peer. Restoring an older
+    /// copy of the drives or of the whole site then voids the new times. Returns whether they may be shown.
+    async fn mark_store(&self, receipts: &Receipts, exchanged: &mut Exchanged) -> bool {
+        let refill = &receipts.sender.refill;
+        if !refill.check_now(None).await {
+            return receipts.store.external().is_some();
+        }
+        let Some(bucket) = exchanged.buckets.keys().next() else { return true };
+        let own = refill.updates_for(&self.site, bucket).await.own;
+        let Some(own) = own.filter(|own| exchanged.end.as_ref() != Some(&own.end)) else { return true };
+        let request = Request { mark: Some((own.loss, own.at, own.end.0.to_vec())), ..Request::default() };
+        let told = receipts.channel.call::<Request, Response>(&self.peer, TOPIC, &request, PEER_TIMEOUT).await;
+        exchanged.end = told.is_ok().then_some(own.end);
+        told.is_ok()
+    }
+
+    fn note(&self, answer: Answer, note: Option<String>, stall: Option<Stall>) {
+        let mut last = self.heard.lock();
+        let gap = if let Answer::Sends(flow, _) = &answer { last.gap.after(flow) } else { Gap::Open };
+        let is_alike = std::mem::discriminant(&last.answer) == std::mem::discriminant(&answer);
+        let since = last.stall.as_ref().filter(|_| is_alike).map_or_else(Instant::now, |(_, since)| *since);
+        *last = Heard { answer, gap, note, stall: stall.map(|stall| (stall, since)) };
     }
 
     fn note_failure(&self, error: &CallError, silence: Duration) {
         let peer = &self.peer;
-        let note = match error {
-            CallError::TooOld => format!("{peer} needs an upgrade to report its progress"),
+        let (note, stall) = match error {
+            CallError::TooOld => (format!("{peer} needs an upgrade to report its progress"), None),
             _ if silence < SILENCE => return,
-            _ => format!("{peer} does not answer"),
+            _ => (format!("{peer} does not answer"), Some(Stall::passing("it does not report its progress"))),
         };
-        *self.heard.lock() = Heard { answer: Answer::Silent, gap: Gap::Open, note: Some(note) };
+        self.note(Answer::Silent, Some(note), stall);
     }
 }
 
-/// A figure is saved at once if it is the first, if a backfill has lowered it, or if it may be the peer's last.
+/// A figure is saved at once if it is the first, if one of its times has stopped holding, or if it may be the peer's last.
 fn is_worth_saving(saved: &Figure, new: &Figure, has_answered: bool) -> bool {
     let is_due = new.heard_at.abs_diff(saved.heard_at) >= SAVE_MILLIS;
-    new.until != saved.until && (saved.until.is_none() || new.until < saved.until || !has_answered || is_due)
+    let is_lowered = |(name, entry): (&String, &Entry)| {
+        let earlier = saved.table.buckets.get(name).and_then(|earlier| saved.table.time_of(earlier));
+        new.table.time_of(entry) < earlier
+    };
+    let has_fallen = new.until < saved.until || new.table.buckets.iter().any(is_lowered);
+    let is_first = saved.until.is_none() && new.until.is_some();
+    new.table != saved.table && (is_first || has_fallen || !has_answered || is_due)
 }

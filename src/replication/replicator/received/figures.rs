@@ -1,6 +1,7 @@
 //! Keeps until when this site has each peer's writes, and saves that in the journal for the time when the peer is gone.
 //!
 //! A figure names the last loss of local data before it, and is void after the next one.
+use super::table::Table;
 use crate::journal::Journal;
 use crate::replicator::refill::Refill;
 use parking_lot::Mutex;
@@ -12,10 +13,12 @@ use std::sync::atomic::Ordering;
 /// The prefix of the states in the journal. The peer's site ID follows.
 const ROOT: &str = "received/";
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Figure {
+    /// The lowest time in `table`.
     pub until: Option<u64>,
+    pub table: Table,
     pub heard_at: u64,
     loss: u64,
 }
@@ -23,7 +26,7 @@ pub(super) struct Figure {
 pub(super) struct Figures {
     journal: Arc<dyn Journal>,
     refill: Arc<Refill>,
-    by_site: Mutex<BTreeMap<String, Figure>>,
+    by_site: Mutex<BTreeMap<String, Arc<Figure>>>,
 }
 
 impl Figures {
@@ -37,14 +40,15 @@ impl Figures {
         self.refill.open_loss().is_none().then_some(loss)
     }
 
-    pub fn get(&self, site: &str) -> Option<Figure> {
+    pub fn get(&self, site: &str) -> Option<Arc<Figure>> {
         let loss = self.past_loss()?;
-        self.by_site.lock().get(site).copied().filter(|figure| figure.loss == loss)
+        self.by_site.lock().get(site).cloned().filter(|figure| figure.loss == loss)
     }
 
     /// Records an answer that was requested after `loss`.
-    pub fn set(&self, site: &str, until: Option<u64>, heard_at: u64, loss: u64) {
-        self.by_site.lock().insert(site.into(), Figure { until, heard_at, loss });
+    pub fn set(&self, site: &str, table: Table, heard_at: u64, loss: u64) {
+        let figure = Figure { until: table.until(|_| true), table, heard_at, loss };
+        self.by_site.lock().insert(site.into(), Arc::new(figure));
     }
 
     /// Reads the saved figures, and has the local store checked for data loss. Returns whether that check was possible.
@@ -55,18 +59,19 @@ impl Figures {
         let mut by_site = self.by_site.lock();
         for (subject, state) in &states {
             if let Some(site) = subject.strip_prefix(ROOT)
-                && let Ok(saved) = serde_json::from_str::<Figure>(state)
+                && let Ok(mut saved) = serde_json::from_str::<Figure>(state)
                 && by_site.get(site).is_none_or(|known| known.heard_at < saved.heard_at)
             {
-                by_site.insert(site.into(), saved);
+                if saved.table == Table::default() {
+                    saved.table = Table::without_buckets(saved.until);
+                }
+                by_site.insert(site.into(), Arc::new(saved));
             }
         }
         Ok(is_checked)
     }
 
-    pub async fn save(&self, site: &str, figure: Figure) -> anyhow::Result<()> {
-        // This moves the high-water mark past the figure's versions, so that an older copy of the drives voids the figure.
-        self.refill.check_now(None).await;
-        Ok(self.journal.set_verb_state(&format!("{ROOT}{site}"), Some(&serde_json::to_string(&figure)?)).await?)
+    pub async fn save(&self, site: &str, figure: &Figure) -> anyhow::Result<()> {
+        Ok(self.journal.set_verb_state(&format!("{ROOT}{site}"), Some(&serde_json::to_string(figure)?)).await?)
     }
 }

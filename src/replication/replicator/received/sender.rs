@@ -3,12 +3,15 @@ use super::catch_up::Offer;
 use super::progress::Progress;
 use crate::drill::is_canary;
 use crate::peer::channel::Caller;
+use crate::peer::frame::store::{StoreMark, StoreNews};
 use crate::replicator::elsewhere::Elsewhere;
 use crate::replicator::link_status::LinkStatus;
 use crate::replicator::members::Members;
 use crate::replicator::refill::Refill;
 use crate::report::LinkReport;
 use crate::report::site_replication::{MemberReport, MemberState};
+use crate::rule::site_replication::Member;
+use crate::store::Cursor;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,6 +33,10 @@ pub(super) type Summary = Arc<BTreeMap<String, Progress>>;
 #[serde(default)]
 pub(super) struct Request {
     pub wants_mark: bool,
+    /// The digest of the buckets that the caller already has.
+    pub digest: Option<u64>,
+    /// The loss, time and end of a new high-water mark of the caller's store. Such a request asks for nothing.
+    pub mark: Option<(u64, u64, Vec<u8>)>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -45,7 +52,7 @@ pub(super) struct Response {
 pub(in crate::replicator) struct Sender {
     pub(super) status: LinkStatus,
     pub(super) refill: Arc<Refill>,
-    members: Arc<Members>,
+    pub(super) members: Arc<Members>,
     pub(super) offer: Mutex<Offer>,
     elsewhere: Arc<Elsewhere>,
     last: tokio::sync::Mutex<Option<(Instant, Summary)>>,
@@ -60,7 +67,17 @@ impl Sender {
     pub(super) async fn answer(&self, caller: Caller, request: Request) -> Response {
         // The marks have been read from the journal by then.
         self.refill.judged().await;
-        let progress = self.summary().await.get(&caller.peer).cloned();
+        if let Some((loss, at, end)) = request.mark {
+            let own = Some(StoreMark { loss, at, end: Cursor(end.into()) });
+            if self.summary().await.contains_key(&caller.peer) {
+                self.refill.hear(&caller.site, "", &StoreNews { own, ..StoreNews::default() }).await;
+            }
+            return Response::default();
+        }
+        let mut progress = self.summary().await.get(&caller.peer).cloned();
+        if let Some(known) = progress.as_mut().filter(|it| it.digest == request.digest) {
+            known.table.buckets.clear();
+        }
         let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && progress.is_some());
         Response { progress, offer: *self.offer.lock(), mark }
     }
@@ -86,19 +103,35 @@ impl Sender {
         LinkReport::complete_all(&mut links, &others);
         links.retain(|link| !link.is_import && !is_canary(&link.bucket));
         let mut all = BTreeMap::new();
+        let snapshot = self.status.rules.borrow();
         for link in &links {
-            all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now)).add_link(link);
+            let progress = all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now));
+            // The rule may have changed since the link reported.
+            let rule =
+                snapshot.rules.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
+            let destination = rule.and_then(|rule| rule.destinations.iter().find(|to| to.peer == link.peer));
+            let reported = self.status.store.external().map_or(Some(now), |store| store.reported_until(&link.bucket));
+            match rule.zip(destination) {
+                Some((rule, to)) => progress.add_link(link, rule, &to.bucket, reported),
+                None => progress.add_pending(&link.bucket),
+            }
         }
+        drop(snapshot);
         for member in members.iter().filter(|member| may_send(member)) {
-            let linked = links.iter().filter(|link| link.peer == member.peer).map(|link| link.bucket.as_str());
+            let selects_all = self.members.with(&member.peer, |member, _| sends_any_name(member)) == Some(true);
             let progress = all.entry(member.peer.clone()).or_insert_with(|| Progress::complete(now));
-            progress.add_member(member, is_listed, &linked.collect());
+            progress.add_member(member, is_listed, selects_all);
         }
         if self.refill.open_loss().is_some() {
-            all.values_mut().for_each(|progress| progress.limit(None, || "that site has lost data".into()));
+            all.values_mut().for_each(|progress| progress.withdraw("that site has lost data"));
         }
+        all.values_mut().for_each(Progress::finish);
         all
     }
+}
+
+fn sends_any_name(member: &Member) -> bool {
+    member.sends && member.buckets.include.iter().any(|pattern| pattern == "*") && member.buckets.exclude.is_empty()
 }
 
 fn may_send(member: &MemberReport) -> bool {

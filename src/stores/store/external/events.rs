@@ -84,6 +84,11 @@ impl Events {
         self.followers.of(bucket).first().map(|follower| follower.status()).unwrap_or_default()
     }
 
+    /// Returns how long a bucket's stream of events has been silent, or `None` if it has had no stream.
+    pub(super) fn silence(&self, bucket: &str) -> Option<Duration> {
+        self.followers.of(bucket).first().and_then(|follower| *follower.heard_at.lock()).map(|at| at.elapsed())
+    }
+
     async fn run(&self, rest: &Rest, settings: &EventSettings, follower: &Follower) {
         let worker = || Worker::start_temporary(format!("store-events/{}", follower.bucket));
         follower.set_state(None, None);

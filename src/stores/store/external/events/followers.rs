@@ -39,6 +39,8 @@ pub(super) struct Follower {
     rejected_at: Mutex<Option<Instant>>,
     /// When the queue was last read, if the feed is one.
     read_at: Mutex<Option<Instant>>,
+    /// When the store last sent an event or a keep-alive message, if the feed is a stream.
+    pub heard_at: Mutex<Option<Instant>>,
 }
 
 impl Follower {
@@ -94,6 +96,7 @@ impl Followers {
             status: Mutex::default(),
             rejected_at: None.into(),
             read_at: None.into(),
+            heard_at: None.into(),
         };
         let follower = Arc::new(follower);
         self.0.lock().push(follower.clone());

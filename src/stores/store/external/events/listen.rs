@@ -64,6 +64,7 @@ async fn listen(rest: &Rest, follower: &Follower, worker: &Worker) -> Result<(),
             }
         }
         follower.set_state(SOURCE, None);
+        *follower.heard_at.lock() = Some(tokio::time::Instant::now());
         record_pass(worker, None);
     }
     Err(Error::Unreachable("the stream of events ended".into()))

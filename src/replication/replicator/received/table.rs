@@ -1,0 +1,160 @@
+//! Until when a site has one peer's writes to each bucket. The peer sends this table, and the site saves it. It does no I/O.
+//!
+//! The buckets that keep up share one time, so the entries change, and are sent again, only when a bucket falls behind.
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Why a bucket is behind the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Cause {
+    Backlog,
+    Backfill,
+    Unscanned,
+    Pending,
+    Disconnected,
+    Late,
+    Braked,
+    Parked,
+    Stopped,
+    /// The destination has lost the bucket, or some of its versions.
+    Lost,
+    Conflict,
+    #[serde(other)]
+    Unknown,
+}
+
+impl Cause {
+    /// Returns a phrase whose subject is the bucket.
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Cause::Backlog => "has a backlog",
+            Cause::Backfill => "is being backfilled",
+            Cause::Unscanned => "may have changes that its store has not reported",
+            Cause::Pending => "is pending",
+            Cause::Disconnected => "has a disconnected link",
+            Cause::Late => "has a backlog that exceeds its lag objective",
+            Cause::Braked => "has deletes that the brake holds",
+            Cause::Parked => "has parked versions",
+            Cause::Stopped => "has a suspended or blocked link",
+            Cause::Lost => "is missing or incomplete here",
+            Cause::Conflict => "is in conflict",
+            Cause::Unknown => "has an unknown lag",
+        }
+    }
+
+    /// Whether the destination may lack what it once had. A conflict can mean that it has deleted the bucket.
+    pub fn voids_earlier_time(self) -> bool {
+        matches!(self, Cause::Lost | Cause::Conflict)
+    }
+
+    /// Whether the bucket is still being replicated as its rule asks.
+    pub fn is_ordinary(self) -> bool {
+        matches!(self, Cause::Backlog | Cause::Backfill | Cause::Unscanned)
+    }
+}
+
+/// One bucket in a [`Table`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Entry {
+    /// What the rules send, unless that is the whole bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<String>,
+    /// The bucket's own time, which may be unknown, and the reason why it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub behind: Option<(Option<u64>, Cause)>,
+}
+
+/// The times of the buckets, in Unix milliseconds by the sender's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Table {
+    /// The time of the buckets that are not behind.
+    pub usual: Option<u64>,
+    /// Until this time, the sender replicated no bucket that is missing from the table.
+    pub listed_at: Option<u64>,
+    /// Whether the sender leaves out none of its buckets.
+    pub has_all_buckets: bool,
+    /// By the name of the destination bucket.
+    pub buckets: BTreeMap<String, Entry>,
+}
+
+impl Table {
+    /// Returns the table for the single time that an older release has sent or saved.
+    pub fn without_buckets(until: Option<u64>) -> Table {
+        Table { listed_at: until, ..Table::default() }
+    }
+
+    pub fn time_of(&self, entry: &Entry) -> Option<u64> {
+        entry.behind.map_or(self.usual, |(until, _)| until)
+    }
+
+    /// Returns the time that holds for all selected buckets. An unknown time is the lowest.
+    pub fn until(&self, selects: impl Fn(&str) -> bool) -> Option<u64> {
+        let selected = self.buckets.iter().filter(|(name, _)| selects(name));
+        selected.map(|(_, entry)| self.time_of(entry)).fold(self.listed_at, Ord::min)
+    }
+
+    /// Whether the times cover all that the sender wrote.
+    pub fn is_everything(&self) -> bool {
+        self.has_all_buckets && self.buckets.values().all(|entry| entry.only.is_none())
+    }
+
+    /// Withdraws every time.
+    pub fn forget_times(&mut self) {
+        (self.usual, self.listed_at) = (None, None);
+        for entry in self.buckets.values_mut() {
+            entry.behind = Some((None, entry.behind.map_or(Cause::Unknown, |(_, cause)| cause)));
+        }
+    }
+
+    /// Replaces unknown times with those of the `last` table that still hold. A peer whose store has failed can tell nothing
+    /// new, and that is when they are needed. `now` is the sender's clock.
+    pub fn keeping(mut self, last: &Table, now: u64) -> Table {
+        // After the clock is set back, new writes are dated before an earlier time.
+        let past = |time: Option<u64>| time.filter(|time| *time <= now);
+        if self.listed_at.is_none() {
+            (self.listed_at, self.has_all_buckets) = (past(last.listed_at), last.has_all_buckets);
+            for (name, entry) in &last.buckets {
+                let unknown = || Entry { behind: Some((None, Cause::Unknown)), ..entry.clone() };
+                self.buckets.entry(name.clone()).or_insert_with(unknown);
+            }
+        }
+        for (name, Entry { only, behind }) in &mut self.buckets {
+            let Some((until @ None, cause)) = behind else { continue };
+            *until = past(match last.buckets.get(name) {
+                _ if cause.voids_earlier_time() => None,
+                Some(earlier) => last.time_of(earlier).filter(|_| earlier.only.is_none() || earlier.only == *only),
+                // A bucket that was left out may have writes of any age.
+                None => last.listed_at.filter(|_| last.has_all_buckets),
+            });
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(at: u64, name: &str, entry: Entry) -> Table {
+        Table { usual: Some(at), listed_at: Some(at), has_all_buckets: false, buckets: [(name.into(), entry)].into() }
+    }
+
+    #[test]
+    fn an_earlier_time_is_kept_only_while_it_holds() {
+        let kept = |last: &Table, name, cause, now| {
+            table(now, name, Entry { only: None, behind: Some((None, cause)) }).keeping(last, now).until(|_| true)
+        };
+        let last = table(10, "old", Entry::default());
+        assert_eq!(kept(&last, "old", Cause::Unknown, 20), Some(10));
+        assert_eq!(kept(&last, "old", Cause::Unknown, 5), None, "the clock was set back");
+        assert_eq!(kept(&last, "old", Cause::Lost, 20), None);
+        assert_eq!(kept(&last, "new", Cause::Pending, 20), None, "it may have been excluded");
+        assert_eq!(kept(&Table { has_all_buckets: true, ..last.clone() }, "new", Cause::Pending, 20), Some(10));
+        let filtered = table(10, "old", Entry { only: Some("some keys".into()), behind: None });
+        assert_eq!(kept(&filtered, "old", Cause::Unknown, 20), None, "the rule was widened");
+        let unlisted = Table::default().keeping(&last, 20);
+        assert_eq!((unlisted.until(|_| true), unlisted.buckets.len()), (Some(10), 1));
+    }
+}
