@@ -76,9 +76,9 @@ pub struct Noncurrent {
 }
 
 impl Lifecycle {
-    /// Adds the rule of a history window, unless other rules expire noncurrent versions: it could cut their periods short.
+    /// Adds the rule of a history window, unless another rule already expires the noncurrent versions of all keys.
     pub(crate) fn add_history_window(&mut self, days: u32) {
-        if self.rules.iter().all(|rule| rule.noncurrent.is_none()) {
+        if !self.bounds_history() {
             let noncurrent = Some(Noncurrent { days, kept: 0 });
             self.rules.push(LifecycleRule {
                 id: HISTORY_RULE.into(),
@@ -87,6 +87,14 @@ impl Lifecycle {
                 ..LifecycleRule::default()
             });
         }
+    }
+
+    /// Whether one of these rules may permanently delete a version. The history window leaves a version to any other rule for
+    /// noncurrent versions that matches it, because it could cut that rule's period short.
+    pub(crate) fn applies(&self, rule: &LifecycleRule, version: &Version) -> bool {
+        let overrides =
+            |own: &LifecycleRule| own.id != HISTORY_RULE && own.noncurrent.is_some() && own.covers.has(version);
+        rule.covers.has(version) && !(rule.id == HISTORY_RULE && self.rules.iter().any(overrides))
     }
 
     /// Whether some rule expires the noncurrent versions of all keys.

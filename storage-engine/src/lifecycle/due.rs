@@ -1,8 +1,9 @@
 //! Computes the lifecycle actions for the versions of one key: which is due, when, and by which rule.
 //!
-//! The result depends only on the rules and the versions, not on the site or the current time. Sites with the same rules
-//! and versions therefore reach the same decisions.
-use super::Lifecycle;
+//! The actions and their dates depend only on the rules and the versions, so sites with the same rules and versions write the
+//! same records. A store may add a delete marker long after its date, for example under a new rule. Clients could read the
+//! object until then, so the actions on the hidden version wait until their days have also passed since that moment.
+use super::{Lifecycle, Noncurrent};
 use crate::version::{Hlc, Order, Version, VersionKind};
 
 const DAY_MILLIS: u64 = 86_400_000;
@@ -68,6 +69,10 @@ pub struct History<'r> {
     removed: Vec<RemovedMarker>,
     /// When the version above the next one was written; `None`: the next one is the latest.
     successor: Option<Hlc>,
+    /// When the next version really became noncurrent, in Unix milliseconds.
+    noncurrent_since: u64,
+    /// The time by which a noncurrent version's days must have passed, in Unix milliseconds.
+    until_millis: u64,
     /// The latest version if it is a delete marker and nothing below it was taken yet.
     marker: Option<Version>,
     /// Objects taken below the latest version.
@@ -84,7 +89,34 @@ struct RemovedMarker {
 impl<'r> History<'r> {
     /// Starts the evaluation of one key.
     pub fn new(rules: &'r Lifecycle) -> Self {
-        History { rules, removed: Vec::new(), successor: None, marker: None, newer: 0 }
+        History::until(rules, u64::MAX)
+    }
+
+    /// Starts an evaluation that leaves out the noncurrent versions whose days have not passed by `until_millis`.
+    pub(crate) fn until(rules: &'r Lifecycle, until_millis: u64) -> Self {
+        History {
+            rules,
+            removed: Vec::new(),
+            successor: None,
+            noncurrent_since: 0,
+            until_millis,
+            marker: None,
+            newer: 0,
+        }
+    }
+
+    /// Evaluates a version like [`History::take`], given the time at which this store committed it.
+    pub(crate) fn take_stored(&mut self, version: &Version, stored_millis: u64) -> Option<Due> {
+        let due = self.take(version);
+        if let Some(birth) = version.birth.as_ref().filter(|_| version.is_live()) {
+            self.noncurrent_since = if version.is_expiry_marker() { stored_millis } else { birth.order.hlc.millis() };
+        }
+        due
+    }
+
+    /// Whether the next version is beyond the number of versions and days that a rule keeps.
+    fn exceeds(&self, limit: Noncurrent) -> bool {
+        self.newer >= limit.kept && midnight_after(self.noncurrent_since, limit.days) <= self.until_millis
     }
 
     /// Returns the earliest transition for `version`. Call it before passing that version to [`History::take`].
@@ -95,7 +127,7 @@ impl<'r> History<'r> {
                 None => rule.transition.as_ref().map(|(when, class)| (when.of(birth.order.hlc.millis()), class))?,
                 Some(newer_at) => {
                     let (when, class) = rule.noncurrent_transition.as_ref()?;
-                    (self.newer >= when.kept).then(|| (midnight_after(newer_at.millis(), when.days), class))?
+                    self.exceeds(*when).then(|| (midnight_after(newer_at.millis(), when.days), class))?
                 }
             };
             let applies = rule.covers.has(version) && rule.is_large_enough(birth.size_bytes, class);
@@ -144,7 +176,7 @@ impl<'r> History<'r> {
         let born = marker.birth.as_ref()?.order.hlc.millis();
         let (at, rule) = self.rules.earliest(|rule| {
             let days = match rule.expires {
-                _ if !rule.covers.has(&marker) => None,
+                _ if !self.rules.applies(rule, &marker) => None,
                 // Within the window, a version that the marker hides may still arrive from a peer.
                 _ if rule.removes_markers && rule.id == super::HISTORY_RULE => rule.noncurrent.map(|it| it.days),
                 _ if rule.removes_markers => Some(0),
@@ -175,7 +207,7 @@ impl<'r> History<'r> {
 
     fn purge(&self, version: &Version, newer_at: Hlc) -> Option<Due> {
         let (at, rule) = self.rules.earliest(|rule| {
-            let limit = rule.noncurrent.filter(|limit| self.newer >= limit.kept && rule.covers.has(version))?;
+            let limit = rule.noncurrent.filter(|limit| self.exceeds(*limit) && self.rules.applies(rule, version))?;
             Some(midnight_after(newer_at.millis(), limit.days))
         })?;
         due(version, Fate::Purge, at, Some(rule))

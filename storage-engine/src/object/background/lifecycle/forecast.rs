@@ -130,8 +130,8 @@ impl Lifecycles {
         Ok(LifecycleState { next_millis, pass })
     }
 
-    /// Counts what `rules`, or the bucket's own rules for `None`, would remove by the next midnight. It covers one page
-    /// of keys from `place` on. The first page also counts incomplete uploads.
+    /// Counts what `rules`, or the bucket's own rules for `None`, would remove by the next midnight, together with the
+    /// history window. It covers one page of keys from `place` on. The first page also counts incomplete uploads.
     pub async fn forecast(
         &self,
         bucket: &str,
@@ -140,7 +140,12 @@ impl Lifecycles {
     ) -> Result<Forecast, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?;
         let rules = match rules {
-            Some(rules) => rules,
+            Some(mut rules) => {
+                if let Some(window) = self.buckets.history_window(&bucket).await? {
+                    rules.add_history_window(window.days);
+                }
+                rules
+            }
             None => SetRules::read(&self.buckets, &self.tiers, &bucket).await?.map(|set| set.rules).unwrap_or_default(),
         };
         let until_millis = midnight_after(self.sets.clock.now_millis(), 0);

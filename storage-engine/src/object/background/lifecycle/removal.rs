@@ -272,6 +272,6 @@ fn latest_due(rules: &Lifecycle, records: &[Record]) -> Option<Due> {
 
 /// Whether a version that is to be permanently deleted still has the place and the tags by which it was due.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
-    let is_covered = due.rule.is_none_or(|rule| rules.rules[rule].covers.has(now));
+    let is_covered = due.rule.is_none_or(|rule| rules.applies(&rules.rules[rule], now));
     is_covered && is_latest == (due.fate != Fate::Purge)
 }

@@ -5,7 +5,7 @@ use crate::object::metadata::tier::Tiers;
 use crate::object::pool::Sets;
 use crate::object::set::scan::Depth;
 use crate::record::{BucketId, Record};
-use crate::version::{Version, VersionKind};
+use crate::version::VersionKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,7 @@ impl DueFinder<'_> {
         let scan = self.sets.scan(bucket, prefix, after, KEYS, Depth::Few).await?;
         for scanned in scan.keys {
             let mut key = KeyWalk {
-                history: History::new(rules),
+                history: History::until(rules, until_millis),
                 until_millis,
                 due: Vec::new(),
                 moves: Vec::new(),
@@ -92,7 +92,7 @@ impl DueFinder<'_> {
 
     async fn take_some(&self, records: &[Record], key: &mut KeyWalk<'_>) -> Result<(), Error> {
         for record in records {
-            if let Some(transition) = key.take(&record.version)
+            if let Some(transition) = key.take(record)
                 && !self.tiers.is_cold(record).await?
             {
                 key.moves.push((record.clone(), transition));
@@ -128,12 +128,14 @@ struct KeyWalk<'r> {
 
 impl KeyWalk<'_> {
     /// Notes the version if it goes. If it stays, returns the transition that is due for it.
-    fn take(&mut self, version: &Version) -> Option<Transition> {
+    fn take(&mut self, record: &Record) -> Option<Transition> {
+        let version = &record.version;
         if version.is_live() {
             self.latest = self.latest.or(version.birth.as_ref().map(|birth| birth.kind));
         }
         let transition = self.history.transition(version).filter(|due| due.at.millis() <= self.until_millis);
-        let due = self.history.take(version).filter(|due| due.at.millis() <= self.until_millis);
+        let due = self.history.take_stored(version, record.pending_since);
+        let due = due.filter(|due| due.at.millis() <= self.until_millis);
         let stays = due.as_ref().is_none_or(|due| due.is_held);
         self.due.extend(due);
         transition.filter(|_| stays)

@@ -1,5 +1,5 @@
 //! Separates a lifecycle configuration into expiry, which sites share, and transitions, which name one site's tiers.
-use crate::lifecycle::{HISTORY_RULE, TransitionMinimum};
+use crate::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum};
 use crate::object::{DocumentKind, Error};
 use crate::s3::bucket::lifecycle;
 use crate::s3::handler::S3Handler;
@@ -80,7 +80,8 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
     let edited = |held: Option<&str>| -> S3Result<Option<String>> {
         let mut all = rules(held)?;
         all.retain(|rule| rule.id.as_deref() != Some(HISTORY_RULE));
-        if days.is_some() && all.iter().any(|rule| rule.noncurrent_version_expiration.is_some()) {
+        let own = Lifecycle::of(BucketLifecycleConfiguration { rules: all.clone() });
+        if days.is_some() && own.is_ok_and(|own| own.bounds_history()) {
             let why = "its lifecycle rules already expire noncurrent versions; change those instead";
             return Err(s3s::s3_error!(InvalidRequest, "{why}"));
         }
