@@ -285,13 +285,11 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// Returns the cursor and the floor to commit to the store, or `None` if it should keep the earlier ones.
     ///
-    /// A backfill reads the feed again, so the earlier floor would let the store expire versions and pack tombstones
-    /// that are still to be sent.
+    /// A checkpoint without a floor commits the beginning of the feed. During a backfill or a comparison, the earlier
+    /// floor would let the store expire versions and pack tombstones that are still to be sent.
     pub(crate) fn positions(&self) -> Option<(Cursor, Cursor)> {
         let cursor = self.cursor.clone()?;
-        let backfill = self.reach.as_ref().and_then(|reach| reach.existing.as_ref());
-        let rereads_feed = backfill.is_some_and(|backfill| !backfill.compares);
-        let floor = self.floor.clone().or_else(|| cursor.rewound().filter(|_| rereads_feed))?;
+        let floor = self.floor.clone().or_else(|| cursor.rewound())?;
         Some((cursor, floor))
     }
 }

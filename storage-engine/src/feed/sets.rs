@@ -178,3 +178,28 @@ impl Cursor {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::feed::cursor::{DriveLog, SetLogs};
+
+    #[test]
+    fn a_rewound_cursor_is_at_the_start_of_every_set_and_receives_moved_versions() {
+        let sets = [SetId::FIRST, SetId { pool: 3, index: 0 }, SetId { pool: 3, index: 1 }];
+        // The first pool may have been drained.
+        for (sets, retired) in [(&sets[..], 2), (&sets[1..], 1)] {
+            let at = |lsn, first_rounds| {
+                let position = |set: &SetId| {
+                    let drives = [Some(DriveLog { incarnation: set.store_id(Uuid::max()), filled: None })];
+                    (*set, Position::end(SetLogs { epoch: 1, drives: &drives, read_quorum: 1 }, &[lsn]).to_cursor())
+                };
+                let sets = sets.iter().map(position).collect();
+                StoreCursor { sets, retired: [retired].into(), first_rounds, is_partial: false }.to_cursor()
+            };
+            let start = at(9, 0).rewound().unwrap();
+            assert_eq!(start, at(0, 2));
+            assert!(at(9, 0).has_passed(&start) && !start.has_passed(&at(1, 0)));
+        }
+    }
+}

@@ -260,6 +260,11 @@ fn the_committed_floor_follows_a_backfill_only_as_far_as_live_replication() {
     let mut link = Link::new(narrowed, saved, Vec::new(), 1);
     step(&mut link, Event::PeerUp);
     assert_eq!(floor(step(&mut link, read(22))), Some(0));
+
+    // A comparison may find a version of any age.
+    assert_eq!(floor(step(&mut link, Event::Expired { head: at(50) })), Some(0));
+    let last = Event::Existing { changes: Vec::new(), cursor: at(50), is_last: true };
+    assert_eq!(floor(step(&mut link, last)), Some(50));
 }
 
 #[test]

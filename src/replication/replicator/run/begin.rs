@@ -95,6 +95,7 @@ pub(super) async fn load(
     // A new link releases the deletes that predate it, but one that has lost its journal must count those that it has not sent.
     let unreleased = BrakeState { release: view.rule.brake_release, ..BrakeState::default() };
     let assumed_brake = (is_new && floor.is_some()).then_some(unreleased);
+    let was_committed = floor.is_some();
     if is_new {
         let has_former = !former_buckets.is_empty();
         checkpoint = match after_loss(shared, &known, &former_buckets, bucket, refill).await? {
@@ -111,12 +112,35 @@ pub(super) async fn load(
             None => restart(shared, view, id, epoch, bucket, floor).await?,
         };
     }
+    // The store's floor may still be the one from before the backfill or comparison.
+    if let Some(saved) = checkpoint.as_ref().filter(|it| was_committed && it.cursor.is_some() && it.floor.is_none()) {
+        commit(shared, id, bucket, saved).await?;
+    }
     recreated::retire(shared, bucket, former_buckets).await;
     let in_journal = checkpoint.as_ref().and_then(|checkpoint| checkpoint.brake);
     if let Some(brake) = saved_brake::latest(in_journal, saved_brake).or(assumed_brake) {
         checkpoint.get_or_insert_default().brake = Some(brake);
     }
     Ok(Loaded { checkpoint, rows, is_new, saved_brake })
+}
+
+/// Makes the store retain what a link at this checkpoint has yet to send.
+async fn commit(
+    shared: &SiteResources,
+    id: &LinkId,
+    bucket: &str,
+    checkpoint: &Checkpoint,
+) -> Result<(), store::Error> {
+    let positions = match checkpoint.cursor {
+        Some(_) => checkpoint.positions(),
+        None => shared.store.head(bucket).await?.rewound().map(|start| (start.clone(), start)),
+    };
+    let Some((cursor, floor)) = positions else { return Ok(()) };
+    match shared.store.commit(bucket, &consumer_name(id), &cursor, &floor).await {
+        // The link's first read finds that too, and starts a comparison.
+        Err(store::Error::Expired) => Ok(()),
+        committed => committed,
+    }
 }
 
 /// Loads the position of an import. Without a checkpoint it reads the whole catalog, and skips what the local bucket has.

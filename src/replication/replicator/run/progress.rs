@@ -40,7 +40,8 @@ enum Outcome {
     Accepted(Progress),
     /// The store is older than these reports.
     Unsupported,
-    Failed,
+    /// The store may lack the report, and the positions that came with it.
+    Failed(Option<(Cursor, Cursor)>),
 }
 
 impl ProgressReports {
@@ -64,7 +65,7 @@ impl LastReport {
         let interval = match &self.outcome {
             Outcome::Accepted(last) if last == progress => REFRESH_INTERVAL,
             Outcome::Unsupported => REFRESH_INTERVAL,
-            Outcome::Accepted(_) | Outcome::Failed => INTERVAL_MIN,
+            Outcome::Accepted(_) | Outcome::Failed(_) => INTERVAL_MIN,
         };
         self.at.elapsed() >= interval
     }
@@ -121,7 +122,7 @@ impl RunningLink<'_> {
         self.reports.last.lock().as_ref().is_some_and(|last| match &last.outcome {
             Outcome::Accepted(last) => *last == progress,
             Outcome::Unsupported => true,
-            Outcome::Failed => false,
+            Outcome::Failed(_) => false,
         })
     }
 
@@ -153,7 +154,8 @@ impl RunningLink<'_> {
     }
 }
 
-/// Sends the report, with the commit if there is one. If the commit fails, the store only keeps more than it needs to.
+/// Sends the report, with the commit if there is one. A failed commit is repeated with the next report, because it may
+/// move the floor back.
 async fn send(
     route: Arc<Route>,
     last: Arc<Mutex<Option<LastReport>>>,
@@ -161,6 +163,10 @@ async fn send(
     progress: Progress,
 ) {
     let (store, bucket, consumer) = (&route.store, &route.bucket, consumer_name(&route.id));
+    let place = place.or_else(|| match &last.lock().as_ref()?.outcome {
+        Outcome::Failed(place) => place.clone(),
+        Outcome::Accepted(_) | Outcome::Unsupported => None,
+    });
     // An import has no replication status, so it only commits its position.
     let mut is_unsupported = route.is_import
         || last
@@ -173,7 +179,7 @@ async fn send(
             Err(store::Error::Invalid(_)) => Outcome::Unsupported,
             Err(e) => {
                 tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; will retry.");
-                Outcome::Failed
+                Outcome::Failed(place.clone().filter(|_| !matches!(e, store::Error::Expired)))
             }
         };
         is_unsupported = matches!(outcome, Outcome::Unsupported);

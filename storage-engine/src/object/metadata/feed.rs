@@ -22,6 +22,8 @@ pub(crate) struct Feed {
     buckets: Arc<Buckets>,
     /// Rotates which set a reader serves first, so that a small limit starves none.
     turn: AtomicUsize,
+    /// Counts the new consumers and the floors that moved back. Either outdates a snapshot of the floors.
+    rewinds: AtomicUsize,
     /// The cache of replication destinations and consumer progress.
     deliveries: DeliveryCache,
     activity: activity::Served,
@@ -29,7 +31,7 @@ pub(crate) struct Feed {
 
 impl Feed {
     pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
-        let (turn, deliveries, activity) = Default::default();
-        Feed { sets, system, buckets, turn, deliveries, activity }
+        let (turn, rewinds, deliveries, activity) = Default::default();
+        Feed { sets, system, buckets, turn, rewinds, deliveries, activity }
     }
 }

@@ -4,7 +4,7 @@ use crate::clock::ManualClock;
 use crate::drive::memory::MemoryDrive;
 use crate::lifecycle::Lifecycle;
 use crate::object::background::lifecycle::LifecyclePass;
-use crate::object::background::lifecycle::removal::Remover;
+use crate::object::background::lifecycle::removal::{Removed, Remover};
 use crate::object::background::lifecycle::walk::DueFinder;
 use crate::version::guard::GuardRefusal;
 use crate::version::{Hlc, Origin, Stamp, Tags};
@@ -218,6 +218,30 @@ async fn nothing_goes_that_a_consumer_does_not_have() {
     assert_eq!((pass.expired, pass.lacking.get("fra")), (1, Some(&1)), "it has the first one");
     site.objects.deregister("bucket", "fra").await.expect("W");
     assert_eq!(site.on_day(21).await.expired, 1);
+}
+
+#[tokio::test]
+async fn a_scan_in_progress_waits_for_a_new_consumer_and_for_a_floor_that_moved_back() {
+    let site = Dated::new("ams", Versioning::Enabled).await;
+    site.put("logs/a").await;
+    site.put("logs/a").await;
+    site.clock.set(NOON + 9 * DAY);
+    let rules = Lifecycle::parse(&text(&format!("{LOGS}{PURGE}"))).expect("rules");
+    let (store, bucket) = (&site.objects.0, site.objects.bucket("bucket").await.expect("R"));
+    let finder = DueFinder { sets: &store.sets, tiers: &store.tiers };
+    let remover = Remover { sets: &store.sets, writer: &store.writer, feed: &store.feed, origin: &store.system.origin };
+    let due = finder.due_page(bucket.id, &rules, None, NOON + 9 * DAY, &mut |_| {}).await.expect("R").due;
+    let head = site.objects.head("bucket").await.expect("R");
+    for floor in [None, head.rewound()] {
+        let floors = store.feed.floors(bucket.id).await.expect("R");
+        site.objects.register("bucket", "fra", true).await.expect("W");
+        if let Some(floor) = floor {
+            site.objects.commit("bucket", "fra", &head, &floor).await.expect("W");
+        }
+        assert_eq!(remover.remove(&bucket, &rules, &floors, &due[0]).await.1, Removed::Lacking("fra".into()));
+        assert_eq!(site.shown().await.len(), 2);
+        site.objects.commit("bucket", "fra", &head, &head).await.expect("W");
+    }
 }
 
 #[tokio::test]

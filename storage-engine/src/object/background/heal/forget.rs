@@ -276,7 +276,9 @@ impl Healer {
             changes += found.len();
             if is_last || packs.is_none() || changes >= BATCH_CHANGES {
                 let wanted = batch.len();
-                let (forgotten, is_finished) = self.forget_batch(std::mem::take(&mut batch), floor, packs).await?;
+                let read = (source.slot(), after.min(read_by_all));
+                let (forgotten, is_finished) =
+                    self.forget_batch(std::mem::take(&mut batch), floor, packs, read).await?;
                 (count, is_all) = (count + forgotten, is_all && late.is_none() && forgotten == wanted);
                 if !is_finished {
                     break;
@@ -292,12 +294,14 @@ impl Healer {
     }
 
     /// Drops the tombstones of these versions a page at a time, after packing them if `packs` names their bucket.
-    /// Returns how many were dropped, and `false` if it stopped early because a drive needs healing.
+    /// Returns how many were dropped, and `false` if it stopped early because a drive needs healing, or because a
+    /// consumer has moved back before `lsn` in the log of `slot`.
     async fn forget_batch(
         &self,
         mut batch: Vec<DeletedVersion>,
         floor: Ballot,
         packs: Option<&Bucket>,
+        (slot, lsn): (usize, Lsn),
     ) -> Result<(usize, bool), Error> {
         if packs.is_some() {
             // In key order a page touches a few neighbouring packs. In log order each tombstone could rewrite a pack.
@@ -311,6 +315,9 @@ impl Healer {
             let (begun, requests) = (Instant::now(), self.set.requests());
             let mut deleted = page.to_vec();
             if let Some(bucket) = packs {
+                if self.store.feed.floors(bucket.id).await?.read_by_all(self.set.id, slot) < lsn {
+                    return Ok((count, false));
+                }
                 deleted = self.pack(bucket, deleted, floor).await?;
             }
             count += self.forget_versions(deleted, floor).await?;

@@ -29,7 +29,7 @@ impl Expirer {
             let (floors, mut moving) = (self.feed.floors(bucket.id).await?, Vec::new());
             for (record, Transition { class, .. }) in group {
                 // A link would have to fetch the bytes back from the tier.
-                match self.feed.lacking(&floors, bucket.id, &record.version).await {
+                match self.feed.lacking(&floors, bucket.id, &record.version).await? {
                     Some(consumer) => lacking.push(consumer),
                     None if self.tiers.troubles.has(class) => {
                         worker::fail_quietly(format_args!("bucket {}: tier {class} is failing", bucket.name));

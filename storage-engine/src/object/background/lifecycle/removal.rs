@@ -72,23 +72,7 @@ impl Remover<'_> {
         floors: &Floors,
         due: &'d Due,
     ) -> (&'d Due, Removed) {
-        (due, self.try_to_remove(bucket, rules, floors, due).await)
-    }
-
-    async fn try_to_remove(&self, bucket: &Bucket, rules: &Lifecycle, floors: &Floors, due: &Due) -> Removed {
-        if due.is_held {
-            return Removed::Guarded;
-        }
-        if let Some(consumer) = self.feed.lacking(floors, bucket.id, &due.version).await {
-            return Removed::Lacking(consumer);
-        }
-        let removed = match due.fate {
-            Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
-            Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
-            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due).await,
-            _ => self.purge_due(bucket.id, rules, due).await,
-        };
-        removed.unwrap_or_else(|err| match err {
+        let removed = self.try_to_remove(bucket, rules, floors, due).await.unwrap_or_else(|err| match err {
             Error::PreconditionFailed(RACE) => Removed::Changed,
             Error::Guarded(_) => Removed::Guarded,
             err => {
@@ -101,7 +85,29 @@ impl Remover<'_> {
                 );
                 Removed::Failed
             }
-        })
+        });
+        (due, removed)
+    }
+
+    async fn try_to_remove(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        floors: &Floors,
+        due: &Due,
+    ) -> Result<Removed, Error> {
+        if due.is_held {
+            return Ok(Removed::Guarded);
+        }
+        if let Some(consumer) = self.feed.lacking(floors, bucket.id, &due.version).await? {
+            return Ok(Removed::Lacking(consumer));
+        }
+        match due.fate {
+            Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
+            Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
+            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due).await,
+            _ => self.purge_due(bucket.id, rules, due).await,
+        }
     }
 
     /// Puts the marker above the latest version that every site would put there.

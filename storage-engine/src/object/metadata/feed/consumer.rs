@@ -14,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Longest name of a consumer in bytes of UTF-8; with its prefix it is still a key of usual length.
 const NAME_BYTES_MAX: usize = 256;
@@ -35,6 +36,14 @@ pub struct Consumer {
     pub note: Option<String>,
     /// The consumer's last report of which versions have reached its destination.
     pub progress: Option<Arc<Progress>>,
+}
+
+impl Consumer {
+    fn may_be_behind(&self, earlier: &Consumer) -> bool {
+        let has_reached =
+            |mark: &Cursor| self.floor.as_ref().is_some_and(|floor| floor == mark || floor.has_passed(mark));
+        !earlier.floor.as_ref().is_none_or(has_reached)
+    }
 }
 
 /// A registered change feed consumer and its backlog.
@@ -281,7 +290,12 @@ impl Feed {
                 return Ok(after);
             }
             let seen = held.map(|d| d.order);
-            match self.system.swap_document(&key, seen.as_ref(), after.as_ref().map(to_content).as_ref()).await {
+            let written = self.system.swap_document(&key, seen.as_ref(), after.as_ref().map(to_content).as_ref()).await;
+            // A failed write may have taken effect too.
+            if after.as_ref().is_some_and(|after| before.is_none_or(|before| after.may_be_behind(&before))) {
+                self.rewinds.fetch_add(1, Ordering::SeqCst);
+            }
+            match written {
                 Err(err) if is_race(&err) => {}
                 written => return written.map(|_| after),
             }

@@ -10,13 +10,21 @@ use crate::version::Version;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
-/// A snapshot of each consumer's name and its position in the sets that it has read. These positions only advance.
-pub(crate) struct Floors(Vec<(String, BTreeMap<SetId, Position>)>);
+/// A snapshot of the floors of a bucket's consumers. A floor moves back when a backfill or resync starts, so an old snapshot
+/// does not prove that a version may be removed.
+pub(crate) struct Floors {
+    /// Each consumer's name and its position in the sets that it has read.
+    consumers: Vec<(String, BTreeMap<SetId, Position>)>,
+    /// The feed's count of rewinds before the snapshot was read.
+    rewinds: usize,
+}
 
 impl Feed {
     /// Reads the floors of a bucket's consumers. One that this store does not know counts as nothing read.
     pub(crate) async fn floors(&self, bucket: BucketId) -> Result<Floors, Error> {
+        let rewinds = self.rewinds.load(Ordering::SeqCst);
         let consumers = self.consumers(bucket).await?;
         let view = self.sets.view();
         let floors = consumers.into_iter().map(|consumer| {
@@ -24,13 +32,22 @@ impl Feed {
             let resume = |set: &ErasureSet| Position::resume(floor.sets.get(&set.id)?, set.set_logs(&set.logs())).ok();
             (consumer.name, view.with_data().filter_map(|set| Some((set.id, resume(set)?))).collect())
         });
-        Ok(Floors(floors.collect()))
+        Ok(Floors { consumers: floors.collect(), rewinds })
     }
 
-    /// Returns a consumer that may lack the current state of this version, or `None` if all have it.
-    pub(crate) async fn lacking(&self, floors: &Floors, bucket: BucketId, version: &Version) -> Option<String> {
+    /// Returns a consumer that may lack the current state of this version, or `None` if all have it. Reads the floors
+    /// again if one may have moved back since the snapshot.
+    pub(crate) async fn lacking(
+        &self,
+        floors: &Floors,
+        bucket: BucketId,
+        version: &Version,
+    ) -> Result<Option<String>, Error> {
+        let is_outdated = floors.rewinds != self.rewinds.load(Ordering::SeqCst);
+        let renewed = if is_outdated { Some(Box::pin(self.floors(bucket)).await?) } else { None };
+        let floors = renewed.as_ref().unwrap_or(floors);
         let sets = self.sets.view().for_key(bucket, &version.key);
-        floors.lacking_in(&sets.iter().map(AsRef::as_ref).collect::<Vec<_>>(), bucket, version).await
+        Ok(floors.lacking_in(&sets.iter().map(AsRef::as_ref).collect::<Vec<_>>(), bucket, version).await)
     }
 }
 
@@ -42,19 +59,19 @@ impl Floors {
     /// drive. A consumer therefore counts as having `held` once it has passed any position at which that state was delivered.
     pub(crate) fn passed(&self, set: &ErasureSet, bucket: BucketId, held: &Version) -> Vec<Lsn> {
         let sightings = set.sightings();
-        let floors = self.0.iter().map(|(_, floor)| floor.get(&set.id));
+        let floors = self.consumers.iter().map(|(_, floor)| floor.get(&set.id));
         let lacking: Vec<_> = floors.filter(|at| !at.is_some_and(|at| sightings.is_past(bucket, held, at))).collect();
         (0..set.drives.len()).map(|slot| lowest(lacking.iter().copied(), slot)).collect()
     }
 
     /// Returns the LSN up to which all consumers have processed a drive's log, or [`Lsn::MAX`] if there are none.
     pub(crate) fn read_by_all(&self, set: SetId, slot: usize) -> Lsn {
-        lowest(self.0.iter().map(|(_, floor)| floor.get(&set)), slot)
+        lowest(self.consumers.iter().map(|(_, floor)| floor.get(&set)), slot)
     }
 
     /// Returns a consumer that has passed no position at which a drive of these sets logged exactly this state of a version.
     pub(crate) async fn lacking_in(&self, sets: &[&ErasureSet], bucket: BucketId, version: &Version) -> Option<String> {
-        let mut lacking: Vec<_> = self.0.iter().collect();
+        let mut lacking: Vec<_> = self.consumers.iter().collect();
         let mut lookups = FuturesUnordered::new();
         for set in if lacking.is_empty() { &[] } else { sets } {
             for drive in &set.drives {
