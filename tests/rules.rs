@@ -128,6 +128,10 @@ impl World {
         self.fra.put(LOGS, key, NewObject::default(), body(format!("bytes of {key}"))).await.unwrap();
     }
 
+    async fn delete(&self, key: &str) {
+        self.fra.delete(LOGS, key, None, Default::default(), false).await.unwrap();
+    }
+
     /// Keys in a bucket of `ams`.
     async fn arrived(&self, bucket: &str) -> Vec<String> {
         let page =
@@ -156,6 +160,11 @@ impl Life {
     async fn is_live(&self) {
         let is_live = async || self.replicator.report().links.iter().any(|l| l.state == "live");
         until("the link is live", is_live).await;
+    }
+    async fn is_braked(&self, rule: &str, deletes: u64) {
+        let holds =
+            async || self.replicator.report().links.iter().any(|l| l.rule == rule && l.braked_versions == deletes);
+        until("the brake holds the deletes", holds).await;
     }
     async fn end(self) {
         self.stop.cancel();
@@ -340,5 +349,25 @@ async fn the_site_tells_of_itself_while_everything_it_tells_changes() {
     let all = tokio::task::spawn_blocking(move || (0..3).map(|_| told.recv_timeout(TIMEOUT)).collect::<Vec<_>>());
     assert_eq!(all.await.unwrap(), [Ok(REPORTS); 3], "reports that wait for one another never come");
     over.cancel();
+    life.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_brake_does_not_count_markers_that_hide_nothing_but_holds_them() {
+    let world = World::new().await;
+    world.write_rule("  destinations: [{peer: ams}]\n  brake: {percent: 1, minVersions: 2}");
+    let life = world.start().await;
+    world.put("a").await;
+    world.put("b").await;
+    world.arrive(LOGS, &["a", "b"]).await;
+    for key in ["x/", "x/", "x/", "y/", "a", "a"] {
+        world.delete(key).await;
+    }
+    world.arrive(LOGS, &["a", "a", "a", "b", "x/", "x/", "x/", "y/"]).await;
+    until("the link has saved its position", async || world.behind().await == Some(0)).await;
+    world.delete("b").await;
+    world.delete("b").await;
+    life.is_braked(LOGS, 2).await;
+    assert!(world.ams.open(LOGS, "b", None).await.is_ok());
     life.end().await;
 }

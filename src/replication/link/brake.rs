@@ -110,7 +110,7 @@ pub(super) struct Brake {
     is_holding: [bool; 2],
 }
 
-/// Whether this version is a delete that the brake counts.
+/// Whether this version is a delete, which an engaged brake holds.
 pub fn is_delete(version: &Version) -> bool {
     version.purged().is_some() || is_marker(version)
 }
@@ -123,6 +123,12 @@ fn deleted_at(change: &Change) -> Millis {
 
 fn is_marker(version: &Version) -> bool {
     version.purged().is_none() && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker)
+}
+
+/// Whether a delete is a marker that hid no object, or its removal. It is not counted. An engaged brake still holds it,
+/// because at the peer it would take the place of an earlier marker that is held.
+fn hides_nothing(version: &Version) -> bool {
+    version.birth.as_ref().is_some_and(|birth| birth.hides_nothing())
 }
 
 /// The last count of the bucket's versions.
@@ -260,6 +266,9 @@ impl Brake {
             self.held_oldest = earliest(self.held_oldest, Some(change.pending_since));
             return Verdict::Held;
         }
+        if hides_nothing(&change.version) {
+            return Verdict::Goes;
+        }
         let slot = slot(terms, since);
         self.waiting.add(slot, &change.version);
         let (sent, waiting) = (self.sent.within(slot), self.waiting.slots.within(slot));
@@ -273,7 +282,7 @@ impl Brake {
             return;
         }
         self.waiting.remove(&change.version);
-        if counts {
+        if counts && !hides_nothing(&change.version) {
             self.sent.add(slot(terms, deleted_at(change)), is_marker(&change.version));
             // Slots older than two windows are dropped. Only a reader that far behind would still need them.
             let newest = self.sent.0.last_key_value().map_or(0, |(newest, _)| *newest);

@@ -116,6 +116,8 @@ impl MadeBy {
 
 /// The optional field of a [`Birth`] that marks a conditional write. Earlier releases keep it and pass it on.
 const IS_CONDITIONAL: u32 = 14;
+/// The optional field of a [`Birth`] that marks a delete marker which hid no object. Earlier releases pass it on too.
+const HIDES_NOTHING: u32 = 15;
 
 impl Birth {
     /// Records that the version was created by a request with a precondition, such as `If-None-Match`.
@@ -125,7 +127,21 @@ impl Birth {
 
     /// Whether the version was created by a request with a precondition. Earlier releases did not record this.
     pub fn is_conditional(&self) -> bool {
-        !self.unknown.is_empty() && self.unknown.clone().take(IS_CONDITIONAL).is_ok_and(|flag| flag == Some(true))
+        self.has_flag(IS_CONDITIONAL)
+    }
+
+    /// Records that this delete marker's key had no versions, or had already been deleted by a client.
+    pub fn set_hides_nothing(&mut self) {
+        self.unknown.put(HIDES_NOTHING, &true);
+    }
+
+    /// Whether this delete marker is known to have hidden no object at the site that created it.
+    pub fn hides_nothing(&self) -> bool {
+        self.has_flag(HIDES_NOTHING)
+    }
+
+    fn has_flag(&self, field: u32) -> bool {
+        !self.unknown.is_empty() && self.unknown.clone().take(field).is_ok_and(|flag| flag == Some(true))
     }
 
     /// Creates the immutable part of an empty object or a delete marker, with all other fields empty.

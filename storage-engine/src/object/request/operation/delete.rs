@@ -92,16 +92,31 @@ impl Operations {
 
     async fn add_marker(&self, bucket: &Bucket, key: &str, options: DeleteOptions) -> Result<Deleted, Error> {
         let DeleteOptions { conditions, traceparent, .. } = options;
-        let make = |hlc: Hlc, version_id, base| {
+        // Only the mass-delete brake needs to know what the marker hides, so a failed read does not fail the delete.
+        let latest =
+            if bucket.is_only_here { None } else { Box::pin(self.sets.read_latest(bucket.id, key)).await.ok() };
+        let make = |hlc: Hlc, version_id, base: Option<Order>| {
+            let hides_nothing = latest.as_ref().is_some_and(|latest| is_absent(latest.as_deref(), base.as_ref()));
             let mut version = marker(key, Order { hlc, origin: self.system.origin.clone(), version_id }, base);
             if conditions.are_set() {
                 version.birth.iter_mut().for_each(Birth::set_conditional);
+            } else if hides_nothing {
+                version.birth.iter_mut().for_each(Birth::set_hides_nothing);
             }
             version
         };
         let new = NewVersion { key, make: &make, data: BlobSet::default(), conditions: &conditions, traceparent };
         Ok(Deleted { version_id: Some(self.create_version(bucket, new, None).await?.id), delete_marker: true })
     }
+}
+
+/// Whether a key has no versions, or ends in a client's delete marker. `base` is its newest version, including permanently
+/// deleted ones. An object that has expired or was permanently deleted is not absent, because a peer may still serve it.
+fn is_absent(latest: Option<&Record>, base: Option<&Order>) -> bool {
+    let Some(Record { version, .. }) = latest else { return base.is_none() };
+    version.is_delete_marker()
+        && !version.is_expiry_marker()
+        && version.birth.as_ref().map(|birth| &birth.order) == base
 }
 
 impl VersionWriter {
