@@ -1,5 +1,7 @@
 //! Tests replication while a rule is created, changed and deleted, with one replicator sending to another site over
 //! real TLS.
+mod handover;
+
 use crate::wait::until;
 use async_trait::async_trait;
 use isthmus::journal::Journal;

@@ -18,6 +18,7 @@ mod brake;
 pub(crate) mod current;
 mod delivery;
 mod existing;
+pub(crate) mod handover;
 pub(crate) mod hiding;
 mod lag;
 mod machine;

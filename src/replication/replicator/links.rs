@@ -30,7 +30,7 @@ use crate::shutdown;
 use crate::store::external::ExternalStore;
 use crate::store::source::{self, Source};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -338,8 +338,8 @@ impl Links {
     }
 
     /// Applies a new rule set by starting, updating and stopping links and rate limits. `connections` must already
-    /// match `set`. Calls must not overlap.
-    pub async fn apply(&self, set: RuleSet, connections: &Connections) {
+    /// match `set`. The `successors` start or restart with the backlogs that they take over. Calls must not overlap.
+    pub async fn apply(&self, set: RuleSet, successors: &BTreeSet<LinkName>, connections: &Connections) {
         let set = Arc::new(set);
         let old = std::mem::replace(&mut self.state.lock().applied, set.clone());
         self.state.lock().ending.retain(|_, task| !task.is_finished());
@@ -349,16 +349,16 @@ impl Links {
         let (changes, views) = plan::changes(&old, &set, &self.site);
         for change in changes {
             match change {
-                Change::Stop(name) => {
-                    let gone = self.state.lock().links.remove(&name);
-                    if let Some(link) = gone {
-                        let _ = link.commands.send(Command::Remove).await;
-                        self.state.lock().ending.insert(name, link.task);
+                Change::Stop(name) => self.stop_link(name, Command::Remove).await,
+                Change::Start(name) | Change::Alter(name) if successors.contains(&name) => {
+                    self.stop_link(name.clone(), Command::Drain).await;
+                    if let Some(view) = views.get(&name) {
+                        self.start_link(name, view.clone(), true, connections);
                     }
                 }
                 Change::Start(name) => {
                     if let Some(view) = views.get(&name) {
-                        self.start_link(name, view.clone(), connections);
+                        self.start_link(name, view.clone(), false, connections);
                     }
                 }
                 Change::Alter(name) => {
@@ -372,6 +372,14 @@ impl Links {
         }
     }
 
+    async fn stop_link(&self, name: LinkName, command: Command) {
+        let gone = self.state.lock().links.remove(&name);
+        if let Some(link) = gone {
+            let _ = link.commands.send(command).await;
+            self.state.lock().ending.insert(name, link.task);
+        }
+    }
+
     /// Passes a changed rule to the proof and the gate of its link.
     fn update_side_tasks(&self, name: &LinkName, view: &LinkView) {
         let state = self.state.lock();
@@ -382,7 +390,7 @@ impl Links {
         }
     }
 
-    fn start_link(&self, name: LinkName, view: LinkView, connections: &Connections) {
+    fn start_link(&self, name: LinkName, view: LinkView, is_successor: bool, connections: &Connections) {
         let side_tasks = self.tasks.stopping.child_token();
         // At an S3 endpoint the gate reports what does not fit, and keeps the link from sending. Otherwise the bucket
         // watcher reports it and the link's loop obeys.
@@ -444,6 +452,7 @@ impl Links {
             journal_failure: tell_journal_failure,
             watch: bucket.clone(),
             may_start: self.may_start.subscribe(),
+            is_successor,
         };
         let task = tokio::spawn(run_after(former, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();

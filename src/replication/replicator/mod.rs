@@ -28,6 +28,7 @@ pub mod event_settings;
 pub(crate) mod external_site;
 pub(crate) mod failover;
 mod grants;
+mod handovers;
 pub mod health;
 pub mod import;
 pub(crate) mod jobs;
@@ -424,6 +425,14 @@ impl Replicator {
             let has_all_suspensions = self.suspensions.is_restored();
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
+            let applied = self.ready.load(Ordering::Relaxed).then(|| self.links.applied());
+            let saving = Box::pin(handovers::save(&*shared.journal, applied.as_deref(), &set, &self.site));
+            let warning = "Cannot pass backlogs between rules in the journal; changed rules wait until that succeeds.";
+            let Some(successors) = planner.try_pass(warning, saving).await else {
+                stop.run_until_cancelled(tokio::time::sleep(SAVE_RETRY)).await;
+                continue;
+            };
+            drop(applied);
             self.destinations.send_modify(|all| {
                 match all {
                     Some(all) => destinations::update(all, &self.links.applied(), &set, &self.site),
@@ -438,7 +447,7 @@ impl Replicator {
             self.coordination.apply(&set, unmet);
             let apply = async {
                 self.connections.apply(&set, &self.dial).await;
-                self.links.apply(set, &self.connections).await;
+                self.links.apply(set, &successors, &self.connections).await;
                 self.links.may_start.send_replace(has_all_suspensions);
                 documents.keep(&*self.shared.journal, &accepted).await
             };
@@ -507,7 +516,8 @@ impl Replicator {
         };
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
-        let of_data = [self.protection.conditions(), self.resync.conditions(), self.received.conditions(&links)].concat();
+        let of_data =
+            [self.protection.conditions(), self.resync.conditions(), self.received.conditions(&links)].concat();
         let guarantees = self.coordination.reports();
         let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
         let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());

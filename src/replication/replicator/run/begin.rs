@@ -3,6 +3,7 @@
 use super::{consumer_name, recreated, saved_brake};
 use crate::journal::{self, LinkId};
 use crate::link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
+use crate::replicator::handovers;
 use crate::replicator::refill::Refill;
 use crate::replicator::resources::SiteResources;
 use crate::rule::FarDoc;
@@ -122,6 +123,33 @@ pub(super) async fn load(
         checkpoint.get_or_insert_default().brake = Some(brake);
     }
     Ok(Loaded { checkpoint, rows, is_new, saved_brake })
+}
+
+/// Adds the backlogs that a link takes over from other rules to its position.
+pub(super) async fn take_over(
+    shared: &SiteResources,
+    view: &LinkView,
+    id: &LinkId,
+    epoch: u64,
+    mut loaded: Loaded,
+) -> Result<Loaded, Blocked> {
+    let mut pending = handovers::pending(&*shared.journal).await?;
+    pending.retain(|_, handover| handover.is_for(view));
+    for (subject, handover) in pending {
+        // Another local bucket may have had the same destination.
+        if handover.bucket == id.bucket {
+            let checkpoint = loaded.checkpoint.get_or_insert_default();
+            handover.backlog.add_to(checkpoint, &view.settings());
+            shared.journal.record(id, epoch, &Record { checkpoint: checkpoint.clone(), ..Record::default() }).await?;
+            commit(shared, id, &view.rule.bucket, checkpoint).await?;
+            if let Some(engaged) = checkpoint.brake.filter(|brake| brake.engaged_at.is_some()) {
+                saved_brake::save(&*shared.store, id, Some(engaged)).await?;
+                loaded.saved_brake = Some(engaged);
+            }
+        }
+        shared.journal.set_verb_state(&subject, None).await?;
+    }
+    Ok(loaded)
 }
 
 /// Makes the store retain what a link at this checkpoint has yet to send.

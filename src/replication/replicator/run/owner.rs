@@ -76,7 +76,9 @@ pub async fn own(
 ) {
     let (watch, journal_failure) = (BucketWatch::polling(), JournalFailure::default());
     let (_, may_start) = watch::channel(true);
-    Owner { shared, view, path, commands, shown, route, journal_failure, watch, may_start }.run().await;
+    Owner { shared, view, path, commands, shown, route, journal_failure, watch, may_start, is_successor: false }
+        .run()
+        .await;
 }
 
 /// The inputs and outputs of the task that runs one link.
@@ -91,6 +93,8 @@ pub(crate) struct Owner {
     pub watch: Arc<BucketWatch>,
     /// Becomes true once `view` or a queued command shows every suspension.
     pub may_start: watch::Receiver<bool>,
+    /// Whether the journal may have backlogs that the link takes over from other rules.
+    pub is_successor: bool,
 }
 
 impl Owner {
@@ -281,7 +285,18 @@ async fn start<'a>(
     wanted: &mut Option<WantedLink>,
     epoch_min: u64,
 ) -> Result<Start<'a>, Blocked> {
-    let Owner { shared, view, path, commands, shown, journal_failure, watch: bucket_watch, may_start, .. } = owner;
+    let Owner {
+        shared,
+        view,
+        path,
+        commands,
+        shown,
+        journal_failure,
+        watch: bucket_watch,
+        may_start,
+        is_successor,
+        ..
+    } = owner;
     let bucket = match bucket(&*path.source, view).await {
         Ok(bucket) => bucket,
         Err(blocked) => {
@@ -306,6 +321,10 @@ async fn start<'a>(
         begin::load_import(shared, &*path.source, &id, &bucket.name).await
     } else {
         begin::load(shared, view, &id, claim.epoch, &bucket.name, &path.refill).await
+    };
+    let loaded = match loaded {
+        Ok(loaded) if *is_successor => begin::take_over(shared, view, &id, claim.epoch, loaded).await,
+        loaded => loaded,
     };
     let Loaded { checkpoint, rows, is_new, saved_brake } = match loaded {
         Ok(loaded) => loaded,
