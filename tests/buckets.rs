@@ -368,6 +368,7 @@ async fn deletes_that_a_brake_holds_are_listed_until_they_are_released() {
     world.arrives("braked", &version).await;
     assert_eq!(world.replicator.deletes(10).await, []);
     for _ in 0..5 {
+        world.put("braked").await;
         world.fra.delete("braked", "k", None, Conditions::default(), false).await.unwrap();
     }
     world.shows("braked", "the brake holds", |l| l.braked_since.is_some() && l.braked_versions > 0).await;

@@ -2,6 +2,7 @@
 use super::{LOGS, World};
 use crate::wait::until;
 use isthmus::journal::Journal;
+use isthmus::rule::watch_directory;
 use test_support::pair::document;
 
 /// The name and prefix of each rule, in ascending priority.
@@ -107,5 +108,21 @@ async fn held_deletes_stay_held_under_the_new_rule() {
         life.is_braked("tax", 1).await;
         life.end().await;
         assert_eq!(world.arrived(LOGS).await, ["tax/1"]);
+    }
+}
+
+#[tokio::test]
+async fn no_rule_is_displaced_while_priorities_change_one_at_a_time() {
+    let world = World::new().await;
+    write(&world, &[("a", ""), ("b", "x"), ("c", "xy")], &[]);
+    let dir = world.folder.of("fra");
+    let mut text = std::fs::read_to_string(dir.join("rule.yaml")).unwrap();
+    let mut loaded = watch_directory::read(&dir, None);
+    for (priority, prefix, active) in [(0, "", [0, 1, 2]), (1, "x", [0, 1, 2]), (2, "xy", [1, 2, 3])] {
+        let lines = |priority: u32| format!("priority: {priority}\n  filter: {{prefix: '{prefix}'}}");
+        text = text.replace(&lines(priority), &lines(priority + 1));
+        world.write_rule_file(&text);
+        loaded = watch_directory::read(&dir, Some(&loaded));
+        assert_eq!(loaded.snapshot.rules.rules.values().map(|rule| rule.priority).collect::<Vec<_>>(), active);
     }
 }

@@ -95,8 +95,17 @@ def options_take_effect() -> None:
 
     for first, second in ((1, 2), (2, 1)):
         put("photos", rule("photos", Priority=first), rule("photos", "eu/", Priority=second))
+
+    # Rules that take over keys send their backlog, and a disabled rule holds up no other.
     put("photos", rule("photos", **OFF))
-    put("photos", {**ON, "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::photos"}})
+    write("eu/split", "us/split")
+    put("photos", rule("photos", "eu/"), rule("photos", "us/", **OFF))
+    until_peer_has("eu/last", "eu/old", "eu/split", "us/new")
+    put("photos", rule("photos"), rule("photos", "us/", Priority=1, **OFF))
+    until_peer_has("eu/last", "eu/old", "eu/split", "us/new", "us/split")
+
+    put("photos", rule("photos", Destination={"Metrics": OFF}, SourceSelectionCriteria={"ReplicaModifications": OFF}))
+    put("photos", {**ON, "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::photos", "StorageClass": "STANDARD"}})
 
     # A change by other means shows as drift.
     isthmus(FRA_SOCKET, "rule set photos-to-ams-s3 --prefix other/ --bandwidth-limit 10Mi")
@@ -142,6 +151,8 @@ def both_sites_must_allow_it() -> None:
     refused("isthmus replicate logs --from fra", put, "logs", rule("logs"), client=operator)
     isthmus(AMS_SOCKET, "replicate logs --from fra")
     put("logs", rule("logs"), client=operator)
+    back = rule("logs", SourceSelectionCriteria={"ReplicaModifications": OFF})
+    refused("receives replicas", put, "logs", back, client=ams)
 
 
 def other_rules_are_left_alone() -> None:

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::s3::provision::settings::BucketSettings;
-use storage_engine::s3::wanted_replication::{PATH, WantedRule, WantedRules};
+use storage_engine::s3::wanted_replication::{IGNORED, PATH, WantedRule, WantedRules};
 use tokio::time::{Instant, sleep};
 
 const START_PAUSE: Duration = Duration::from_millis(100);
@@ -66,8 +66,17 @@ impl Planned {
         to["peer"] == self.peer.as_str() && to["bucket"] == self.rule.bucket.as_str()
     }
 
-    fn has_filter_of(&self, old: &StoredResource) -> bool {
-        old.spec["filter"] == json!({"prefix": self.filter.prefix, "tags": self.filter.tags})
+    fn overlaps(&self, other: &Planned) -> bool {
+        self.peer == other.peer && self.filter.meets(&other.filter)
+    }
+
+    /// Whether this rule is disabled, and as a suspended rule would keep the enabled rule `other` from sending.
+    fn obstructs(&self, other: &Planned) -> bool {
+        let (own, others) = (&self.rule, &other.rule);
+        own.is_suspended
+            && !others.is_suspended
+            && self.overlaps(other)
+            && (own.priority >= others.priority || own.bucket != others.bucket)
     }
 
     fn is_active_as(&self, rule: &Rule) -> bool {
@@ -76,11 +85,22 @@ impl Planned {
     }
 }
 
-/// Returns the name of each rule's link. Nothing is written here until every check has passed and every peer has agreed.
+fn filter_of(rule: &StoredResource) -> Filter {
+    let filter = &rule.spec["filter"];
+    let tags = serde_json::from_value(filter["tags"].clone()).unwrap_or_default();
+    Filter { prefix: filter["prefix"].as_str().unwrap_or_default().into(), tags }
+}
+
+/// Returns the name of each rule's link, or [`IGNORED`]. Nothing is written here until every check has passed and every peer
+/// has agreed.
 async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, Error> {
     let WantedRules { bucket, rules, .. } = wanted;
     let (old, taken) = own_rules(joining, &bucket).await?;
-    let planned = plan(joining, rules)?;
+    let all = plan(joining, &bucket, rules)?;
+    let ignored: Vec<bool> = all.iter().map(|rule| all.iter().any(|other| rule.obstructs(other))).collect();
+    let planned: Vec<Planned> =
+        all.into_iter().zip(&ignored).filter(|(_, is_ignored)| !**is_ignored).map(|(rule, _)| rule).collect();
+    check_overlaps(&planned)?;
     if taken.len() + planned.len() > RULES_MAX + old.len() {
         return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
     }
@@ -94,7 +114,13 @@ async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, 
     let turn = joining.turn.lock().await;
     let (old, taken) = own_rules(joining, &bucket).await?;
     let names = names(&bucket, &planned, &old, taken);
-    for (name, new) in names.iter().zip(&planned) {
+    // Each write may take effect alone. Rules give up keys last, so that another rule is there to take over the backlog.
+    let mut writes: Vec<(&String, &Planned)> = names.iter().zip(&planned).collect();
+    writes.sort_by_cached_key(|(name, new)| {
+        let former = old.iter().find(|old| old.name == **name).map(filter_of);
+        former.is_some_and(|former| former != new.filter && new.filter.is_within(&former))
+    });
+    for (name, new) in writes {
         // What the S3 API cannot express, such as a bandwidth limit, stays as an operator has set it.
         let mut spec = old.iter().find(|old| old.name == *name).map(|old| old.spec.clone()).unwrap_or_default();
         merge(&mut spec, &json!({"filter": null, "recoveryPointObjective": null}));
@@ -114,7 +140,11 @@ async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, 
         .await?;
     drop(turn);
     wait_for_links(joining, &names, &planned).await?;
-    Ok(names.iter().zip(&planned).map(|(name, new)| format!("{name}/{}", new.peer)).collect())
+    let mut links = names.iter().zip(&planned).map(|(name, new)| format!("{name}/{}", new.peer));
+    Ok(ignored
+        .into_iter()
+        .filter_map(|is_ignored| if is_ignored { Some(IGNORED.into()) } else { links.next() })
+        .collect())
 }
 
 /// Waits until the links have their starting positions. An object written before that would count as an existing one.
@@ -183,9 +213,15 @@ fn stem(bucket: &str, peer: &str) -> String {
     rule.free_name(|_| false) + "-s3"
 }
 
-/// Finds each rule's peer, and refuses rules that would keep each other from working.
-fn plan(joining: &Joining, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
+/// Finds each rule's peer, and refuses an option that could not be honoured.
+fn plan(joining: &Joining, bucket: &str, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
     let peers: Vec<String> = joining.rules.borrow().rules.peers.keys().cloned().collect();
+    let receives = joining.rules.borrow().rules.peers.values().any(|peer| peer.grant(bucket).is_some());
+    if receives && rules.iter().any(|rule| rule.skips_replica_changes) {
+        return Err(Error::Unsupported(format!(
+            "bucket {bucket} receives replicas, and changes to them are always replicated; enable ReplicaModifications"
+        )));
+    }
     let mut planned: Vec<Planned> = Vec::new();
     for rule in rules {
         let peer = match (&rule.peer, &peers[..]) {
@@ -201,33 +237,47 @@ fn plan(joining: &Joining, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error
             }
         };
         let filter = Filter { prefix: rule.filter.prefix.clone(), tags: rule.filter.tags.clone() };
-        for other in planned.iter().filter(|other| other.peer == peer && other.filter.meets(&filter)) {
-            let (higher, lower) =
-                if rule.priority > other.rule.priority { (&rule, &other.rule) } else { (&other.rule, &rule) };
-            let faults = [
-                (higher.priority == lower.priority, "have different priorities"),
-                (higher.bucket != lower.bucket, "have the same destination bucket"),
-                (higher.is_suspended && !lower.is_suspended, "not disable the one with the higher priority"),
-            ];
-            if let Some((_, need)) = faults.into_iter().find(|(applies, _)| *applies) {
-                return Err(Error::Invalid(format!(
-                    "two rules that match the same objects for peer {peer} must {need}"
-                )));
-            }
-        }
         planned.push(Planned { peer, filter, rule });
     }
     Ok(planned)
+}
+
+/// Refuses rules that would keep each other from working.
+fn check_overlaps(planned: &[Planned]) -> Result<(), Error> {
+    for (index, one) in planned.iter().enumerate() {
+        for Planned { peer, rule, .. } in planned[..index].iter().filter(|other| other.overlaps(one)) {
+            let faults = [
+                (rule.priority == one.rule.priority, "different priorities"),
+                (rule.bucket != one.rule.bucket, "the same destination bucket"),
+            ];
+            if let Some((_, need)) = faults.into_iter().find(|(applies, _)| *applies) {
+                return Err(Error::Invalid(format!(
+                    "two rules that match the same objects for peer {peer} must have {need}"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Names the rules. An existing rule with the same destination is reused, so that its link keeps its backlog.
 fn names(bucket: &str, planned: &[Planned], old: &[StoredResource], mut taken: BTreeSet<String>) -> Vec<String> {
     let mut unused: Vec<&StoredResource> = old.iter().collect();
     let mut names: Vec<Option<String>> = vec![None; planned.len()];
+    // A rule that both gives up keys to others and gains keys could be written neither first nor last.
+    let may_become = |old: &StoredResource, new: &Planned| {
+        let former = filter_of(old);
+        let gives_keys = planned
+            .iter()
+            .any(|other| other.filter != new.filter && other.has_destination_of(old) && other.filter.meets(&former));
+        !gives_keys || former.is_within(&new.filter) || new.filter.is_within(&former)
+    };
     for needs_filter in [true, false] {
         for (name, new) in names.iter_mut().zip(planned).filter(|(name, _)| name.is_none()) {
-            let found =
-                unused.iter().position(|old| new.has_destination_of(old) && (!needs_filter || new.has_filter_of(old)));
+            let found = unused.iter().position(|old| {
+                new.has_destination_of(old)
+                    && if needs_filter { filter_of(old) == new.filter } else { may_become(old, new) }
+            });
             *name = found.map(|index| unused.remove(index).name.clone());
         }
     }

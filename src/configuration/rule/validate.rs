@@ -219,8 +219,20 @@ impl<'a> Checker<'a, '_> {
         // If two rules exclude each other, the one in force wins, then the first by name. The order of files does not
         // matter.
         let is_new = |rule: &Rule| previous.is_none_or(|set| !set.rules.contains_key(&rule.name));
-        drafts.sort_by_cached_key(|(rule, _)| (is_new(rule), rule.name.clone()));
-        for (rule, draft) in drafts {
+        let moves_in = |rule: &'a Rule| {
+            let last = previous?.rules.get(&rule.name)?;
+            ((last.priority, &last.filter) != (rule.priority, &rule.filter)).then_some(&rule.bucket)
+        };
+        drafts.sort_by_cached_key(|&(rule, _)| (is_new(rule), moves_in(rule), rule.name.clone()));
+        for index in 0..drafts.len() {
+            // Resources change one at a time, and a displaced rule would lose its backlog. A rule that cannot get its new
+            // priority or filter yet therefore keeps the former ones before another rule can take them.
+            if let Some(bucket) = moves_in(drafts[index].0) {
+                let mut moving = drafts[index..].iter().take_while(|it| moves_in(it.0) == Some(bucket));
+                let blocked = moving.position(|(rule, _)| self.check_overlaps(rule).is_err()).unwrap_or(0);
+                drafts[index..=index + blocked].rotate_right(1);
+            }
+            let (rule, draft) = drafts[index];
             if self.set.rules.len() >= RULES_MAX {
                 let message = format!(
                     "the limit of {RULES_MAX} rules is reached; remove a rule, or merge the rules of a bucket into one with several destinations"

@@ -11,7 +11,10 @@ use crate::rule::plan::{self, LinkName, LinkView};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+/// The pause after [`save`] has failed.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
 /// The prefix of the journal's entries.
 const SUBJECT: &str = "handover/";
 

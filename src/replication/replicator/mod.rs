@@ -429,7 +429,7 @@ impl Replicator {
             let saving = Box::pin(handovers::save(&*shared.journal, applied.as_deref(), &set, &self.site));
             let warning = "Cannot pass backlogs between rules in the journal; changed rules wait until that succeeds.";
             let Some(successors) = planner.try_pass(warning, saving).await else {
-                stop.run_until_cancelled(tokio::time::sleep(SAVE_RETRY)).await;
+                stop.run_until_cancelled(tokio::time::sleep(handovers::RETRY)).await;
                 continue;
             };
             drop(applied);

@@ -37,8 +37,8 @@ pub async fn get(
     if !is_minio_client && let Some((saved, names)) = change::saved(handler, &bucket.name).await? {
         for (rule, name) in saved.rules.into_iter().zip(names) {
             let is_same = |to: &&Destination| to.name == name && wanted::rule(&rule).is_ok_and(|it| it.is_met_by(to));
-            if let Some(index) = others.iter().position(is_same) {
-                others.remove(index);
+            let destination = others.iter().position(is_same).map(|index| others.remove(index));
+            if destination.is_some() || name == wanted::IGNORED {
                 configuration.role.clone_from(&saved.role);
                 configuration.rules.push(rule);
             }

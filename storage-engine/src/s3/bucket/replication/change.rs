@@ -2,7 +2,7 @@
 //!
 //! The replicator writes an ordinary resource for each rule. The store saves the client's XML only to give it back in the same
 //! form, and only while the resources still say the same.
-use super::wanted::{self, PATH, WantedRule, WantedRules};
+use super::wanted::{self, IGNORED, PATH, WantedRule, WantedRules};
 use crate::access::action;
 use crate::object::system::document::DocumentContent;
 use crate::object::{Destination, Versioning};
@@ -70,9 +70,10 @@ pub async fn set(
     let fields = [(XML.to_owned(), xml), (NAMES.to_owned(), names.join("\n"))].into();
     let content = DocumentContent { fields, ..DocumentContent::default() };
     handler.objects.0.system.put_document(&key(&bucket.name), &content).await.map_err(|e| handler.fail(e))?;
+    let written: Vec<_> = names.iter().zip(&rules).filter(|(name, _)| *name != IGNORED).collect();
     let is_applied = |all: &[Destination]| {
-        all.len() == rules.len()
-            && names.iter().zip(&rules).all(|(name, rule)| all.iter().any(|to| to.name == *name && rule.is_met_by(to)))
+        all.len() == written.len()
+            && written.iter().all(|&(name, rule)| all.iter().any(|to| to.name == *name && rule.is_met_by(to)))
     };
     wait_for(handler, &bucket.name, &is_applied).await?;
     Ok(S3Response::new(dto::PutBucketReplicationOutput::default()))

@@ -1,6 +1,6 @@
 //! Translates an S3 replication configuration to the rules that the replicator is asked to write. Pure.
 //!
-//! An element that would have no effect is refused, except for `Role`, which S3's clients always send.
+//! An element that cannot be honoured is refused, except for `Role`, which S3's clients always send.
 use crate::object::{Destination, ObjectFilter};
 use s3s::{S3Error, S3Result, dto, s3_error};
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 
 /// The replicator's route that takes [`WantedRules`], and returns the name of each rule's [`Destination`].
 pub const PATH: &str = "/bucket-replication";
+/// Stands for the name of a disabled rule that has no destination, because it would hold up an enabled one.
+pub const IGNORED: &str = "-";
 /// The most rules of one bucket. Each is a resource and a link.
 const RULES_MAX: usize = 100;
 const PRIORITY_MAX: u32 = 1000;
@@ -37,6 +39,9 @@ pub struct WantedRule {
     pub sends_existing: bool,
     /// The recovery point objective.
     pub objective_minutes: Option<u32>,
+    /// Whether `ReplicaModifications` is disabled, which is only possible in a bucket that receives no replicas.
+    #[serde(default)]
+    pub skips_replica_changes: bool,
 }
 
 impl WantedRule {
@@ -73,6 +78,7 @@ pub(super) fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
     let (peer, bucket) = name.split_once('/').map_or((None, name), |(peer, bucket)| (Some(peer), bucket));
     let priority = u32::try_from(rule.priority.unwrap_or(0)).ok().filter(|priority| *priority <= PRIORITY_MAX);
     let markers = rule.delete_marker_replication.as_ref().and_then(|it| it.status.as_ref());
+    let modified = rule.source_selection_criteria.as_ref().and_then(|it| it.replica_modifications.as_ref());
     let wanted = WantedRule {
         peer: peer.map(str::to_owned),
         bucket: bucket.to_owned(),
@@ -86,6 +92,7 @@ pub(super) fn rule(rule: &dto::ReplicationRule) -> S3Result<WantedRule> {
             .as_ref()
             .map_or(Ok(false), |it| is_enabled(it.status.as_str()))?,
         objective_minutes: objective_minutes(&rule.destination)?,
+        skips_replica_changes: !modified.map_or(Ok(true), |it| is_enabled(it.status.as_str()))?,
     };
     if wanted.sends_delete_markers && !wanted.filter.tags.is_empty() {
         return Err(s3_error!(
@@ -112,17 +119,20 @@ fn check_supported(rule: &dto::ReplicationRule) -> S3Result<()> {
     let to = &rule.destination;
     let criteria = rule.source_selection_criteria.as_ref();
     let encrypted = criteria.and_then(|it| it.sse_kms_encrypted_objects.as_ref()).map(|it| it.status.as_str());
-    let modified = criteria.and_then(|it| it.replica_modifications.as_ref()).map(|it| it.status.as_str());
-    let metrics = to.metrics.as_ref().map(|it| it.status.as_str());
+    // The element concerns CloudWatch, so either status is accepted.
+    to.metrics.as_ref().map(|it| is_enabled(it.status.as_str())).transpose()?;
+    let has_class = to.storage_class.as_ref().is_some_and(|class| class.as_str() != dto::StorageClass::STANDARD);
     let is_off = |status: Option<&str>| is_enabled(status.unwrap_or("Enabled")).map(|is_on| !is_on);
     let elements = [
         (to.account.is_some(), "Account", "name the peer in the destination, as in arn:aws:s3:::PEER/BUCKET"),
         (to.access_control_translation.is_some(), "AccessControlTranslation", "replicas keep their owner"),
         (to.encryption_configuration.is_some(), "EncryptionConfiguration", "replicas keep their encryption"),
-        (to.storage_class.is_some(), "StorageClass", "replicas keep their class until a lifecycle rule moves them"),
+        (
+            has_class,
+            "A StorageClass other than STANDARD",
+            "replicas keep their class until a lifecycle rule moves them",
+        ),
         (is_off(encrypted)?, "Disabling SseKmsEncryptedObjects", "encrypted objects are always replicated"),
-        (is_off(modified)?, "Disabling ReplicaModifications", "changes to replicas are always replicated"),
-        (is_off(metrics)?, "Disabling Metrics", "every rule has Prometheus metrics"),
     ];
     elements.into_iter().find(|(is_set, ..)| *is_set).map_or(Ok(()), |(_, name, advice)| Err(unsupported(name, advice)))
 }
