@@ -382,3 +382,36 @@ async fn scattered_deletes_do_not_rewrite_every_pack_for_each_page_of_the_log() 
     assert!(packs >= 5 && writes < 3 * packs, "{writes} writes for {packs} packs");
     assert_eq!(store.compared("sent", "", 2_000).await.len() as u64, 256 + DELETES);
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn packing_stops_when_a_floor_moves_back() {
+    let store = Store::start(&MemoryBay::format(4, 2));
+    let bucket = store.objects.create_bucket("sent", Versioning::Enabled).await.unwrap().id;
+    store.objects.register("sent", "ams", true).await.unwrap();
+    // These are three pages of one batch.
+    for key in (0..520).map(|n| format!("k{n:03}")) {
+        store.purge("sent", &key, store.put("sent", &key).await).await;
+    }
+    store.pass("sent").await;
+    let head = store.objects.head("sent").await.unwrap();
+    let mut packing = Box::pin(async {
+        while store.left(bucket, "k000").await > 0 {
+            store.forget().await;
+        }
+    });
+    let first_page = async {
+        while store.left(bucket, "k000").await > 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        () = &mut packing => panic!("the pass ended before the floor could move"),
+        packed = timeout(DEADLINE, first_page) => packed.unwrap(),
+    }
+    store.objects.commit("sent", "ams", &head, &head.rewound().unwrap()).await.unwrap();
+    packing.await;
+    assert_eq!(store.left(bucket, "k519").await, 1);
+    store.pass("sent").await;
+    store.is_forgotten(bucket, "k").await;
+}

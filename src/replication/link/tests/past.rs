@@ -1,5 +1,6 @@
 //! Tests backfills of existing versions, and the full comparison that follows an expired change feed cursor.
 use super::*;
+use crate::link::handover::Unfinished;
 use storage_engine::feed::cursor::{DriveLog, Position, SetLogs};
 
 fn survey(actions: &[Action]) -> Option<Option<(u64, u64)>> {
@@ -354,4 +355,26 @@ fn of_a_bucket_made_again_what_it_held_is_copied_once_a_person_wants_it() {
     assert_eq!(recorded.reach.map(|r| (r.covered.is_some(), r.since)), Some((true, None)));
     let out = link.step(47, Event::RuleAltered(settings()));
     assert_eq!((survey(&out), link.remade()), (None, None));
+}
+
+#[test]
+fn a_link_that_takes_over_keys_during_a_comparison_compares_them_too() {
+    let late = Settings { existing_objects: false, ..settings() };
+    let started = |at| {
+        let reach = Reach { since: Some(Since { at, scope: late.scope(), remade: None }), ..Reach::default() };
+        Checkpoint {
+            cursor: Some(cursor(at)),
+            floor: Some(cursor(at)),
+            committed_through: at,
+            reach: Some(reach),
+            brake: None,
+        }
+    };
+    let mut former = Link::new(late.clone(), Some(started(30)), Vec::new(), 1);
+    let out = former.step(41, Event::Expired { head: cursor(50) });
+    let mut checkpoint = started(60);
+    Unfinished::at(&settle(&mut former, out).unwrap()).unwrap().add_to(&mut checkpoint, &late);
+    let mut link = Link::new(late, Some(checkpoint), Vec::new(), 1);
+    let all = BackfillScan { cursor: None, until: cursor(60), compares: true };
+    assert_eq!((comparison(&link.step(61, Event::PeerUp)), link.copies_since()), (Some(all), Some(30)));
 }
