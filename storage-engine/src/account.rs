@@ -39,6 +39,7 @@ mod mark;
 #[doc(hidden)]
 pub mod members;
 mod namesakes;
+mod object_acl;
 mod policy_warnings;
 mod principal;
 mod reconcile;

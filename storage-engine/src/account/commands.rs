@@ -228,7 +228,12 @@ impl ManagedAccounts {
             AccountRequest::DisableUser { user, disabled } => self.user(&user)?.disabled = disabled,
             AccountRequest::Inherit { user } => {
                 let unknown = || format!("no earlier user named {user:?} is recorded, so there is nothing to inherit");
-                self.history.inherit(&user).then_some(()).ok_or_else(unknown)?;
+                // The namesakes that only the marks of object ACLs reveal are not recorded anywhere.
+                let exists = declared.has_user(&user) || self.users.contains_key(&user);
+                (self.history.inherit(&user) || exists).then_some(()).ok_or_else(unknown)?;
+                if exists {
+                    self.history.record_same_user(&user, super::history::ANY_SITE);
+                }
             }
             AccountRequest::AddGroup { group, policies } => {
                 is_name("group", &group)?;

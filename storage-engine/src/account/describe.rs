@@ -46,6 +46,10 @@ fn history_change(id: &Id, before: &NameHistory, after: &NameHistory) -> Option<
     if before.recreated.is_some() && !before.is_removed() && after.recreated.is_none() {
         parts.push(format!("gave {id} the buckets and grants of earlier users of that name"));
     }
+    let accepts_all = |history: &NameHistory| history.accepted_sites().contains(super::history::ANY_SITE);
+    if parts.is_empty() && accepts_all(after) && !accepts_all(before) {
+        parts.push(format!("gave {id} the object ACLs that other sites write for that name"));
+    }
     if before.separate_sites() != after.separate_sites() {
         parts.push(format!("changed {id}; ignores_acls_of={}", Vec::from_iter(after.separate_sites()).join(",")));
     }

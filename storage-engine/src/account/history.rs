@@ -19,6 +19,10 @@ pub(super) const REMOVED_MAX: usize = 20_000;
 const KEYS_MAX: usize = 8;
 /// The source of configured users. It is shorter than a digest, so no other source equals it.
 const CONFIGURATION: &str = "file";
+/// Stands for all sites among a user's namesakes.
+pub(super) const ANY_SITE: &str = "*";
+/// Precedes the ID of a site at which a comparison has found the same user. Earlier releases ignore such an entry.
+const SAME_AT: char = '=';
 
 /// The history of removed and reused user names in a store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -66,6 +70,12 @@ impl NameHistory {
     /// Returns the sites whose object ACLs mean somebody else by this name.
     pub fn separate_sites(&self) -> BTreeSet<String> {
         self.namesakes.iter().filter(|(_, it)| **it == Namesake::Separate).map(|(site, _)| site.clone()).collect()
+    }
+
+    /// Returns the sites whose object ACLs mean this user, even if the keys in their marks differ.
+    pub fn accepted_sites(&self) -> BTreeSet<String> {
+        let accepted = self.namesakes.iter().filter(|(_, it)| **it == Namesake::Inherited);
+        accepted.map(|(site, _)| site.trim_start_matches(SAME_AT).to_owned()).collect()
     }
 
     pub fn removed_millis(&self) -> Option<u64> {
@@ -165,6 +175,11 @@ impl History {
             self.namesakes.remove(name);
         }
         is_new
+    }
+
+    /// Records that a name means the same user at `site`, which stays true when their common key is replaced.
+    pub(super) fn record_same_user(&mut self, name: &str, site: &str) {
+        self.namesakes.entry(name.to_owned()).or_default().insert(format!("{SAME_AT}{site}"), Namesake::Inherited);
     }
 
     /// Gives a user what refers to earlier users and namesakes. Returns false if there are none.

@@ -3,6 +3,7 @@
 //! A bucket owner, an ACL or a bucket policy that was written before the present user was created means the earlier user.
 //! Such a reference is read as `NAME(deleted)`, which matches nobody. Stored data is never rewritten.
 //! Likewise, the object ACL of a site at which the name means another user is read with `NAME(at SITE)`.
+use super::history::ANY_SITE;
 use crate::access::Acl;
 use crate::access::acl::Grantee;
 use crate::object::{Bucket, DocumentKind, Error, Objects};
@@ -35,6 +36,8 @@ pub struct RecreatedUsers {
     pub(super) since: RedBlackTreeMapSync<String, Moment>,
     /// The sites at which each name means another user.
     pub(super) namesakes: RedBlackTreeMapSync<String, BTreeSet<String>>,
+    /// The sites whose object ACLs mean the local user of each name, whatever their marks say.
+    pub(super) accepted: RedBlackTreeMapSync<String, BTreeSet<String>>,
 }
 
 impl RecreatedUsers {
@@ -60,16 +63,21 @@ impl RecreatedUsers {
         acl
     }
 
-    /// Parses the ACL of an object, which another site may have written.
-    pub fn object_acl(&self, list: &AccessList) -> Acl {
+    /// Parses the ACL of an object, which another site may have written. `mark` gets a user as the ACL spells it and
+    /// the plain name. If the user has a mark, it returns the site of the mark and whether that differs from the local user.
+    pub(super) fn object_acl(&self, list: &AccessList, mark: impl Fn(&str, &str) -> Option<(String, bool)>) -> Acl {
         let mut acl = Acl::of_text(&list.text);
         for user in users_of(&mut acl) {
             // A site that replaces an ACL keeps its owner as it was read there.
             let qualified = user.strip_suffix(')').and_then(|rest| rest.split_once(AT_SITE));
             let (name, site) = qualified.unwrap_or((user.as_str(), list.stamp.origin.as_str()));
-            *user = if self.namesakes.get(name).is_some_and(|sites| sites.contains(site)) {
+            let (site, differs) = mark(user, name).unwrap_or_else(|| (site.to_owned(), false));
+            let is_accepted = self.accepted.get(name).is_some_and(|it| it.contains(&site) || it.contains(ANY_SITE));
+            let is_earlier = self.meant_earlier_user(name, list.stamp.hlc);
+            let is_separate = self.namesakes.get(name).is_some_and(|sites| sites.contains(&site));
+            *user = if is_separate || differs && !is_accepted && !is_earlier {
                 format!("{name}{AT_SITE}{site})")
-            } else if self.meant_earlier_user(name, list.stamp.hlc) {
+            } else if is_earlier {
                 format!("{name}{DELETED}")
             } else {
                 name.to_owned()

@@ -173,6 +173,9 @@ impl Accounts {
                 if steps.declared.has_user(name) || steps.draft.table.get(&Id::new(Kind::User, name)).is_some() {
                     steps.draft.edit([Id::new(Kind::History, name)].into(), |part| {
                         separated.extend(part.history.record_namesake(name, peer, *is_namesake).then(|| name.clone()));
+                        if !is_namesake {
+                            part.history.record_same_user(name, peer);
+                        }
                     });
                 }
             }

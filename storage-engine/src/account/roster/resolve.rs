@@ -100,6 +100,14 @@ impl Roster {
                 None => _ = recreated.remove_mut(name),
             }
         }
+        let sites = Some(history.accepted_sites()).filter(|sites| !sites.is_empty());
+        if self.recreated.accepted.get(name) != sites.as_ref() {
+            let accepted = &mut Arc::make_mut(&mut self.recreated).accepted;
+            match sites {
+                Some(sites) => accepted.insert_mut(name.to_owned(), sites),
+                None => _ = accepted.remove_mut(name),
+            }
+        }
         let sites = Some(history.separate_sites()).filter(|sites| !sites.is_empty());
         if self.recreated.namesakes.get(name) != sites.as_ref() {
             let namesakes = &mut Arc::make_mut(&mut self.recreated).namesakes;

@@ -52,7 +52,7 @@ fn the_digests_of_many_users_are_split_into_requests() {
 fn owner(store: &Accounts, site: &str) -> String {
     let stamp = Stamp::new(Hlc::from_millis(store.objects.now_millis() + 60_000), Origin::new(site));
     let list = AccessList::new(stamp, json!({"owner": "bob", "grants": []}).to_string());
-    store.now().recreated.object_acl(&list).owner.unwrap()
+    store.object_acl(&list).owner.unwrap()
 }
 
 #[tokio::test]

@@ -37,7 +37,7 @@ const GRANT_HEADERS: [(&str, Permission); 5] = [
 impl BucketRules {
     /// The ACL of a version in this bucket.
     pub fn acl_of(&self, version: &Version) -> Cow<'static, Acl> {
-        let stored = version.access.as_ref().map(|list| self.recreated.object_acl(list));
+        let stored = version.access.as_ref().map(|list| self.accounts.object_acl(list));
         stored.map_or(Cow::Borrowed(&PRIVATE), Cow::Owned)
     }
 }
@@ -214,7 +214,7 @@ pub fn of_new_object(
         sender.may_with_new("s3:PutObjectAcl", bucket, key)?;
     }
     let list = if is_given { private() } else { Acl { owner: writer, ..list } };
-    Ok((list != private()).then(|| list.to_text()))
+    Ok((list != private()).then(|| handler.accounts.object_acl_text(&list, None)))
 }
 
 /// The Object Ownership and ACL that a CreateBucket request specifies.
@@ -338,7 +338,8 @@ pub async fn set_object(
         return Ok(S3Response::new(PutObjectAclOutput::default()));
     }
     check_block(&list, &rules)?;
-    let text = Acl { owner: rules.acl_of(opened.version()).owner.clone(), ..list }.to_text();
+    let list = Acl { owner: rules.acl_of(opened.version()).owner.clone(), ..list };
+    let text = handler.accounts.object_acl_text(&list, opened.version().access.as_ref());
     let by_id = version_id(input.version_id.as_deref())?.is_some();
     let setting = handler.objects.set_access(&input.bucket, opened.version(), text, traced.traceparent());
     traced.follow(setting, |id| Some(*id)).await.map_err(|e| handler.fail_by_id(e, by_id))?;

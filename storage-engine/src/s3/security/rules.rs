@@ -33,6 +33,8 @@ pub struct BucketRules {
     pub counted: BTreeMap<String, String>,
     /// The reused user names that were known when the owner, policy and ACL were read.
     pub recreated: Arc<RecreatedUsers>,
+    /// Decides whom the names in object ACLs mean.
+    pub(crate) accounts: Arc<Accounts>,
     /// The old store, while the bucket is being migrated.
     pub(crate) upstream: Option<Upstream>,
 }
@@ -149,6 +151,7 @@ impl KnownRules {
             owner,
             team: Box::pin(objects.team_of(name)).await?,
             recreated: roster.recreated.clone(),
+            accounts: self.1.clone(),
             upstream: objects.upstream(&bucket),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {
                 // Removed controls leave an empty text.
