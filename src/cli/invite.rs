@@ -189,12 +189,26 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
     let LeaveReport { peer, own, files, there, trouble } = left;
     say!("LEFT  {peer}. No objects were deleted.\n");
     say_files("removed here", &files);
-    all::warn_of_relays(std::slice::from_ref(&args.peer), &members);
+    let others = all::remaining(&args.peer, std::slice::from_ref(&args.peer), &members);
+    if !others.is_empty() {
+        say!(
+            "The other members remove {peer} too, at once or when they return: {others}. Repeat this command at any that \
+             runs an earlier release, or shares neither accounts nor introductions. Then rotate the keys that {peer} knew."
+        );
+    }
     warn_of_team_keys(args).await;
     match trouble {
         None => say_files(&format!("removed at {peer}"), &there),
         Some(why) => {
-            say!("{peer} may still have {own} as a peer: {why}. If so, run this at {peer}: isthmus peer remove {own}")
+            // On its own, the second command would remove this site from the group.
+            let stop = if others.is_empty() {
+                String::new()
+            } else {
+                format!("isthmus replicate --all --stop --with {own}; ")
+            };
+            say!(
+                "{peer} may still have {own} as a peer: {why}. If so, run this at {peer}: {stop}isthmus peer remove {own}"
+            )
         }
     }
     code

@@ -17,8 +17,10 @@ pub(super) enum PeerCommand {
     Invite(invite::InviteArgs),
     /// Connect to another site as a peer, using its join token.
     Join(invite::JoinArgs),
-    /// Remove a peer and its rules at both sites; objects are kept.
+    /// Remove a peer and its rules at both sites, and from its group; objects are kept.
     Remove(invite::LeaveArgs),
+    /// Replace this site's key for its peers, which then refuse the old one.
+    RotateKey(RequestArgs),
     /// Let a peer run drills, create buckets or share users.
     Allow(Permissions),
     /// Take permissions away from a peer.
@@ -105,6 +107,7 @@ impl PeerCommand {
             Self::Invite(args) => Ok(invite::invite(&args).await),
             Self::Join(args) => Ok(invite::join(&args).await),
             Self::Remove(args) => Ok(invite::leave(&args).await),
+            Self::RotateKey(request) => rotate_key(&request).await,
             Self::Allow(permissions) => permissions.set(true).await,
             Self::Deny(permissions) => permissions.set(false).await,
             Self::Revoke { peer, bucket, request } => change(&request, &peer, vec![("revoke", &bucket)]).await,
@@ -126,6 +129,29 @@ async fn change<'a>(request: &RequestArgs, peer: &'a str, mut query: Vec<(&str, 
     query.push(("name", peer));
     let place = call(&request.socket, api::CHANGE_PEER).query(&query).within(invite::TIMEOUT).send().await?;
     Ok(output::done(request.output, &format!("peer {peer} changed in {place}")))
+}
+
+/// Exit code: 1 if a peer may still accept the old key.
+async fn rotate_key(request: &RequestArgs) -> Result<u8, Error> {
+    let rotated = call(&request.socket, api::ROTATE_PEER_KEY).within(invite::TIMEOUT).send().await?;
+    let is_complete = rotated.pending.is_empty();
+    if request.output.is_data() {
+        output::data(request.output, &rotated);
+    } else {
+        say!("{}  this site has a new key for its peers.", if is_complete { "DONE" } else { "PARTIAL" });
+        invite::say_files("the old key is refused at", &rotated.confirmed);
+        for (peer, why) in &rotated.pending {
+            say!("{peer} may still accept the old key: {why}");
+        }
+        if !is_complete {
+            say!(
+                "A peer that is down follows when it returns. At any other, replace the CA that tls.caRef names in the \
+                 Peer for this site with:\n"
+            );
+            say_all!(rotated.ca);
+        }
+    }
+    Ok(if is_complete { exit::OK } else { exit::DEGRADED })
 }
 
 async fn list(RequestArgs { socket, output: format }: &RequestArgs) -> Result<u8, Error> {

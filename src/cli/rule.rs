@@ -106,7 +106,9 @@ async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u
     let mut query = vec![("name", name)];
     query.extend(given.into_iter().filter_map(|(setting, value)| Some((setting, value.as_deref()?))));
     let place = call(&request.socket, api::CHANGE_RULE).query(&query).within(TIMEOUT).send().await?;
-    Ok(output::done(request.output, &format!("rule {name} changed in {place}")))
+    let code = output::done(request.output, &format!("rule {name} changed in {place}"));
+    suspend::warn_of_detours(request).await;
+    Ok(code)
 }
 
 async fn remove(request: &RequestArgs, name: &str) -> Result<u8, Error> {

@@ -16,6 +16,7 @@ use super::unchecked::UncheckedSections;
 use super::watch::Watch;
 use crate::exit;
 use crate::joining::access::PeerAccess;
+use crate::joining::group::Detour;
 use crate::report::failover::GroupReport;
 use crate::report::health::node_reasons;
 use crate::report::locations::{shared_disks, zones};
@@ -85,6 +86,8 @@ struct Status<'a> {
     /// `None` if the process does not say.
     software: Option<SoftwareReport>,
     site_replication: SiteReplicationReport,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    detours: Vec<Detour>,
     protection: ProtectionReport,
     received: Option<ReceivedReport>,
     failover_groups: Vec<GroupReport>,
@@ -104,6 +107,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     let software = call(path, api::GET_SOFTWARE).read().await.ok();
     let mut unchecked = UncheckedSections::default();
     let site_replication = unchecked.read("site replication", call(path, api::GET_SITE_REPLICATION)).await;
+    let detours = unchecked.read("relays", call(path, api::LIST_DETOURS)).await;
     let locations = unchecked.read("disks and zones", call(path, api::GET_LOCATIONS)).await;
     let external_requests = unchecked.read("external requests", call(path, api::LIST_EXTERNAL_REQUESTS)).await;
     let view = sites::ask(path, &[("local", "true")]).await;
@@ -122,6 +126,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
                 peer_access,
                 software,
                 site_replication,
+                detours,
                 protection,
                 received,
                 failover_groups,
@@ -143,6 +148,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         say_all!(
             render(&report, format).replacen('\n', &(remarks + "\n"), 1)
                 + &members::text(&site_replication, format)
+                + &super::suspend::detour_lines(&detours, format)
                 + &sites::details(&view, format)
                 + &super::teams::status_line(&teams)
                 + &request_lines(&external_requests)

@@ -6,7 +6,9 @@ use super::output::{self, Format};
 use super::resource::for_rule;
 use super::socket;
 use crate::exit;
+use crate::joining::group::Detour;
 use crate::report::LinkReport;
+use crate::words::printable;
 
 /// Arguments of `isthmus rule suspend` and `isthmus rule resume`.
 #[derive(clap::Args, Debug)]
@@ -52,7 +54,21 @@ pub async fn suspend(args: &Args) -> u8 {
         output::count(links.len(), "link")
     );
     print(args.request.output, &headline, &links);
+    warn_of_detours(&args.request).await;
     exit::OK
+}
+
+/// Says which peers relay the objects that a suspension or a filter withholds.
+pub(super) async fn warn_of_detours(request: &RequestArgs) {
+    if !request.output.is_data() {
+        let detours = call(&request.socket, api::LIST_DETOURS).read().await.unwrap_or_default();
+        say_all!(detour_lines(&detours, request.output));
+    }
+}
+
+pub(super) fn detour_lines(detours: &[Detour], format: Format) -> String {
+    let lines = detours.iter().map(|detour| format!("WARNING  {}", detour.message)).collect();
+    long_list::lines(format, lines).iter().map(|line| printable(line) + "\n").collect()
 }
 
 /// Resumes replication. Exit code: 0 on success, 1 if a link remains suspended for another reason, 2 on failure, 64 if

@@ -327,6 +327,7 @@ impl Bound {
                 ExternalSite { site: site.name.clone(), applied, rules: rules.clone(), refs: refs.clone(), journal };
             tasks.spawn(workers.scope(ended.clone().run_until_cancelled_owned(external.run(store.clone()))));
         }
+        let has_separate_store = store_end.is_none() && node.files.is_none() && site.external.is_none();
         let replicator = Replicator::new(&site, shared, refs.clone(), identity.clone(), rules.clone());
         let had_peers = matches!(&source, Source::Kubernetes(watching) if watching.has_seen_peers());
         let replicator = Arc::new(replicator.also_showing(other_certificates).having_had_peers(had_peers));
@@ -408,6 +409,10 @@ impl Bound {
         let introductions = joining::group::Introductions::new(joining.clone(), replicator.channel.clone());
         let introducing = introductions.clone().run(replicator.members.group_conditions.clone());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(introducing)));
+        let owns_secrets = matches!(source, Source::Folder(_));
+        let rotation =
+            Arc::new(joining::rotation::Rotation { joining: joining.clone(), owns_secrets, has_separate_store });
+        tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(rotation.clone().run())));
         if let Some(file) = settings.join_token_file.clone() {
             let joining = joining.clone();
             let joined = async move { joining.join_by_file(&file).await };
@@ -449,6 +454,7 @@ impl Bound {
         let for_store = node.saving_files(joining::bucket_replication::routes(joining.clone())).merge(uploads);
         let listeners = AdminListeners { public, local, commands, node, for_store };
         let joining = joining::requests::routes(joining).merge(joining::requests::group_routes(introductions));
+        let joining = joining.merge(joining::requests::key_routes(rotation));
         tasks.spawn(serve_admin(listeners, replicator.clone(), accounts, joining, workers, endpoint, ended));
         replicator.run(stop).await;
         drained.cancel();
@@ -476,6 +482,7 @@ pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyho
 /// Loads the peer listener's certificate. The replicator adds the peers' CAs later, because they change with the Peer
 /// resources.
 pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<Identity>> {
+    crate::setup::peer_key::finish(&refs.folder(true, &site.tls_secret)?)?;
     Ok(Arc::new(Identity::load(refs.identity(&site.tls_secret)?).await?))
 }
 

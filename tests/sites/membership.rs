@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 const GROUP_FILE: &str = "rules/sitereplication-sites.yaml";
 
-fn text_of(site: &Site, file: &str) -> String {
+pub(super) fn text_of(site: &Site, file: &str) -> String {
     std::fs::read_to_string(site.dir.join(file)).unwrap_or_default()
 }
 
@@ -15,16 +15,16 @@ fn spec_of(site: &Site) -> Json {
 }
 
 #[track_caller]
-fn assert_says(text: &str, parts: &[&str]) {
+pub(super) fn assert_says(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in:\n{text}");
 }
 
 /// Returns the first command that is printed on a line of its own, as a shell would pass it on.
-fn command_in(text: &str) -> String {
+pub(super) fn command_in(text: &str) -> String {
     text.lines().find_map(|line| line.strip_prefix("isthmus ")).expect(text).replace('\'', "")
 }
 
-async fn join(host: &Site, guest: &Site, options: &str) -> String {
+pub(super) async fn join(host: &Site, guest: &Site, options: &str) -> String {
     let invited = host.run(format!("peer invite {} {options}", guest.name).trim_end(), 0).await;
     guest.run(&command_in(&invited), 0).await
 }
@@ -152,7 +152,8 @@ async fn a_newcomer_reaches_members_that_were_down_and_never_edits_managed_resou
 
     // ams still has both sites, and must not bring them together again.
     nyc.until_member("ams", MemberReport::is_in_sync).await;
-    assert_says(&fra.run("peer remove nyc", 0).await, &["ams, waw"]);
+    assert_says(&fra.run("replicate --all --stop --with nyc", 0).await, &["ams, waw"]);
+    fra.run("peer remove nyc", 0).await;
     fra.restart().await;
     nyc.create_bucket("late").await;
     nyc.put("late", "relayed").await;

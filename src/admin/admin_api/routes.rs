@@ -120,6 +120,8 @@ fn status() -> Vec<Route> {
             .hiding_keys::<SiteReport>(),
         Route::new(api::GET_SOFTWARE, "GetSoftware", INFO)
             .about("Get the version and commit that the site and each of its peers run."),
+        Route::new(api::LIST_DETOURS, "ListDetours", INFO)
+            .about("List the peers that relay objects around a suspended, filtered or missing link."),
         Route::new(api::GET_SITE_REPLICATION, "GetSiteReplication", INFO)
             .about("Get what the site shares with each peer of its SiteReplications.")
             .optional::<bool>("fresh", "Compare the buckets with each peer first."),
@@ -267,6 +269,8 @@ fn setup() -> Vec<Route> {
         Route::new(api::LEAVE_PEER, "LeavePeer", CONFIGURE)
             .about("Remove a peer and its rules at both sites.")
             .required::<String>("peer", "The peer."),
+        Route::new(api::ROTATE_PEER_KEY, "RotatePeerKey", CONFIGURE)
+            .about("Replace the key with which this site authenticates to its peers."),
         Route::new(api::SET_UP_REPLICATION, "SetUpReplication", CONFIGURE)
             .about("Set up the replication of a bucket. With history_days, it needs admin:*.")
             .handler(Handler::ReplicateBucket)

@@ -4,6 +4,7 @@ use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE, StoredResource, add_grant, manifest, replacing};
 use crate::document;
+use crate::rule::FileRef;
 use crate::rule::extension::is_declared;
 use crate::rule::refs::Refs;
 use crate::rule::watch_kube::cluster::Cluster;
@@ -143,6 +144,12 @@ impl Documents for Objects {
     async fn remove_resource(&self, kind: &'static str, name: &str) -> anyhow::Result<String> {
         self.cluster.delete(kind, name).await.map_err(anyhow::Error::msg)?;
         Ok(format!("{kind}/{name}"))
+    }
+
+    async fn put_file(&self, file: &FileRef, text: &str) -> anyhow::Result<String> {
+        anyhow::ensure!(!file.is_secret && file.name == PEER_CAS, "the replicator may not change {}", file.name);
+        self.cluster.keep_ca(&self.refs, &file.key, Some(text)).await.map_err(anyhow::Error::msg)?;
+        Ok(format!("ConfigMap/{PEER_CAS}"))
     }
 
     async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {

@@ -2,6 +2,7 @@
 //! Kubernetes API server (`cluster.rs`).
 use super::message::Introduction;
 use super::stored::Inventory;
+use crate::rule::FileRef;
 use crate::setup::documents;
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
@@ -134,6 +135,10 @@ pub trait Documents: Send + Sync {
     /// Removes a resource. The caller checks who manages it.
     async fn remove_resource(&self, kind: &'static str, name: &str) -> anyhow::Result<String> {
         anyhow::bail!("cannot remove {kind} {name}: this resource writer does not implement remove_resource")
+    }
+    /// Writes a peer's CA, or another file about the peers that is not secret.
+    async fn put_file(&self, file: &FileRef, _text: &str) -> anyhow::Result<String> {
+        anyhow::bail!("cannot write {}: this resource writer does not implement put_file", file.key)
     }
     /// Removes a rule. The caller checks who manages it.
     async fn remove_rule(&self, name: &str) -> Result<String, String> {

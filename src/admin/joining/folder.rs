@@ -11,6 +11,8 @@ use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE};
 use crate::document::{self, Node, Value, section};
+use crate::rule::FileRef;
+use crate::rule::refs::Refs;
 use crate::rule::watch_directory::{ACTIVE_DIR, list, read_text, shown};
 use crate::rule::watch_kube::secrets;
 use crate::setup::documents;
@@ -120,6 +122,11 @@ impl Documents for Folder {
     }
     async fn remove_resource(&self, kind: &'static str, name: &str) -> anyhow::Result<String> {
         resource::remove(self, kind, name).inspect(|_| self.written.notify_one())
+    }
+    async fn put_file(&self, file: &FileRef, text: &str) -> anyhow::Result<String> {
+        let path = Refs::new(&self.refs).file(file)?;
+        self.told(write(&path, text)).map_err(anyhow::Error::msg)?;
+        Ok(shown(&path))
     }
     async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
         let place = if kind == RULE { self.rule(name) } else { self.peer(name) }.map_err(anyhow::Error::msg)?;

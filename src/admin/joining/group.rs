@@ -1,10 +1,16 @@
 //! Runs `isthmus replicate --all`: adds peers to the site's SiteReplication resources, and removes them.
 //!
-//! `edit` computes the new specs, and `introductions` connects the members with each other. A resource that Git or another
-//! tool manages is never changed. The replicator does the replication, and reports whether it works.
+//! `edit` computes the new specs, and `introductions` connects the members with each other. `removals` spreads the removal of
+//! a member, and `detours` finds relays around a link. A resource that Git or another tool manages is never changed.
+//! The replicator does the replication, and reports whether it works.
+mod detours;
 mod edit;
 mod introductions;
+mod ledger;
+mod removals;
+mod roster;
 
+pub(crate) use detours::Detour;
 pub(crate) use introductions::Introductions;
 
 use super::Joining;
@@ -13,7 +19,7 @@ use super::stored::{Inventory, StoredResource, manifest};
 use crate::report::Kind;
 use crate::rule::PeerDoc;
 use crate::rule::extension;
-use crate::rule::resource::site_replication::SitePeer;
+use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
 use crate::rule::site_replication::{self, Member, SiteGroup};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -127,11 +133,17 @@ impl Joining {
         }
         let stored = self.stored_groups().await?;
         let mut outcome = SiteOutcome { site: own.site_id, ..SiteOutcome::default() };
+        let members = self.group_members();
         let mut changed = Vec::new();
         for resource in edit::plan(&stored, &self.site, request, &site_ids)? {
             let group = validate(&resource)?;
-            let options =
-                group.spec.peers.iter().map(|it| (it.name.clone(), group.options_for_peer(it.direction))).collect();
+            let is_new = |peer: &SitePeer| members.iter().all(|member| member.peer != peer.name);
+            let options = group
+                .spec
+                .peers
+                .iter()
+                .map(|it| (it.name.clone(), group.options_for_peer(it.direction, is_new(it))))
+                .collect();
             outcome.resources.push(SharedSite { yaml: resource.yaml(), notes: edit::describe(&group.spec), options });
             let is_same = stored.find(KIND, &resource.name).is_some_and(|old| edit::is_same(&old.spec, &resource.spec));
             if !is_same && !request.dry_run {
@@ -143,6 +155,11 @@ impl Joining {
             }
         }
         if !request.on_join {
+            for (peer, site) in request.peers.iter().zip(&site_ids) {
+                if peer.direction == PeerDirection::Both && !request.dry_run {
+                    self.record_admission(site).await?;
+                }
+            }
             for resource in &changed {
                 outcome.files.push(self.write_group(resource).await?);
             }
@@ -182,7 +199,18 @@ impl Joining {
         Ok(stopped)
     }
 
-    /// Takes a Peer that is about to be removed out of the resources that isthmus manages. The caller holds `turn`.
+    /// Refuses to end the replication at the request of a site that this one only receives from. An archive must not depend
+    /// on its source for its history window, or for noticing that nothing arrives.
+    pub(super) fn check_not_archive_of(&self, peer: &str) -> Result<(), Error> {
+        if self.group_members().iter().any(|it| it.peer == peer && it.direction == PeerDirection::Receive) {
+            return Err(Error::Denied(
+                "an archive keeps its resources until its own administrator removes them".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Takes a Peer out of the resources that isthmus manages, and returns those that this has removed. The caller holds `turn`.
     pub(super) async fn forget_member(&self, peer: &PeerDoc) -> Result<Vec<String>, Error> {
         let mut files = Vec::new();
         for group in self.active_groups() {
@@ -190,7 +218,8 @@ impl Joining {
             if group.has(&peer.name) || edit::introduces(&group.spec) {
                 let resource = self.stored_group(&group.name).await?;
                 if resource.managed_by.is_none() {
-                    files.push(self.remove_members(resource, std::slice::from_ref(&peer.name), false).await?);
+                    let file = self.remove_members(resource, std::slice::from_ref(&peer.name), false).await?;
+                    files.extend(self.active_groups().iter().all(|it| it.name != group.name).then_some(file));
                 }
             }
         }

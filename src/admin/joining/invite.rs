@@ -38,7 +38,7 @@ struct Invitation {
 }
 
 impl Joining {
-    fn invitation(&self, site: &str) -> PathBuf {
+    pub(super) fn invitation(&self, site: &str) -> PathBuf {
         self.invitations.join(format!("{site}.json"))
     }
 
@@ -135,6 +135,7 @@ impl Joining {
         }
         other.check().map_err(Error::Invalid)?;
         check_host(&host, &other, self.clock.now_millis())?;
+        self.prepare_return(&from).await?;
         // The address in the token is known to work from here.
         let written = self.documents.add_peer(&Introduction { endpoint, ..other }).await.map_err(Error::Resources)?;
         self.in_force(|snapshot| snapshot.rules.peers.contains_key(&from)).await?;

@@ -8,17 +8,29 @@ use crate::rule::PeerDoc;
 use storage_engine::durable;
 
 impl Joining {
-    /// Removes a peer here, and asks it to remove this site.
+    /// Removes a peer here, and asks it to remove this site. The other members of its group follow.
     pub(super) async fn leave(&self, peer: &str) -> Result<LeaveReport, Error> {
-        let doc = self.peer(peer)?;
+        let own = self.own()?.site_id;
+        let turn = self.turn.lock().await;
+        let doc = match self.peer(peer) {
+            // Another member's removal has arrived first.
+            Err(_) if self.is_removed_from_group(peer) => {
+                return Ok(LeaveReport { peer: peer.into(), own, files: Vec::new(), there: Vec::new(), trouble: None });
+            }
+            found => found?,
+        };
         self.documents.check_removal(peer).await.map_err(Error::Resources)?;
+        self.record_removal(&doc.site_id).await?;
+        // The peer may be removing this site at the same time.
+        drop(turn);
         let (there, trouble) = match self.ask(&doc, &Question::Leave).await {
             Ok(Answer::Done { files }) => (files, None),
             Ok(_) => (Vec::new(), Some("the peer sent an unexpected response".into())),
             Err(error) => (Vec::new(), Some(error.to_string())),
         };
-        let files = self.forget(&doc).await?;
-        Ok(LeaveReport { peer: doc.site_id, files, there, trouble, own: self.own()?.site_id })
+        let _turn = self.turn.lock().await;
+        let files = if self.peer(peer).is_ok() { self.forget(&doc).await? } else { Vec::new() };
+        Ok(LeaveReport { peer: doc.site_id, files, there, trouble, own })
     }
 
     /// Handles a peer's request to leave by removing its Peer resource here. The request is refused unless that
@@ -32,14 +44,16 @@ impl Joining {
             )));
         }
         self.documents.check_removal(peer).await.map_err(Error::Resources)?;
+        self.check_not_archive_of(peer)?;
+        let _turn = self.turn.lock().await;
         Ok(Answer::Done { files: self.forget(&doc).await? })
     }
 
     /// Removes everything about a peer, and waits until that is active, so that the peer can be invited again at once.
-    async fn forget(&self, doc: &PeerDoc) -> Result<Vec<String>, Error> {
-        let _turn = self.turn.lock().await;
+    /// The caller holds `turn`.
+    pub(super) async fn forget(&self, doc: &PeerDoc) -> Result<Vec<String>, Error> {
         // An invitation that was used must not bring the peer back.
-        let _ = durable::remove_file(&self.invitations.join(format!("{}.json", doc.site_id)));
+        let _ = durable::remove_file(&self.invitation(&doc.site_id));
         self.consents().remove(&doc.name, None, self.clock.now_millis())?;
         let mut removed = self.forget_member(doc).await?;
         removed.extend(self.documents.remove_peer(&doc.name).await.map_err(Error::Resources)?);

@@ -117,6 +117,14 @@ fn is_host(host: &str) -> bool {
     ip.parse::<std::net::IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label))
 }
 
+/// Returns only the certificates of a PEM bundle, because an operator's file may also hold a key.
+pub(super) fn certificates_in(bundle: &str) -> String {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    let bodies = bundle.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
+    bodies.flat_map(|(body, _)| [BEGIN, body, END, "\n"]).collect()
+}
+
 impl Introduction {
     /// Parses the site's CA certificates.
     pub fn authorities(&self) -> Vec<CertificateDer<'static>> {

@@ -29,6 +29,7 @@ pub mod readiness;
 mod relay;
 mod replicate;
 pub mod requests;
+pub(crate) mod rotation;
 mod rules;
 mod settings;
 pub mod side;
@@ -44,6 +45,7 @@ use crate::rule::refs::Refs;
 use crate::rule::watch_directory::Snapshot;
 use crate::rule::{PeerDoc, SiteDoc};
 use crate::setup::documents::trust_domain;
+use crate::store::audit::PendingEntry;
 use crate::store::{Administration, Provisioning, Store};
 use crate::words::printable;
 use async_trait::async_trait;
@@ -58,7 +60,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_engine::clock::Clock;
-use storage_engine::identity::Identity;
+use storage_engine::identity::{Identity, IdentityFiles};
+use storage_engine::object::audit::AuditEntry;
 use storage_engine::object::cluster::{NodeReport, NodeRole};
 pub use stored::{Inventory, StoredResource};
 use token::Secret;
@@ -147,6 +150,32 @@ impl Joining {
         Ok(Introduction { site: own.site_id, endpoint, server_name, identity, ca })
     }
 
+    /// Returns how this site reaches and recognizes a peer.
+    async fn introduction_of(&self, name: &str) -> Option<Introduction> {
+        let peer = self.rules.borrow().rules.peers.get(name)?.without_grants();
+        let bundle = tokio::fs::read_to_string(self.refs.file(&peer.ca).ok()?).await.ok()?;
+        Some(Introduction {
+            site: peer.site_id,
+            endpoint: peer.endpoint,
+            server_name: peer.server_name,
+            identity: peer.identities.first()?.clone(),
+            ca: message::certificates_in(&bundle),
+        })
+    }
+
+    /// Returns who manages a Peer, or `None` if isthmus may change it.
+    async fn manager_of_peer(&self, name: &str) -> Result<Option<String>, Error> {
+        let peers = self.documents.resources_of("Peer").await.map_err(|e| Error::Resources(format!("{e:#}")))?;
+        let peer = peers.find("Peer", name).ok_or_else(|| Error::NotFound(format!("cannot read Peer {name}")))?;
+        Ok(peer.managed_by.clone())
+    }
+
+    /// Begins the audit entry for a change that a peer causes, and that concerns `site`.
+    fn audit_for(&self, peer: &str, operation: &'static str, site: &str) -> PendingEntry {
+        let entry = AuditEntry::new(&format!("peer {peer}"), operation, self.clock.now_millis());
+        PendingEntry::begin(self.store.clone(), entry, &format!("site={site}"))
+    }
+
     /// Sends a peer a request that every version supports.
     async fn ask(&self, peer: &PeerDoc, question: &Question) -> Result<Answer, Error> {
         self.ask_if_known(peer, question)
@@ -164,9 +193,19 @@ impl Joining {
     async fn exchange(&self, peer: &PeerDoc, question: Vec<u8>) -> Result<Vec<u8>, Error> {
         let site = self.own()?;
         let files = self.refs.towards(&site, peer).map_err(Error::unavailable)?;
+        self.exchange_as(files, peer, question).await
+    }
+
+    /// Sends an encoded request with the certificate in these files.
+    async fn exchange_as(&self, files: IdentityFiles, peer: &PeerDoc, question: Vec<u8>) -> Result<Vec<u8>, Error> {
         let identity = Identity::load(files).await.map_err(Error::unavailable)?;
         let mut settings = (*identity.configs().client).clone();
         settings.alpn_protocols = vec![visit::ASK.into()];
+        self.visit(peer, settings, question).await
+    }
+
+    /// Sends an encoded request with these TLS settings, and checks the identity of the server.
+    async fn visit(&self, peer: &PeerDoc, settings: rustls::ClientConfig, question: Vec<u8>) -> Result<Vec<u8>, Error> {
         // The replicator may be connected to another node of the peer.
         let connected =
             || (self.report)().peers.into_iter().find(|it| it.peer == peer.name && it.endpoint != peer.endpoint);
@@ -219,6 +258,11 @@ impl Reception for Joining {
         }
         if let Some(peer) = &visitor.peer
             && let Some(answer) = self.answer_about_endpoint(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_ca(&peer.peer, &question).await
         {
             return answer;
         }

@@ -3,6 +3,7 @@
 use super::error::Error;
 use super::group::{Introductions, SiteRequest};
 use super::migrate::Change;
+use super::rotation::Rotation;
 use super::settings::{PeerSettings, RuleSettings};
 use super::terms::{Terms, copyable};
 use super::{Joining, access};
@@ -23,7 +24,8 @@ pub(crate) mod setup {
     use super::{Invited, Joined, LeaveReport, Replicated};
     use crate::admin_routes::{Operation, operations};
     use crate::joining::finish::BucketReach;
-    use crate::joining::group::{SiteOutcome, SiteStopped};
+    use crate::joining::group::{Detour, SiteOutcome, SiteStopped};
+    use crate::joining::rotation::KeyRotated;
     use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
 
     operations! {
@@ -32,6 +34,8 @@ pub(crate) mod setup {
         INVITE_SITE: POST "/invite" => Invited;
         JOIN_SITE: POST "/join" => Joined;
         LEAVE_PEER: POST "/leave" => LeaveReport;
+        ROTATE_PEER_KEY: POST "/peer-key" => KeyRotated;
+        LIST_DETOURS: GET "/detours" => Vec<Detour>;
         SET_UP_REPLICATION: POST "/replicate" => Replicated;
         FINISH_REPLICATION_SETUP: POST "/replicate/finish" => BucketReach;
         SET_UP_SITE_REPLICATION: POST "/site-replication" => SiteOutcome;
@@ -155,7 +159,15 @@ pub fn routes(joining: Arc<Joining>) -> Router {
 
 /// Returns the routes that also talk to the members of a SiteReplication.
 pub(crate) fn group_routes(introductions: Arc<Introductions>) -> Router {
-    Router::new().serve(setup::STOP_SITE_REPLICATION, stop_site).with_state(introductions)
+    Router::new()
+        .serve(setup::STOP_SITE_REPLICATION, stop_site)
+        .serve(setup::LIST_DETOURS, detours)
+        .with_state(introductions)
+}
+
+/// Returns the route that replaces the site's key.
+pub(crate) fn key_routes(rotation: Arc<Rotation>) -> Router {
+    Router::new().serve(setup::ROTATE_PEER_KEY, rotate_key).with_state(rotation)
 }
 
 fn answer<T: Serialize>(result: Result<T, Error>) -> Response {
@@ -193,6 +205,14 @@ async fn replicate_site(State(joining): State<Arc<Joining>>, Json(request): Json
 async fn stop_site(State(introductions): State<Arc<Introductions>>, Query(query): Query<JoiningQuery>) -> Response {
     let peers = Vec::from_iter(query.peers.iter().flat_map(|peers| peers.split(',')).map(String::from));
     answer(introductions.stop(&peers).await)
+}
+
+async fn detours(State(introductions): State<Arc<Introductions>>) -> Response {
+    answer(Ok(introductions.detours().await))
+}
+
+async fn rotate_key(State(rotation): State<Arc<Rotation>>) -> Response {
+    answer(rotation.rotate().await)
 }
 
 async fn read_back(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {

@@ -204,17 +204,11 @@ pub(in crate::cli) async fn members(args: &RequestArgs) -> Vec<MemberReport> {
     call(&args.socket, api::GET_SITE_REPLICATION).send().await.map(|report| report.members).unwrap_or_default()
 }
 
-/// Warns that a removed member can still exchange everything with this site through the others of its group.
-pub(in crate::cli) fn warn_of_relays(removed: &[String], members: &[MemberReport]) {
-    let (gone, staying): (Vec<&MemberReport>, Vec<&MemberReport>) =
-        members.iter().partition(|it| removed.contains(&it.peer));
-    for MemberReport { peer, resources, .. } in gone {
-        let others = Vec::from_iter(staying.iter().filter(|it| it.resources == *resources).map(|it| it.peer.as_str()))
-            .join(", ");
-        if !others.is_empty() {
-            say!("WARNING  Other members relay between {peer} and this site until you remove it there too: {others}");
-        }
-    }
+/// Returns the two-way members that stay in the resource of `peer` without the `removed` ones.
+pub(in crate::cli) fn remaining(peer: &str, removed: &[String], members: &[MemberReport]) -> String {
+    let resources = members.iter().find(|it| it.peer == peer).map(|it| &it.resources);
+    let others = members.iter().filter(|it| Some(&it.resources) == resources && it.here.sends && it.here.receives);
+    Vec::from_iter(others.filter(|it| !removed.contains(&it.peer)).map(|it| it.peer.as_str())).join(", ")
 }
 
 /// Stops the replication with these peers, or with all. Exit code: 1 if a peer still lists this site.
@@ -232,7 +226,15 @@ pub(super) async fn stop(args: &RequestArgs, peers: &[SitePeer]) -> Result<u8, E
         );
         say_files("former members", &stopped.peers);
         say_files("changed here", &stopped.files);
-        warn_of_relays(&stopped.peers, &members);
+        for peer in &stopped.peers {
+            let others = remaining(peer, &stopped.peers, &members);
+            if !others.is_empty() {
+                say!(
+                    "WARNING  Other members may still relay between {peer} and this site: {others}. To exclude it, run \
+                     at one of them: isthmus peer remove {peer}"
+                );
+            }
+        }
         for (peer, why) in &stopped.not_notified {
             say!(
                 "{peer} may still list this site: {why}. Run this at {peer}: isthmus replicate --all --stop --with {}",

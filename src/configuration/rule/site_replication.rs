@@ -152,7 +152,8 @@ impl SiteGroup {
     }
 
     /// Returns the options of `isthmus replicate --all` with which a peer agrees to the same, each after a space.
-    pub fn options_for_peer(&self, direction: PeerDirection) -> String {
+    /// Each site chooses its own history window, so this site's is only suggested to a new two-way member.
+    pub fn options_for_peer(&self, direction: PeerDirection, is_new: bool) -> String {
         let spec = &self.spec;
         let mut options = Vec::new();
         if spec.buckets.include != ["*"] {
@@ -161,8 +162,9 @@ impl SiteGroup {
         if !spec.buckets.exclude.is_empty() {
             options.push(format!("exclude '{}'", spec.buckets.exclude.join(",")));
         }
-        options.extend(spec.history_window.iter().map(|window| format!("history-window {window}")));
         let is_both = direction == PeerDirection::Both;
+        let window = spec.history_window.as_ref().filter(|_| is_both && is_new);
+        options.extend(window.map(|window| format!("history-window {window}")));
         let switches = [
             ("settings", is_on(&spec.settings), is_both),
             ("accounts", is_on(&spec.accounts), is_both),
@@ -303,6 +305,17 @@ impl Member {
         self.peer != other.peer && self.resource == other.resource && self.introductions && other.introductions
     }
 
+    /// Whether the peer may remove other members here. It can already add a site, or create an administrator.
+    pub fn shares_removals(&self) -> bool {
+        self.introductions || self.accounts && self.direction == PeerDirection::Both
+    }
+
+    /// Whether the removal of one of two members spreads to the other.
+    pub fn is_in_group_of(&self, other: &Member) -> bool {
+        let is_related = self.resource == other.resource || self.accounts && other.accounts;
+        self.peer != other.peer && is_related && self.shares_removals() && other.shares_removals()
+    }
+
     /// Whether the peer may send any bucket here.
     pub fn receives_any(&self) -> bool {
         self.receives || !self.classes.is_empty()
@@ -376,7 +389,7 @@ impl Member {
         if let Some(class) = self.classes.first().filter(|_| self.resource.is_empty()) {
             return format!("at {peer}, list {known_as} in the peers of a BucketClass named {}", class.name);
         }
-        let options = self.group.options_for_peer(self.direction);
+        let options = self.group.options_for_peer(self.direction, true);
         format!(
             "run at {peer}: isthmus replicate --all --{} {known_as}{options}",
             self.direction.mirrored().preposition()

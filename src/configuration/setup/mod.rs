@@ -7,6 +7,7 @@ pub mod documents;
 pub mod drives;
 pub mod external;
 pub mod node;
+pub(crate) mod peer_key;
 pub mod ports;
 
 use crate::certificate::{self, spiffe_id, write};

@@ -27,6 +27,7 @@ const CONDITIONS: &[(&str, &str)] = &[
     ("MemberNotReady", "peers with which site replication is not ready"),
     ("IntroductionPending", "sites of the group that are not members here"),
     (super::received::NOT_RECEIVING, "peers whose writes do not reach this archive"),
+    ("MembersDiffer", "sites that only some members have removed"),
     ("BucketConflict", "peers with conflicting buckets"),
     ("BucketsPending", "peers with pending buckets or settings"),
     ("AccountsLate", "peers whose accounts may differ"),

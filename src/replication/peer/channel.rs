@@ -10,11 +10,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::wire::Fields;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 /// The largest request or response. It must fit into one frame.
@@ -25,6 +25,9 @@ const HANDLED_BYTES_MAX: usize = 64 << 20;
 const HANDLER_MAX: Duration = Duration::from_secs(120);
 /// A peer's error message is cut off after this many characters.
 const MESSAGE_CHARS_MAX: usize = 2_000;
+/// The topics that wait while a peer is held, and how long at most.
+const HELD_TOPICS: [&str; 2] = ["accounts", "buckets"];
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// The numbers of the fields in a Hello frame.
 const TOPIC: u32 = 20;
@@ -75,6 +78,7 @@ pub struct SiteChannel {
     /// `None` once the replicator has stopped.
     handlers: Mutex<Option<BTreeMap<&'static str, Handler>>>,
     handled_bytes: Semaphore,
+    held: watch::Sender<BTreeSet<String>>,
 }
 
 /// Drops the handlers of a channel when it is dropped, because they usually refer to the channel.
@@ -89,7 +93,23 @@ impl Drop for Serving<'_> {
 impl SiteChannel {
     pub fn new(peers: Arc<dyn Peers>) -> Self {
         let handlers = Mutex::new(Some(BTreeMap::new()));
-        SiteChannel { peers, handlers, handled_bytes: Semaphore::new(HANDLED_BYTES_MAX) }
+        SiteChannel {
+            peers,
+            handlers,
+            handled_bytes: Semaphore::new(HANDLED_BYTES_MAX),
+            held: watch::Sender::default(),
+        }
+    }
+
+    /// Delays the accounts, buckets and objects of exactly these peers, while the sites find out who is still a member.
+    pub(crate) fn hold(&self, peers: BTreeSet<String>) {
+        self.held.send_replace(peers);
+    }
+
+    pub(crate) async fn until_released(&self, peer: &str) {
+        if self.held.borrow().contains(peer) {
+            _ = timeout(HOLD_MAX, self.held.subscribe().wait_for(|held| !held.contains(peer))).await;
+        }
     }
 
     /// Sends a request to the Peer with this name, and waits up to `limit` for the response. Cancel-safe.
@@ -103,7 +123,11 @@ impl SiteChannel {
         request: &Q,
         limit: Duration,
     ) -> Result<A, CallError> {
-        call_on(&*self.peers.connection(peer)?, topic, request, limit).await
+        let connection = self.peers.connection(peer)?;
+        if HELD_TOPICS.contains(&topic) {
+            self.until_released(peer).await;
+        }
+        call_on(&connection, topic, request, limit).await
     }
 
     /// Waits until the peer is connected.
@@ -150,6 +174,9 @@ impl SiteChannel {
         let handler = handler.ok_or_else(|| unavailable("the peer is shutting down"))?.ok_or(CallError::TooOld)?;
         let _room =
             self.handled_bytes.try_acquire_many(body.len() as u32).map_err(|_| unavailable("the peer is busy"))?;
+        if HELD_TOPICS.contains(&topic.as_str()) {
+            self.until_released(&caller.peer).await;
+        }
         let handling = handler(caller, &body);
         drop((request, body));
         timeout(HANDLER_MAX, handling).await.map_err(|_| unavailable("the request timed out at the peer"))?

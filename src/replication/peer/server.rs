@@ -394,11 +394,12 @@ impl Server {
         let lifetime = self.settings.lifetime.min(Duration::from_millis(expires_in));
         let mut answer = self.hello(&known.site, &hello.links).await;
         let caller = (known, named.uri);
+        let chain = connection.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         match PoolRole::among(&hello.features) {
             None => {
                 write_first_frame(&mut connection, Message::Hello(answer)).await.map_err(failed)?;
                 let (reader, writer) = tokio::io::split(connection);
-                Ok(Opened::Session(Session::start(self, caller, writer, None, lifetime, tasks), reader))
+                Ok(Opened::Session(Session::start(self, caller, chain, writer, None, lifetime, tasks), reader))
             }
             Some(PoolRole::New) => {
                 // TLS has just produced a value that no other replicator or restart of this one will have.
@@ -408,7 +409,8 @@ impl Server {
                 answer.windows = Some(self.settings.windows_of(true));
                 write_first_frame(&mut connection, Message::Hello(answer)).await.map_err(failed)?;
                 let (registration, reader, writer) = pools.start(id, caller.clone(), connection, tasks);
-                let session = Session::start(self, caller, writer, Some(registration.pool.clone()), lifetime, tasks);
+                let session =
+                    Session::start(self, caller, chain, writer, Some(registration.pool.clone()), lifetime, tasks);
                 Ok(Opened::Pool(session, reader, registration))
             }
             Some(PoolRole::Member(id)) => {

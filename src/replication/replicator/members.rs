@@ -3,6 +3,7 @@
 pub(super) mod clearance;
 mod describe;
 
+use crate::peer::channel::SiteChannel;
 use crate::report::ProblemReport;
 use crate::report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
 use crate::rule::derived::Derivation;
@@ -92,6 +93,7 @@ pub(crate) struct Members {
     pub(super) store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) provisioning: OnceLock<Arc<dyn Provisioning>>,
+    pub(super) channel: OnceLock<Arc<SiteChannel>>,
     /// No other lock is taken while this one is held, except to notify.
     all: Mutex<BTreeMap<String, (Arc<Member>, Known)>>,
     has_any: AtomicBool,
@@ -123,6 +125,7 @@ impl Members {
         Members {
             store,
             clock,
+            channel: OnceLock::new(),
             group_conditions: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,

@@ -54,6 +54,7 @@ impl SiteSync {
         }
         let has_members = members.replace(site_replication::members_and_class_peers(&published.borrow(), &site));
         members.is_loading.store(has_members, Ordering::SeqCst);
+        members.channel.get_or_init(|| channel.clone());
         let exchange = Exchange::serving(members.clone(), channel);
         SiteSync { site, written, published, members, exchange }
     }

@@ -140,7 +140,7 @@ spec:
           annotations: {summary: "Conditional writes of rule {{ $labels.rule }} get 503 at site {{ $labels.site }}", runbook: docs/runbooks/IsthmusNoDecidingSite.md}
         - alert: IsthmusSitesDiffer
           expr: >-
-            max by (site, reason) (isthmus_site_degraded{reason=~"MemberNotReady|BucketConflict|BucketsPending|AccountsLate"}) > 0
+            max by (site, reason) (isthmus_site_degraded{reason=~"MemberNotReady|MembersDiffer|BucketConflict|BucketsPending|AccountsLate"}) > 0
           for: 5m
           labels: {severity: critical}
           annotations: {summary: "Buckets, settings or accounts of site {{ $labels.site }} differ from a peer's: {{ $labels.reason }}", runbook: docs/runbooks/IsthmusSitesDiffer.md}

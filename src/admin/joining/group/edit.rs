@@ -123,7 +123,11 @@ pub(super) fn add_peer(spec: &mut Json, peer: &SitePeer, site_id: &str) {
         peers.retain(|listed| listed["name"] != peer.name);
         peers.push(json!(peer));
     });
-    edit_list(spec, "removedSites", |sites| sites.retain(|site| site != site_id));
+    lift_removals(spec, |site| site == site_id);
+}
+
+pub(super) fn lift_removals(spec: &mut Json, selects: impl Fn(&str) -> bool) {
+    edit_list(spec, "removedSites", |sites| sites.retain(|site| !site.as_str().is_some_and(&selects)));
 }
 
 pub(super) fn remove_peer(spec: &mut Json, peer: &str, site_id: Option<String>) {

@@ -2,25 +2,28 @@
 //!
 //! The sites compare state, so a member that was down learns of a newcomer when it returns. A site is introduced only while it
 //! answers and agrees, which keeps a dead site from spreading. Until two members are connected, the others relay their objects.
+use super::detours::{self, Detour};
+use super::removals::Heard;
+use super::roster::{CA_BYTES_MAX, Listed, Roster, authority_digests};
 use super::{KIND, SiteStopped, check_unmanaged, edit};
 use crate::joining::Joining;
 use crate::joining::error::Error;
 use crate::joining::message::Introduction;
-use crate::peer::channel::{CallError, Caller, SiteChannel};
+use crate::peer::channel::{CallError, Caller, HOLD_MAX, SiteChannel};
 use crate::report::ProblemReport;
 use crate::rule::PeerDoc;
-use crate::rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer};
+use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
 use crate::rule::site_replication::Member;
-use crate::store::audit::PendingEntry;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::object::audit::AuditEntry;
 use storage_engine::worker::Worker;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 const ROSTER_TOPIC: &str = "roster";
 const LEAVE_TOPIC: &str = "leave-group";
@@ -31,36 +34,22 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest time between exchanges, however often a peer changes its roster.
 const PAUSE: Duration = Duration::from_millis(100);
 const CALL_MAX: Duration = Duration::from_secs(15);
-/// The largest CA bundle that a member may introduce. A full group must fit into one ConfigMap.
-const CA_BYTES_MAX: usize = 16 << 10;
+/// How long a starting site waits for all rosters before it acts on any, or shares anything. It may have missed a removal.
+const STARTUP_MAX: Duration = Duration::from_secs(3);
 
-/// What a site tells one member about its group.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-struct Roster {
-    introductions: bool,
-    removed_sites: Vec<String>,
-    /// The other members that this one should connect to.
-    others: Vec<Introduction>,
-}
-
-impl Roster {
-    fn welcomes(&self, site: &String) -> bool {
-        self.introductions && !self.removed_sites.contains(site)
-    }
-
-    fn is_valid(&self) -> bool {
-        let is_valid = |other: &Introduction| other.ca.len() <= CA_BYTES_MAX && other.check().is_ok();
-        self.others.len() <= PEERS_MAX && self.removed_sites.len() <= REMOVED_MAX && self.others.iter().all(is_valid)
-    }
+/// Since when members have been held.
+struct Holds {
+    /// When this site started, until it has every roster that it can get.
+    started: Option<Instant>,
+    /// When each member that still has a removed site was told of the removal.
+    told: BTreeMap<String, Instant>,
 }
 
 /// The service that exchanges rosters with the members.
 pub(crate) struct Introductions {
     joining: Arc<Joining>,
     channel: Arc<SiteChannel>,
-    /// The rosters of the members that answer, by the name of the Peer.
-    heard: Mutex<BTreeMap<String, Roster>>,
+    heard: Mutex<Heard>,
     changed: Notify,
 }
 
@@ -72,35 +61,57 @@ impl Introductions {
         this.channel.serve(ROSTER_TOPIC, move |caller, roster: Roster| service.clone().answer(caller, roster));
         let service = this.clone();
         this.channel.serve(LEAVE_TOPIC, move |caller, (): ()| service.clone().let_go(caller));
+        detours::serve(this.joining.clone(), &this.channel);
+        if this.members().len() > 1 {
+            this.channel.hold(this.members().into_iter().map(|member| member.peer).collect());
+        }
         this
     }
 
     /// Runs until the future is dropped, and publishes what needs an operator to `conditions`.
     pub async fn run(self: Arc<Self>, conditions: watch::Sender<Vec<ProblemReport>>) {
+        let mut holds = Holds { started: Some(Instant::now()), told: BTreeMap::new() };
         let mut worker = None;
         loop {
             let members = self.members();
             self.heard.lock().retain(|peer, _| members.iter().any(|member| member.peer == *peer));
             if members.is_empty() {
                 conditions.send_replace(Vec::new());
+                self.channel.hold(BTreeSet::new());
                 self.members_differ(&members).await;
                 continue;
             }
             let worker = worker.get_or_insert_with(|| Worker::start("introductions"));
-            conditions.send_replace(worker.pass(self.pass(&members)).await);
+            let mut returning = FuturesUnordered::new();
+            for member in &members {
+                if !self.channel.is_connected(&member.peer) {
+                    returning.push(self.channel.connected(&member.peer));
+                }
+            }
+            conditions.send_replace(worker.pass(self.pass(&members, &mut holds)).await);
             tokio::time::sleep(PAUSE).await;
-            let interval = if self.heard.lock().len() < members.len() { RETRY_INTERVAL } else { INTERVAL };
+            if holds.started.is_some() {
+                continue;
+            }
+            let is_waiting = holds.told.values().any(|at| at.elapsed() < 2 * HOLD_MAX);
+            let interval =
+                if is_waiting || self.heard.lock().len() < members.len() { RETRY_INTERVAL } else { INTERVAL };
             tokio::select! {
                 () = self.members_differ(&members) => {}
+                Some(()) = returning.next() => {}
                 () = self.changed.notified() => {}
                 () = tokio::time::sleep(interval) => {}
             }
         }
     }
 
-    /// Returns the members that take part in introductions.
+    /// Returns the members that exchange rosters.
     fn members(&self) -> Vec<Member> {
-        self.joining.group_members().into_iter().filter(|member| member.introductions && !member.is_suspended).collect()
+        self.joining
+            .group_members()
+            .into_iter()
+            .filter(|member| member.shares_removals() && !member.is_suspended)
+            .collect()
     }
 
     async fn members_differ(&self, known: &[Member]) {
@@ -112,14 +123,19 @@ impl Introductions {
         }
     }
 
-    async fn pass(&self, members: &[Member]) -> Vec<ProblemReport> {
+    async fn pass(&self, members: &[Member], holds: &mut Holds) -> Vec<ProblemReport> {
         let mut exchanges = Vec::new();
         for member in members {
-            exchanges.push(self.exchange(member, members));
+            exchanges.push(self.exchange(member));
         }
         join_all(exchanges).await;
         let heard = self.heard.lock().clone();
-        let mut conditions = Vec::new();
+        holds.started.take_if(|at| members.len() < 2 || at.elapsed() > STARTUP_MAX || self.has_tried(members, &heard));
+        if holds.started.is_some() {
+            return Vec::new();
+        }
+        let mut conditions = self.joining.follow_changes(&heard).await;
+        self.channel.hold(self.held(&heard, holds));
         for member in members {
             let Some(roster) = heard.get(&member.peer) else { continue };
             let resource = format!("{KIND}/{}", member.resource);
@@ -135,8 +151,39 @@ impl Introductions {
         conditions
     }
 
-    async fn exchange(&self, member: &Member, members: &[Member]) {
-        let ours = self.roster_for(member, members).await;
+    /// Whether each member has answered or is known to be down.
+    fn has_tried(&self, members: &[Member], heard: &Heard) -> bool {
+        let peers = (self.joining.report)().peers;
+        let is_down = |name: &String| peers.iter().any(|it| it.peer == *name && it.last_error.is_some());
+        members.iter().all(|member| heard.contains_key(&member.peer) || is_down(&member.peer))
+    }
+
+    /// Returns the members that may still relay to a removed site. One that cannot follow is held only for a moment, because
+    /// it still needs the revocations of keys.
+    fn held(&self, heard: &Heard, holds: &mut Holds) -> BTreeSet<String> {
+        let members = self.members();
+        let ledger = self.joining.ledger();
+        let told = std::mem::take(&mut holds.told);
+        let mut held = BTreeSet::new();
+        for Member { peer, site_id, .. } in members {
+            let mut removed = ledger.for_member(&site_id);
+            removed.retain(|_, dates| dates.is_removed());
+            let is_behind = match heard.get(&peer) {
+                None => !removed.is_empty(),
+                Some(roster) if removed.keys().any(|site| roster.member(site).is_some()) => {
+                    let at = told.get(&peer).copied().unwrap_or_else(Instant::now);
+                    holds.told.insert(peer.clone(), at);
+                    at.elapsed() < HOLD_MAX
+                }
+                Some(_) => false,
+            };
+            held.extend(is_behind.then_some(peer));
+        }
+        held
+    }
+
+    async fn exchange(&self, member: &Member) {
+        let ours = self.roster_for(member).await;
         let theirs = match self.channel.call(&member.peer, ROSTER_TOPIC, &ours, CALL_MAX).await {
             Err(CallError::TooOld) => Some(Roster::default()),
             answer => answer.ok(),
@@ -150,7 +197,7 @@ impl Introductions {
             return Ok(Roster::default());
         };
         self.hear(&caller.peer, Some(roster));
-        Ok(self.roster_for(member, &members).await)
+        Ok(self.roster_for(member).await)
     }
 
     fn hear(&self, peer: &str, roster: Option<Roster>) {
@@ -162,19 +209,33 @@ impl Introductions {
         heard.extend(roster.map(|roster| (peer.to_owned(), roster)));
     }
 
-    async fn roster_for(&self, member: &Member, members: &[Member]) -> Roster {
-        let removed_sites = member.group.spec.removed_sites.clone();
-        let mut roster = Roster { introductions: true, removed_sites, others: Vec::new() };
-        for other in members {
-            if member.is_introduced_to(other)
-                && self.would_connect(member, other)
-                && self.would_connect(other, member)
-                && let Ok(peer) = self.joining.peer(&other.peer)
-            {
-                roster.others.extend(self.describe(&peer).await.filter(|it| it.ca.len() <= CA_BYTES_MAX));
+    async fn roster_for(&self, member: &Member) -> Roster {
+        let mut roster = Roster {
+            introductions: member.introductions,
+            removed_sites: member.group.spec.removed_sites.clone(),
+            changes: self.joining.ledger().for_member(&member.site_id),
+            ..Roster::default()
+        };
+        let mut listed = BTreeMap::new();
+        for other in self.joining.group_members() {
+            if !other.is_in_group_of(member) {
+                continue;
             }
+            // The removal is still under way, or an operator has undone it in the resource.
+            roster.changes.retain(|site, dates| *site != other.site_id || !dates.is_removed());
+            let introduction = self.joining.introduction_of(&other.peer).await;
+            let refuses =
+                self.heard.lock().get(&other.peer).is_some_and(|it| it.removed_sites.contains(&member.site_id));
+            let authorities = authority_digests(introduction.as_ref());
+            if member.is_introduced_to(&other)
+                && self.would_connect(member, &other)
+                && self.would_connect(&other, member)
+            {
+                roster.others.extend(introduction.filter(|it| it.ca.len() <= CA_BYTES_MAX));
+            }
+            listed.insert(other.site_id, Listed { refuses, authorities });
         }
-        roster
+        Roster { members: Some(listed), ..roster }
     }
 
     fn would_connect(&self, member: &Member, other: &Member) -> bool {
@@ -182,16 +243,13 @@ impl Introductions {
         agrees && self.channel.is_connected(&member.peer)
     }
 
-    /// Returns how this site reaches and recognizes a peer.
-    async fn describe(&self, peer: &PeerDoc) -> Option<Introduction> {
-        let bundle = tokio::fs::read_to_string(self.joining.refs.file(&peer.ca).ok()?).await.ok()?;
-        Some(Introduction {
-            site: peer.site_id.clone(),
-            endpoint: peer.endpoint.clone(),
-            server_name: peer.server_name.clone(),
-            identity: peer.identities.first()?.clone(),
-            ca: certificates_in(&bundle),
-        })
+    /// Returns the paths on which objects reach a site without a direct link, or around it.
+    pub(in crate::joining) async fn detours(&self) -> Vec<Detour> {
+        let mut detours = detours::find(&self.joining, &self.channel).await;
+        let heard = self.heard.lock().clone();
+        let agreed = self.joining.missing_links(&heard).into_iter().filter(|link| link.is_agreed);
+        detours.extend(agreed.map(|link| Detour { site: link.site, via: link.via.peer, message: link.message }));
+        detours
     }
 
     /// Adds a site to the resource of the member that introduced it, unless it is a member or was removed.
@@ -201,7 +259,7 @@ impl Introductions {
         let members = joining.group_members();
         let member = members.iter().find(|it| it.peer == introducer && it.introductions && !it.is_suspended);
         let Some(member) = member else { return Ok(()) };
-        let is_removed = joining.active_groups().iter().any(|group| group.spec.removed_sites.contains(site));
+        let is_removed = joining.has_removed(site) || joining.is_removed_from_group(site);
         if is_removed || *site == joining.own()?.site_id || members.iter().any(|it| it.site_id == *site) {
             return Ok(());
         }
@@ -216,7 +274,8 @@ impl Introductions {
         check_unmanaged(&resource, &format!("{connect}add {{name: {name}}} to spec.peers there"))?;
         edit::add_peer(&mut resource.spec, &SitePeer { name: name.clone(), direction: PeerDirection::Both }, site);
         super::validate(&resource)?;
-        let mut line = self.audit(introducer, "IntroduceSite", site);
+        joining.edit_ledger(|ledger| ledger.forget_recipient(site)).await?;
+        let mut line = joining.audit_for(introducer, "IntroduceSite", site);
         if known.is_none() {
             line.changes = joining.documents.add_peer(other).await.map_err(Error::Resources)?;
             joining.in_force(|now| now.rules.peers.contains_key(&name)).await?;
@@ -234,7 +293,8 @@ impl Introductions {
         };
         let found = self.joining.rules.borrow().rules.peers.values().find(resembles).map(PeerDoc::without_grants);
         let Some(peer) = found else { return Ok(None) };
-        let authorities = self.describe(&peer).await.map(|known| known.authorities()).unwrap_or_default();
+        let authorities =
+            self.joining.introduction_of(&peer.name).await.map(|known| known.authorities()).unwrap_or_default();
         let has_same_ca = other.authorities().iter().any(|ca| authorities.contains(ca));
         if has_same_ca && peer.site_id == other.site && peer.identities.contains(&other.identity) {
             return Ok(Some(peer.name));
@@ -267,7 +327,8 @@ impl Introductions {
         if self.joining.group_members().iter().all(|member| member.peer != caller.peer) {
             return Ok(());
         }
-        let mut line = self.audit(&caller.peer, "StopSiteReplication", &caller.site);
+        self.joining.check_not_archive_of(&caller.peer).map_err(|error| CallError::Refused(error.to_string()))?;
+        let mut line = self.joining.audit_for(&caller.peer, "StopSiteReplication", &caller.site);
         match self.joining.stop_site(std::slice::from_ref(&caller.peer)).await {
             Ok(stopped) => {
                 line.changes = stopped.files;
@@ -280,17 +341,4 @@ impl Introductions {
             }
         }
     }
-
-    fn audit(&self, peer: &str, operation: &'static str, site: &str) -> PendingEntry {
-        let entry = AuditEntry::new(&format!("peer {peer}"), operation, self.joining.clock.now_millis());
-        PendingEntry::begin(self.joining.store.clone(), entry, &format!("site={site}"))
-    }
-}
-
-/// Returns only the certificates of a PEM bundle, because an operator's file may also hold a key.
-fn certificates_in(bundle: &str) -> String {
-    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-    const END: &str = "-----END CERTIFICATE-----";
-    let bodies = bundle.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
-    bodies.flat_map(|(body, _)| [BEGIN, body, END, "\n"]).collect()
 }

@@ -20,6 +20,8 @@ use crate::peer::{Ack, Incoming};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
@@ -61,6 +63,8 @@ pub(super) struct Session {
     server: Arc<Server>,
     pub(super) known: KnownPeer,
     uri: String,
+    /// The certificates that the peer has presented.
+    chain: Vec<CertificateDer<'static>>,
     outbox: Outbox,
     /// The pool that carries this session, if it is not on a single connection.
     pub(super) pool: Option<Pool>,
@@ -106,6 +110,7 @@ impl Session {
     pub(super) fn start(
         server: Arc<Server>,
         (known, uri): Owner,
+        chain: Vec<CertificateDer<'static>>,
         writer: impl AsyncWrite + Unpin + Send + 'static,
         pool: Option<Pool>,
         lifetime: Duration,
@@ -130,6 +135,7 @@ impl Session {
             server,
             known,
             uri,
+            chain,
             outbox,
             streams: Mutex::default(),
             fewer: Notify::new(),
@@ -172,6 +178,13 @@ impl Session {
         ended
     }
 
+    /// Verifies the peer's certificate again if the trusted CAs have changed since `checked`.
+    fn is_trusted(&self, checked: &mut Option<Arc<ServerConfig>>) -> bool {
+        let configs = self.server.identity.configs();
+        checked.replace(configs.server.clone()).is_some_and(|before| Arc::ptr_eq(&before, &configs.server))
+            || configs.verify_under(&self.known.authority, &self.chain, self.server.clock.now_millis()).is_ok()
+    }
+
     async fn serve_frames<R>(self: &Arc<Self>, reader: &mut FrameReader<R>, stop: CancellationToken) -> Ended
     where
         R: AsyncRead + Unpin,
@@ -179,6 +192,7 @@ impl Session {
         let mut ping = tokio::time::interval(PING_INTERVAL);
         ping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut pings = 0;
+        let mut checked = None;
         let mut leave_at = Instant::now() + self.lifetime;
         let mut leaving = None;
         loop {
@@ -194,6 +208,9 @@ impl Session {
                     self.outbox.control(&Frame::connection(Message::Ping(pings)));
                     if (self.server.resolver)(&self.uri).as_ref() != Some(&self.known) {
                         return Ended::Goodbye("the Peer resource for this connection was removed or changed".into());
+                    }
+                    if !self.is_trusted(&mut checked) {
+                        return Ended::Goodbye("the certificate of this connection is no longer trusted".into());
                     }
                     None
                 }

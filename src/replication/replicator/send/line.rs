@@ -7,7 +7,7 @@ use crate::report::cause::{Failure, PeerCause};
 use crate::rule::refs::{is_about_revocation_list, unusable};
 use backon::{BackoffBuilder, ExponentialBuilder};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use storage_engine::identity::{Identity, IdentityFiles};
 use storage_engine::worker::Worker;
 use tokio::sync::watch;
@@ -84,7 +84,13 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
 ) {
     let Line { peer, target, tasks, standing, trouble, ended: ended_at, .. } = line;
     let mut pauses = backoff();
+    let mut loaded = modified(&line.files);
     loop {
+        // Either site may have just replaced its key. The periodic reload reports unusable files.
+        let present = modified(&line.files);
+        if present != loaded && identity.reload().await.is_ok() {
+            loaded = present;
+        }
         let dialled = tokio::select! {
             () = stop.cancelled() => break,
             dialled = line.dial.dial_with_cause(target, identity, tasks) => dialled,
@@ -120,6 +126,12 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
             break;
         }
     }
+}
+
+/// Returns when the certificate and the CAs were last written.
+fn modified(files: &IdentityFiles) -> Vec<Option<SystemTime>> {
+    let paths = files.authorities.iter().map(|bundle| &bundle.authorities).chain([&files.certificate]);
+    paths.map(|path| path.metadata().and_then(|metadata| metadata.modified()).ok()).collect()
 }
 
 /// Publishes why the peer is not connected. Returns whether that has changed, so that each error is logged once.
