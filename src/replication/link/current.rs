@@ -5,7 +5,7 @@ use super::Filter;
 use super::hiding::{Hiding, History, order_as_tuple};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use storage_engine::version::{Birth, Order, Origin, Version, VersionKind};
+use storage_engine::version::{Birth, Hlc, Order, Origin, Version, VersionKind};
 
 /// The version that decides what a client reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,9 @@ pub(crate) struct KeyState {
     /// See [`History::restored_at`].
     #[serde(skip_serializing_if = "Option::is_none")]
     restored_at: Option<u64>,
+    /// See [`History::unmarked_at`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unmarked_at: Option<u64>,
     /// Set if this site has permanently deleted the other site's current version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_other: Option<Deleter>,
@@ -54,7 +57,8 @@ impl KeyState {
         KeyState {
             current,
             hiding: history.hiding(),
-            restored_at: history.restored_at().map(|at| at.bits()),
+            restored_at: history.restored_at().map(Hlc::bits),
+            unmarked_at: history.unmarked_at().map(Hlc::bits),
             deleted_other,
         }
     }
@@ -69,8 +73,8 @@ impl KeyState {
 
     /// Whether the site serves an object that this marker has deleted, and that no client has restored there.
     pub fn needs(&self, hiding: &Hiding) -> bool {
-        self.object().is_some_and(|object| hiding.hides(&object.order))
-            && self.restored_at < Some(hiding.base.hlc.bits())
+        let restored_at = if hiding.may_be_erased { self.restored_at } else { self.unmarked_at };
+        self.object().is_some_and(|object| hiding.hides(&object.order)) && restored_at < Some(hiding.base.hlc.bits())
     }
 
     /// Returns the marker that a recovering site stores because of a delete that its peer knows.
@@ -150,8 +154,9 @@ pub(crate) struct Terms {
     pub yields_to: Vec<Filter>,
     pub here: Party,
     pub there: Party,
-    /// Whether both sites have the same expiry rules.
-    pub shares_expiry: bool,
+    /// If the sites share their expiry rules, when those last changed. An expiry that was due by then holds at both. A later
+    /// one is each site's own work, because the other may have applied a rule of whose removal it had not heard.
+    pub expiries_until: Option<Hlc>,
 }
 
 /// Why a site does not serve what the other one does.
@@ -250,7 +255,7 @@ impl Terms {
     fn revived<'a>(&self, site: End<'a>, other: End<'a>) -> Option<(Side, &'a Hiding)> {
         let sends_purge =
             other.state.deleted_other == Some(Deleter::Client) && other.rule.is_some_and(|it| it.version_deletes);
-        let may_take = |it: &&Hiding| other.sends_markers() && !sends_purge && (self.shares_expiry || !it.is_expiry());
+        let may_take = |it: &&Hiding| other.sends_markers() && !sends_purge && it.is_shared(self.expiries_until);
         let mut markers = site.state.hiding.iter().chain(other.state.hiding.iter().filter(may_take));
         markers.find(|hiding| site.state.needs(hiding)).map(|hiding| (site.side, hiding))
     }

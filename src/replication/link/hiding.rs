@@ -16,23 +16,31 @@ pub(crate) struct Hiding {
     at: u64,
     #[serde(with = "order_as_tuple")]
     pub base: Order,
+    /// Whether the marker may have been removed by a client as part of an erasure, so that its removal restores nothing.
+    pub may_be_erased: bool,
 }
 
 impl Hiding {
     /// Returns the substitute for the marker at this position.
-    pub fn substitute(marker: &Order) -> Hiding {
-        Hiding { at: marker.hlc.bits(), base: marker.clone() }
+    pub fn substitute(marker: &Order, may_be_erased: bool) -> Hiding {
+        Hiding { at: marker.hlc.bits(), base: marker.clone(), may_be_erased }
     }
 
     /// Recognizes a substitute, or the marker of a lifecycle rule.
     pub fn of(marker: &Version) -> Option<Hiding> {
         let birth = marker.birth.as_ref().filter(|_| marker.is_expiry_marker())?;
-        Some(Hiding { at: birth.order.hlc.bits(), base: birth.base.clone()? })
+        let base = birth.base.clone()?;
+        Some(Hiding { at: birth.order.hlc.bits(), may_be_erased: base.hlc == birth.order.hlc, base })
     }
 
     /// Whether a lifecycle rule deleted the object, and not a client.
     pub fn is_expiry(&self) -> bool {
         self.at != self.base.hlc.bits()
+    }
+
+    /// Whether a site may take the marker, if it follows the other's expiries that were due until this time.
+    pub fn is_shared(&self, expiries_until: Option<Hlc>) -> bool {
+        !self.is_expiry() || Some(Hlc::from_bits(self.at)) <= expiries_until
     }
 
     /// Whether the delete applies to this version. A lifecycle rule expires only what it has seen.
@@ -115,7 +123,7 @@ impl History {
         let is_known =
             |base: &Order| base.hlc <= newest.hlc || markers.binary_search_by(|it| base.hlc.cmp(&it.order.hlc)).is_ok();
         let is_complete = markers.iter().all(|it| it.base.as_ref().is_none_or(is_known));
-        let substitute = Hiding::substitute(&birth.order);
+        let substitute = Hiding::substitute(&birth.order, true);
         (is_complete && !was_restored && !self.has_object()).then_some(Erasure { marker, substitute, objects })
     }
 
@@ -124,7 +132,7 @@ impl History {
         let has_object = self.has_object();
         let expired =
             self.removed_markers().filter(|(marker, _)| marker.is_by_lifecycle()).find_map(|(marker, birth)| {
-                let substitute = Hiding::substitute(&birth.order);
+                let substitute = Hiding::substitute(&birth.order, Hiding::of(marker).is_some());
                 match Hiding::of(marker) {
                     Some(expiry) if expiry.is_expiry() => Some(expiry).filter(|_| !has_object),
                     // An object below an expired substitute has arrived late, so this site needs another one itself.
@@ -134,6 +142,11 @@ impl History {
             });
         let all = [expired, self.erasure().map(|it| it.substitute), self.current().and_then(Hiding::of)];
         all.into_iter().flatten().max_by_key(|hiding| hiding.at)
+    }
+
+    /// Returns the date of the newest marker above the current version that a client has removed.
+    pub fn unmarked_at(&self) -> Option<Hlc> {
+        self.removed_markers().find(|(marker, _)| !marker.is_by_lifecycle()).map(|(_, birth)| birth.order.hlc)
     }
 
     /// Returns the date of the newest substitute that a client has removed to get its object back.

@@ -1,5 +1,5 @@
 use super::*;
-use storage_engine::version::{Hlc, Stamp, VersionId};
+use storage_engine::version::{Stamp, VersionId};
 
 const DAY: u64 = 86_400_000;
 
@@ -37,11 +37,11 @@ fn expired(version: &Version) -> Version {
 fn members() -> Terms {
     let rules = vec![Sending { delete_markers: true, relays: true, ..Sending::default() }];
     let [here, there] = ["fra", "ams"].map(|site| Party { site: Origin::new(site), rules: rules.clone() });
-    Terms { here, there, shares_expiry: true, ..Terms::default() }
+    Terms { here, there, expiries_until: Some(Hlc::from_millis(DAY)), ..Terms::default() }
 }
 
 fn archive() -> Terms {
-    Terms { there: Party { site: Origin::new("ams"), rules: Vec::new() }, shares_expiry: false, ..members() }
+    Terms { there: Party { site: Origin::new("ams"), rules: Vec::new() }, expiries_until: None, ..members() }
 }
 
 fn mismatch(terms: &Terms, here: &[&Version], there: &[&Version]) -> Option<Mismatch> {
@@ -116,6 +116,8 @@ fn an_object_that_was_restored_is_not_hidden() {
     assert_eq!(hiding(&[&purged(&first, 4), &second, &removed]), None);
     assert_eq!(hiding(&[&purged(&second, DAY), &removed]), None, "it was current for a day");
     assert_eq!(hiding(&[&purged(&first, 4), &removed]), None, "the restored object has not arrived yet");
+    let unaware = [&expired(&second), &expired(&removed)];
+    assert_eq!(mismatch(&members(), &unaware, &[&second, &removed]).unwrap().hiding, None);
 }
 
 #[test]
@@ -124,7 +126,10 @@ fn an_expiry_reaches_only_the_sites_that_share_the_rules() {
     let expiry = Version::expiry_marker("k", &order(&data), Hlc::from_millis(DAY));
     for here in [[&data, &expiry], [&expired(&data), &expired(&expiry)]] {
         assert_eq!(mismatch(&members(), &here, &[&data]).unwrap().hiding.unwrap().marker("k"), expiry);
-        assert_eq!(cause(&archive(), &here, &[&data]), Some((Side::There, Cause::Expired)));
+        let rule_removed = Terms { expiries_until: Some(Hlc::from_millis(DAY - 1)), ..members() };
+        for terms in [archive(), rule_removed] {
+            assert_eq!(cause(&terms, &here, &[&data]), Some((Side::There, Cause::Expired)));
+        }
         assert_eq!(mismatch(&members(), &here, &[&object(2, "ams")]).unwrap().hiding, None);
     }
 }

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_engine::object::DocumentKind;
 use storage_engine::version::{Order, Version};
 
 pub(in crate::replicator) const TOPIC: &str = "current";
@@ -130,6 +131,8 @@ pub(in crate::replicator) struct Copies {
     pub peer_bucket: String,
     /// Each answer brings the peer's rules up to date.
     pub terms: Terms,
+    /// Whether the bucket has the same expiry rules at both sites.
+    pub shares_expiry: bool,
     /// How long to wait for changes in flight. It is emptied once that was in vain, so a backlog delays only one page.
     pub pauses_millis: &'static [u64],
     /// Whether the peer may learn of the keys that only this site has, as it does if a rule sends them to it.
@@ -184,6 +187,11 @@ impl Copies {
         }
         here.retain(|key, _| answered.contains(key));
         self.terms.there.rules = answer.rules;
+        if self.shares_expiry && answer.keys.as_ref().is_some_and(|keys| !keys.is_empty()) {
+            let documents = self.store.bucket(&self.bucket).await?.documents;
+            self.terms.expiries_until =
+                documents.iter().find(|it| it.kind == DocumentKind::Lifecycle).map(|it| it.stamp.hlc);
+        }
         Ok(Listing { upto: answered.upto, here, there: answer.keys })
     }
 

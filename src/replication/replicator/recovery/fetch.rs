@@ -111,7 +111,8 @@ impl Fetcher {
             connection: self.site.connection(&source.peer)?,
             bucket: source.bucket.clone(),
             peer_bucket: source.peer_bucket.clone(),
-            terms: Terms { filter, yields_to: Vec::new(), here, there, shares_expiry },
+            terms: Terms { filter, yields_to: Vec::new(), here, there, expiries_until: None },
+            shares_expiry,
             pauses_millis: PAUSES_MILLIS,
             names_keys: false,
         })
@@ -192,7 +193,12 @@ impl Fetch<'_> {
             for (key, theirs) in page.there.unwrap_or_default() {
                 let is_sent = copies.terms.there.rules.iter().any(|rule| rule.sends_markers_of(&key) && !rule.is_held);
                 let is_allowed = self.peer.inbound.iter().any(|grant| grant.deletes && key.starts_with(&grant.prefix));
-                let is_shared = theirs.hiding.as_ref().is_some_and(|it| copies.terms.shares_expiry || !it.is_expiry());
+                // A site that has lost the key, or its recent past, would otherwise serve the object until its own next scan.
+                let is_behind =
+                    !page.here.contains_key(&key) || self.fetcher.site.comparer.refill.open_loss().is_some();
+                let until = copies.terms.expiries_until;
+                let is_shared =
+                    copies.shares_expiry && is_behind || theirs.hiding.as_ref().is_some_and(|it| it.is_shared(until));
                 if is_allowed && is_shared && (is_sent || self.reach == Reach::All) {
                     let history = page.here.remove(&key).unwrap_or_default();
                     work.push(self.hide(key, history, theirs).boxed());

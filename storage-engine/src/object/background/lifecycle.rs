@@ -23,6 +23,7 @@ pub use walk::Place;
 use crate::lifecycle::{Due, Lifecycle};
 use crate::object::metadata::bucket::Buckets;
 use crate::object::metadata::feed::Feed;
+use crate::object::metadata::freshness::{Freshness, LastVerdict};
 use crate::object::metadata::system::SystemObjects;
 use crate::object::metadata::tier::Tiers;
 use crate::object::pool::Sets;
@@ -37,7 +38,7 @@ use removal::Remover;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use walk::DueFinder;
 
@@ -47,6 +48,8 @@ const LOG_TARGET: &str = "storage_engine::object::lifecycle";
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The delay before changed rules are applied, so that an operator can review what they would remove.
 const SETTLE_MILLIS: u64 = 5 * 60_000;
+/// How long replicated buckets wait for a replicator's first verdict. The store may no longer have a replicator.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
 /// When what had to wait is looked at again.
 const AGAIN_MILLIS: u64 = 3_600_000;
 /// How long one bucket is worked on before the next one has its turn.
@@ -70,6 +73,7 @@ pub struct Expirer {
     tiers: Arc<Tiers>,
     writer: Arc<VersionWriter>,
     operations: Arc<Operations>,
+    freshness: Arc<LastVerdict>,
     /// How far each bucket is, by name, as this process knows it. It alone writes that.
     passes: Mutex<BTreeMap<String, LifecyclePass>>,
 }
@@ -110,19 +114,28 @@ impl Expirer {
         tiers: Arc<Tiers>,
         writer: Arc<VersionWriter>,
         operations: Arc<Operations>,
+        freshness: Arc<LastVerdict>,
     ) -> Self {
-        Expirer { sets, system, buckets, feed, tiers, writer, operations, passes: Mutex::default() }
+        Expirer { sets, system, buckets, feed, tiers, writer, operations, freshness, passes: Mutex::default() }
     }
 
     /// Applies lifecycle rules until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let work = async {
             let worker = Worker::start("lifecycle");
+            let began = Instant::now();
             loop {
-                let is_busy =
-                    worker.try_pass("Lifecycle processing failed and will be retried.", self.take_turns(TURN)).await;
+                let is_behind = self.is_behind(began);
+                let is_busy = worker
+                    .try_pass("Lifecycle processing failed and will be retried.", self.scan_buckets(TURN, is_behind))
+                    .await;
                 if is_busy != Some(true) {
-                    sleep(LOOK_EVERY).await;
+                    let caught_up = async {
+                        while self.is_behind(began) {
+                            sleep(Duration::from_secs(1)).await;
+                        }
+                    };
+                    if is_behind { _ = timeout(LOOK_EVERY, caught_up).await } else { sleep(LOOK_EVERY).await }
                 }
             }
         };
@@ -135,6 +148,19 @@ impl Expirer {
     /// # Errors
     /// [`Error::Unavailable`]: the buckets cannot be listed.
     pub async fn take_turns(&self, turn: Duration) -> Result<bool, Error> {
+        self.scan_buckets(turn, false).await
+    }
+
+    /// Whether the store may lack its peers' changes, such as a removed rule or delete marker. The task began at `began`.
+    fn is_behind(&self, began: Instant) -> bool {
+        match self.freshness.update_freshness(None).freshness {
+            Freshness::Unchecked => began.elapsed() < VERDICT_TIMEOUT,
+            Freshness::Resyncing | Freshness::CatchingUp => true,
+            Freshness::Current => false,
+        }
+    }
+
+    async fn scan_buckets(&self, turn: Duration, is_behind: bool) -> Result<bool, Error> {
         // By a clock that is wrong everything may look old.
         if let Some(doubt) = self.sets.clock.doubt() {
             worker::postpone(doubt);
@@ -142,6 +168,10 @@ impl Expirer {
         }
         let mut is_busy = false;
         for bucket in self.buckets.buckets_that_may_have(DocumentKind::Lifecycle).await? {
+            if is_behind && !bucket.is_only_here {
+                worker::postpone("until the site has caught up with its peers");
+                continue;
+            }
             match self.tend(&bucket, turn).await {
                 Ok(is_left) => is_busy |= is_left,
                 Err(err) => worker::fail(

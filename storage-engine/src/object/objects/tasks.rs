@@ -33,8 +33,8 @@ impl Collector {
 impl Expirer {
     /// Creates an expirer for the buckets of `objects`.
     pub fn new(objects: Objects) -> Self {
-        let Store { sets, system, buckets, feed, tiers, writer, operations, .. } = &*objects.0;
-        with_clones!(Expirer::over(sets, system, buckets, feed, tiers, writer, operations))
+        let Store { sets, system, buckets, feed, tiers, writer, operations, freshness, .. } = &*objects.0;
+        with_clones!(Expirer::over(sets, system, buckets, feed, tiers, writer, operations, freshness))
     }
 }
 

@@ -29,21 +29,23 @@ impl Comparison {
             since: report.copies_since,
             is_held: false,
         };
-        let route = self.watch.route.borrow().clone();
         Terms {
             filter: scope.filter,
             yields_to: scope.yields_to,
             here: Party { site: self.settings.own_origin.clone(), rules: vec![rule] },
             there: Party { site: self.settings.peer_origin.clone(), rules: Vec::new() },
-            shares_expiry: route
-                .is_some_and(|it| it.limits.clearance.as_ref().is_some_and(|it| it.shares_expiry(&self.bucket))),
+            expiries_until: None,
         }
     }
 
     /// Returns the link's two buckets, for a comparison over this connection.
     pub(in crate::replicator) fn copies(&self, connection: Arc<Connection>) -> Copies {
         let (bucket, peer_bucket, terms) = (self.bucket.clone(), self.peer_bucket.clone(), self.terms());
+        let route = self.watch.route.borrow().clone();
         Copies {
+            shares_expiry: route
+                .is_some_and(|it| it.limits.clearance.as_ref().is_some_and(|it| it.shares_expiry(&self.bucket))),
+
             store: self.store.clone(),
             connection,
             bucket,
