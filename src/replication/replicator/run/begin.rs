@@ -142,10 +142,6 @@ pub(super) async fn take_over(
             handover.backlog.add_to(checkpoint, &view.settings());
             shared.journal.record(id, epoch, &Record { checkpoint: checkpoint.clone(), ..Record::default() }).await?;
             commit(shared, id, &view.rule.bucket, checkpoint).await?;
-            if let Some(engaged) = checkpoint.brake.filter(|brake| brake.engaged_at.is_some()) {
-                saved_brake::save(&*shared.store, id, Some(engaged)).await?;
-                loaded.saved_brake = Some(engaged);
-            }
         }
         shared.journal.set_verb_state(&subject, None).await?;
     }

@@ -91,7 +91,10 @@ impl RunningLink<'_> {
                 Ok(()) => *saved.lock() = brake,
                 Err(error) => {
                     worker::fail("Cannot save the mass-delete brake in the store; will retry.", error);
-                    *last.lock() = Some(LastReport { at: Instant::now(), outcome: Outcome::Failed });
+                    if let Some(last) = last.lock().as_mut().filter(|last| !matches!(last.outcome, Outcome::Failed(_)))
+                    {
+                        last.outcome = Outcome::Failed(None);
+                    }
                 }
             }
         })
