@@ -44,10 +44,7 @@ impl Crash {
     }
 
     fn write(&self) -> io::Result<()> {
-        let mut draft = tempfile::NamedTempFile::new_in(self.file.parent().unwrap_or(Path::new(".")))?;
-        writeln!(draft, "{} {}", self.at, self.location)?;
-        draft.persist(&self.file)?;
-        Ok(())
+        storage_engine::durable::write(&self.file, format!("{} {}\n", self.at, self.location), 0o600)
     }
 }
 
