@@ -8,10 +8,9 @@ use std::fs;
 
 /// Waits until a write under `wal/` is refused because its rule is not in effect.
 async fn until_refused(site: &Site, is_conditional: bool) {
-    let put = site.put("wal/probe", &content("body", 10)).set_if_none_match(is_conditional.then(|| "*".into()));
+    let put = || site.put("wal/probe", &content("body", 10)).set_if_none_match(is_conditional.then(|| "*".into()));
     let is_refusal = |failure: Failure| failure.status == 503 && failure.message.contains("invalid or lacks a Peer");
-    site.until("writes are refused", async || put.clone().send().await.map_err(Failure::from).is_err_and(is_refusal))
-        .await;
+    site.until("writes are refused", async || put().send().await.map_err(Failure::from).is_err_and(is_refusal)).await;
 }
 
 async fn until_accepted(site: &Site) {
