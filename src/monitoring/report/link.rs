@@ -21,6 +21,9 @@ pub const PEER_LOST_DATA: &str = "PeerLostData";
 /// is waiting for a store that does not respond.
 pub const MEASUREMENT_VALID_MS: u64 = 10_000;
 
+/// A clock that goes back by no more than this many milliseconds is only being adjusted.
+pub(crate) const STEP_MILLIS_MAX: u64 = 1_000;
+
 /// The state of one link at one moment.
 ///
 /// If the lag is known, the peer has acknowledged every change in the rule's scope that was committed before
@@ -332,10 +335,14 @@ impl LinkReport {
         LinkReport { last_error, ..self.with_unknown_lag() }
     }
 
-    /// Withdraws the lag and backlog if they are too old at the time `now`.
-    pub(crate) fn aged_to(self, now: u64) -> Self {
+    /// Withdraws the lag and backlog if they are too old at the time `now`, and the age of a backlog that was measured before
+    /// the clock was set back.
+    pub(crate) fn aged_to(mut self, now: u64) -> Self {
         if planted::has(Planted::StaleMeasurementTrusted) {
             return self;
+        }
+        if self.oldest_pending.is_some() && self.measured_at > now + STEP_MILLIS_MAX {
+            self.lag_seconds = None;
         }
         self.measured_since(now.saturating_sub(MEASUREMENT_VALID_MS))
     }
@@ -432,6 +439,12 @@ mod tests {
         assert!(is_unknown(&drained().for_generation(2)));
         let missing = ConditionReport { reason: "BucketNotFound".into(), message: String::new(), holds: true };
         assert!(is_unknown(&drained().under(&[missing])));
+    }
+
+    #[test]
+    fn a_backlog_that_was_measured_before_the_clock_went_back_has_an_unknown_lag() {
+        let link = LinkReport { measured_at: 9_000, oldest_pending: Some(9_000), ..drained() };
+        assert_eq!([9_000, 2_000].map(|now| link.clone().aged_to(now).lag_seconds), [Some(0.0), None]);
     }
 
     #[test]

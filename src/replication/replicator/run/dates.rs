@@ -2,10 +2,8 @@
 //!
 //! The doubt lasts until that backlog is sent. Otherwise a later write, or the passing of time, would hide the wrong dates.
 use crate::report::LinkReport;
+use crate::report::link::STEP_MILLIS_MAX;
 use storage_engine::clock::SKEW_MAX_MILLIS;
-
-/// A clock that goes back by no more than this is only being adjusted.
-const STEP_MILLIS_MAX: u64 = 1_000;
 
 /// What a link has seen of its clock and of the dates of its changes, in Unix milliseconds.
 #[derive(Default)]
