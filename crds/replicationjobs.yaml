@@ -200,7 +200,7 @@ spec:
                 format: int64
                 type: integer
               result:
-                description: "Outcome of the job: Consistent, Divergent, Repaired or Backfilled."
+                description: "Outcome of the job: Consistent, Divergent, Repaired, Backfilled, or Withheld if only unreplicated deletes differ."
                 type: string
               samples:
                 description: Examples of the differences found.
