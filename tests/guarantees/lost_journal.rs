@@ -17,7 +17,7 @@ impl Site {
     async fn until_ready_to_send(&self) {
         self.until_serving().await;
         self.until_status("the link runs, and its peer is up", |report| {
-            report.peers.iter().any(|peer| peer.is_up) && report.links.iter().any(|link| link.lag_seconds.is_some())
+            report.peers.iter().any(|peer| peer.is_up) && report.links.iter().any(|link| link.is_pushed_here())
         })
         .await;
     }

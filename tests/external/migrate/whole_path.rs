@@ -87,9 +87,6 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
         remove(new, bucket, "ü +%").await;
     }
     old.delete_bucket_encryption().bucket("encrypted").send().await.unwrap();
-    // The site has not seen the direct delete during the rollback.
-    stores.migrate("cutover --bucket plain", 1, "VersionsVanished").await;
-    assert!(stores.run("rule release migration:plain").await.1.starts_with("RELEASED  1 delete"));
     stores.migrate("cutover --bucket plain", 0, "PARTLY CUT OVER  1 bucket").await;
     stores.migrate("status --bucket locked -o json", 0, r#""desired":"Copy""#).await;
     stores.migrate("cutover", 0, "COMPLETED  5 buckets").await;
@@ -155,6 +152,9 @@ async fn a_rollback_or_a_deleted_resource_loses_nothing_and_a_lost_store_can_be_
     let expected = contents(old, "plain").await;
     assert_eq!(contents(new, "plain").await, expected);
     stores.migrate("start", 0, "SYNCED").await;
+    // The site has not seen the direct delete during the rollback.
+    stores.migrate("cutover --bucket plain", 1, "VersionsVanished").await;
+    assert!(stores.run("rule release migration:plain").await.1.starts_with("RELEASED  1 delete"));
     stores.migrate("cutover --bucket plain", 0, "STILL AT THE OLD STORE  lost").await;
 
     stores.minio.kill().await;
