@@ -463,7 +463,7 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
     let before = vec!["lost/1", "lost/2"];
     let world = World::with(Setup { leaves_existing: true, loses: true, before, ..Setup::default() }).await;
     world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
-    world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets fit", |link| link.state == "live").await;
     let old = world.fra.versions(BUCKET, "lost/1").await.unwrap().remove(0);
     let ams = BundledStore(world.ams.clone());
@@ -619,7 +619,7 @@ async fn a_repair_sends_nothing_on_a_link_that_is_held_and_says_why() {
     let why = found.samples.iter().find_map(|sample| sample.reason.as_deref());
     assert!(why.is_none_or(|why| why.contains("ObjectLockMismatch")), "{found:?}");
     assert!(world.ams.stat(BUCKET, "lost/1", lost.id).await.unwrap().is_none(), "it was sent on a link that is held");
-    world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
+    world.ams.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets fit", |link| link.state == "live").await;
     let found = world.verify(true).await;
     assert_eq!((found.verdict.as_str(), found.repaired, &found.held), ("repaired", 1, &None), "{found:?}");

@@ -80,6 +80,7 @@ async fn a_filter_or_an_excluded_bucket_is_not_everything() {
 async fn an_archive_whose_source_never_sends_is_degraded() {
     let sites = Sites::start(2).await;
     let [_, archive] = sites.first();
+    archive.create_bucket("media").await;
     archive.run("replicate media --from fra", 1).await;
     archive.until_degraded("it has no rule that sends to this site").await;
 }
