@@ -6,7 +6,7 @@ use crate::exit;
 use crate::words::utc;
 use rustix::fs::Access;
 use sha2::{Digest, Sha256};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -76,7 +76,7 @@ pub async fn exit_on_panic<T>(config: Option<&Path>, server: impl Future<Output 
         print(info);
         let location = info.location().map(ToString::to_string).unwrap_or_default();
         if let Err(error) = (Crash { at: SystemClock.now_millis(), location, file: file.clone() }).write() {
-            _ = writeln!(io::stderr(), "isthmus: cannot record the crash in {}: {error}", file.display());
+            eprintln!("isthmus: cannot record the crash in {}: {error}", file.display());
         }
         std::process::exit(exit::INTERNAL.into());
     }));
