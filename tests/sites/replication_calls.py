@@ -95,15 +95,6 @@ def options_take_effect() -> None:
 
     for first, second in ((1, 2), (2, 1)):
         put("photos", rule("photos", Priority=first), rule("photos", "eu/", Priority=second))
-
-    # Rules that take over keys send their backlog, and a disabled rule holds up no other.
-    put("photos", rule("photos", **OFF))
-    write("eu/split", "us/split")
-    put("photos", rule("photos", "eu/"), rule("photos", "us/", **OFF))
-    until_peer_has("eu/last", "eu/old", "eu/split", "us/new")
-    put("photos", rule("photos"), rule("photos", "us/", Priority=1, **OFF))
-    until_peer_has("eu/last", "eu/old", "eu/split", "us/new", "us/split")
-
     put("photos", rule("photos", Destination={"Metrics": OFF}, SourceSelectionCriteria={"ReplicaModifications": OFF}))
     put("photos", {**ON, "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::photos", "StorageClass": "STANDARD"}})
 
@@ -114,6 +105,14 @@ def options_take_effect() -> None:
         assert time.monotonic() < deadline, read("photos")
     put("photos", rule("photos"))
     assert "10Mi" in next(Path("rules").glob("*photos-to-ams-s3.yaml")).read_text()
+
+    # Rules that take over keys send their backlog, and a disabled rule holds up no other.
+    put("photos", rule("photos", **OFF))
+    write("eu/split", "us/split")
+    put("photos", rule("photos", "eu/"), rule("photos", "us/", **OFF))
+    until_peer_has("eu/last", "eu/old", "eu/split", "us/new")
+    put("photos", rule("photos"), rule("photos", "us/", Priority=1, **OFF))
+    until_peer_has("eu/last", "eu/old", "eu/split", "us/new", "us/split")
 
     fra.delete_bucket_replication(Bucket="photos")
     fra.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Suspended"})
