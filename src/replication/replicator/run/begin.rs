@@ -96,7 +96,6 @@ pub(super) async fn load(
     // A new link releases the deletes that predate it, but one that has lost its journal must count those that it has not sent.
     let unreleased = BrakeState { release: view.rule.brake_release, ..BrakeState::default() };
     let assumed_brake = (is_new && floor.is_some()).then_some(unreleased);
-    let was_committed = floor.is_some();
     if is_new {
         let has_former = !former_buckets.is_empty();
         checkpoint = match after_loss(shared, &known, &former_buckets, bucket, refill).await? {
@@ -112,10 +111,6 @@ pub(super) async fn load(
             }
             None => restart(shared, view, id, epoch, bucket, floor).await?,
         };
-    }
-    // The store's floor may still be the one from before the backfill or comparison.
-    if let Some(saved) = checkpoint.as_ref().filter(|it| was_committed && it.cursor.is_some() && it.floor.is_none()) {
-        commit(shared, id, bucket, saved).await?;
     }
     recreated::retire(shared, bucket, former_buckets).await;
     let in_journal = checkpoint.as_ref().and_then(|checkpoint| checkpoint.brake);

@@ -334,6 +334,12 @@ async fn start<'a>(
         }
     };
     let cursor = checkpoint.as_ref().and_then(|c| c.cursor.clone());
+    let reports = ProgressReports::new(path.refill.clone(), saved_brake);
+    // The store's floor may still be the one from before a backfill or comparison.
+    let rewound = checkpoint.as_ref().filter(|c| c.floor.is_none() && !view.rule.is_import());
+    if let Some(place) = rewound.and_then(|c| c.positions()) {
+        reports.commit_first(place);
+    }
     let mut seed = DefaultHasher::new();
     id.hash(&mut seed);
     let reach = checkpoint.as_ref().and_then(|c| c.reach.as_ref());
@@ -382,7 +388,7 @@ async fn start<'a>(
         place: Place { cursor, ..Place::default() },
         measures: Measures::new(),
         idle: Idle::new(bucket_watch.clone(), seed.finish()),
-        reports: ProgressReports::new(path.refill.clone(), saved_brake),
+        reports,
         errors: LastErrors { journal_failure: journal_failure.clone(), ..LastErrors::default() },
         brought: Brought::default(),
         ending: Ending::default(),

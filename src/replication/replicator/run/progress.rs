@@ -49,6 +49,12 @@ impl ProgressReports {
         ProgressReports { refill, start: None, last: Arc::default(), saved_brake: Arc::new(Mutex::new(saved_brake)) }
     }
 
+    /// Makes the first report commit these positions.
+    pub fn commit_first(&self, place: (Cursor, Cursor)) {
+        let at = Instant::now().checked_sub(INTERVAL_MIN).unwrap_or_else(Instant::now);
+        *self.last.lock() = Some(LastReport { at, outcome: Outcome::Failed(Some(place)) });
+    }
+
     /// Records the link's change feed position whenever the cutoff time before which it skips existing versions changes. Call
     /// it after every step of the link, before the cursor can advance.
     pub fn observe(&mut self, link: &Link) {
