@@ -384,7 +384,7 @@ async fn what_a_feed_lost_is_found_and_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_under_way_is_no_difference_and_what_the_peer_added_neither() {
+async fn an_object_that_the_peer_deleted_is_a_difference_but_one_in_flight_is_not() {
     let world = World::new().await;
     let version = world.put("shared").await;
     world.arrives(&version).await;
@@ -392,7 +392,9 @@ async fn what_is_under_way_is_no_difference_and_what_the_peer_added_neither() {
     world.ams.put(BUCKET, "elsewhere", NewObject::default(), body).await.unwrap();
     world.ams.delete(BUCKET, "shared", Some(version.id), Conditions::default(), false).await.unwrap();
     let found = world.verify(true).await;
-    assert_eq!((found.verdict.as_str(), found.repaired), ("equal", 0), "{found:?}");
+    assert_eq!((found.verdict.as_str(), found.repaired), ("different", 0), "{found:?}");
+    assert_eq!((found.differences(), found.samples[0].key.as_str()), (1, "shared"), "{found:?}");
+    world.put("shared").await;
     // Written and not waited for: the second look finds it there.
     for n in 0..50 {
         world.put(&format!("fresh/{n}")).await;
@@ -439,7 +441,7 @@ async fn under_load_what_is_under_way_is_never_a_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_there_before_a_rule_that_leaves_it_is_no_difference() {
+async fn objects_that_a_rule_skips_as_too_old_are_differences_that_a_plain_repair_leaves() {
     let before = vec!["old/1", "old/2", "old/3"];
     let world = World::with(Setup { leaves_existing: true, before, ..Setup::default() }).await;
     world.shows("the link starts", |link| link.state == "live").await;
@@ -447,7 +449,8 @@ async fn what_was_there_before_a_rule_that_leaves_it_is_no_difference() {
     world.arrives(&new).await;
     for repair in [false, true] {
         let found = world.verify(repair).await;
-        assert_eq!((found.verdict.as_str(), found.differences(), found.repaired), ("equal", 0, 0), "{found:?}");
+        assert_eq!((found.verdict.as_str(), found.differences(), found.repaired), ("different", 3, 0), "{found:?}");
+        assert!(found.samples[0].reason.as_ref().unwrap().ends_with("rule verify to-ams --repair --existing"));
     }
     assert!(world.ams.versions(BUCKET, "old/1").await.unwrap().is_empty());
     let tags = BTreeMap::from([("class".to_string(), "gold".to_string())]);
@@ -455,7 +458,7 @@ async fn what_was_there_before_a_rule_that_leaves_it_is_no_difference() {
     let old = world.fra.versions(BUCKET, "old/2").await.unwrap().remove(0);
     world.becomes_equal(&old).await;
     let settled = world.verify_settled().await;
-    assert_eq!((settled.verdict.as_str(), settled.questions), ("equal", 1), "{settled:?}");
+    assert_eq!((settled.differences(), settled.questions), (2, 1), "{settled:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -472,7 +475,8 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
         let mut explained = world.replicator.explain(BUCKET, key, None).await.unwrap();
         explained.versions.remove(0).places.remove(0)
     };
-    assert_eq!(world.verify_settled().await.verdict, "equal");
+    let found = world.verify_settled().await;
+    assert_eq!((found.differences(), found.samples[0].key.as_str()), (1, "lost/2"), "{found:?}");
     let left = place("lost/2").await;
     assert_eq!((left.state.as_str(), left.why.contains("older than the rule")), ("not_in_scope", true), "{left:?}");
     assert_eq!(place("lost/1").await.state, "there");

@@ -268,7 +268,7 @@ impl Comparison {
                 self.report_covered();
             }
             // Otherwise the verdict is known, and the same objects would be counted again.
-            if is_delivered && missing_here == 0 && current {
+            if is_delivered && missing_here == 0 && current && !planted::has(Planted::ChangedDifferenceIgnored) {
                 ended = Box::pin(self.verify_current(update)).await;
             }
             match (ended, pauses.next()) {
