@@ -27,6 +27,19 @@ def settle(world: World) -> None:
             bucket.mark_archived(world.clock.today())
 
 
+def drain(world: World) -> None:
+    """Settles, and also waits for the changes that no listing shows, such as locks. A site may then be destroyed."""
+
+    def check(site: Site) -> None:
+        answer = site.ask("rule backlog")
+        expect(answer.code == 0, str(answer))
+
+    settle(world)
+    # The first member passes the others' changes on to the archive.
+    for site in reversed(world.members):
+        world.eventually(f"{site} has sent everything", partial(check, site))
+
+
 def probe(world: World, site: Site) -> None:
     """Asks for verdicts on a site that may not have caught up."""
     pair = world.random.choice([pair for pair in world.directions if site in pair])

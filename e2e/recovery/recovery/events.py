@@ -60,6 +60,7 @@ def long_absence(world: World) -> None:
         new_member(world)
         checks.settle(world)
     site = world.random.choice(world.members[1:])
+    site.do("replicate --all --stop")
     group.remove(world, site)
     for member in world.members:
         group.remove_peer(site, member)
@@ -102,7 +103,7 @@ def snapshot(world: World) -> None:
     site = world.random.choice(world.members)
     copy = site.snapshot()
     clients.work(world, world.members, EVERYTHING)
-    checks.settle(world)
+    checks.drain(world)
     with world.network.isolating(site.name):
         site.restore(copy)
         world.forget_purges(site)
@@ -211,7 +212,7 @@ def _delete_and_forget(world: World) -> None:
     clients.work(world, world.members, EVERYTHING)
     for bucket, key in world.random.sample(clients.PLACES, 3):
         clients.delete(world, world.random.choice(world.members), bucket, key)
-    checks.settle(world)
+    checks.drain(world)
     months(world)
 
 
@@ -219,7 +220,7 @@ def _lose_all_but_source(world: World) -> tuple[Site, Site]:
     """Returns the archive and its source, whose data the caller must destroy."""
     if not world.archive:
         group.add_archive(world)
-        checks.settle(world)
+        checks.drain(world)
     assert world.archive
     while len(world.members) > 1:
         world.members.pop().destroy()

@@ -47,7 +47,7 @@ def run(world: World, seed: int) -> list[str]:
         if seed not in FIXED:
             _vary(world)
         for event in chosen:
-            checks.settle(world)
+            checks.drain(world)
             log(f"Event {event.__name__}")
             event(world)
             checks.audit(world, [world.random.choice(world.directions)])
