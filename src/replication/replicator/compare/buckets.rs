@@ -152,6 +152,11 @@ impl BucketWatcher {
             }
             // Also the answer of a peer that has suspended this site on purpose.
             Answer::Unavailable(why) => {
+                // A restored journal has an earlier epoch than the peer has seen, and an idle link sends nothing that would show it.
+                let highest = timeout(PEER_TIMEOUT, connection.highest_epoch(&link_name(&route.id))).await;
+                if matches!(highest, Ok(Ok(highest)) if highest > route.claim.epoch) {
+                    route.claim.revoke();
+                }
                 worker::postpone(format_args!("until the peer is available: {why}"));
                 return Ok(None);
             }

@@ -70,6 +70,11 @@ impl LinkClaim {
         self.lost.cancelled().await;
     }
 
+    /// Ends the lease, so that the link is claimed again.
+    pub(crate) fn revoke(&self) {
+        self.lost.cancel();
+    }
+
     /// Waits until this process is asked to hand the link over to another one, to balance the links between processes.
     pub async fn called_back(&self) {
         self.called_back.cancelled().await;
