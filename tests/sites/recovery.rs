@@ -48,6 +48,7 @@ async fn one_command_restores_a_site_from_its_archive_under_its_own_name_or_anot
 
     let set_up = archive(waw, vault).await;
     assert_contains(&set_up, &["SENT", "only ams has data"]);
+    assert_contains(&vault.until_succeeds("replicate --all --from waw").await, &["SENT", "this site also has data"]);
     run_remedy(waw, &set_up).await;
     assert_eq!(waw.keys("data").await, KEYS);
     assert_contains(&waw.until_succeeds("rule verify site:data:ams --strict").await, &["EQUAL"]);

@@ -40,10 +40,12 @@ fn judge(report: &ContentsReport, peer: &str, waited: Duration) -> Option<(State
     let buckets = some_of(&report.missing_buckets, ", ");
     let missing = (!buckets.is_empty())
         .then(|| format!("only {peer} has {buckets}; to restore, run: isthmus peer restore {peer}"));
+    let kept = some_of(&report.surplus_buckets, ", ");
+    let surplus = (!kept.is_empty()).then(|| format!("this site also has {kept}, which {peer} does not send"));
     let verdicts = [
         report.unchecked().map(|why| (State::Unknown, format!("cannot confirm the result: {why}"))),
         lasting.map(|why| (State::Partial, why)),
-        missing.or(report.describe(|it| it.outlook == Outlook::Extra)).map(sent),
+        missing.or(surplus).or(report.describe(|it| it.outlook == Outlook::Extra)).map(sent),
         report.describe(|it| it.outlook == Outlook::Withheld).map(|why| (State::Withheld, why)),
     ];
     verdicts.into_iter().flatten().next()

@@ -28,6 +28,8 @@ pub struct ContentsReport {
     pub differences: Vec<ObjectDifference>,
     /// The buckets that only the peer has, and does not send.
     pub missing_buckets: Vec<String>,
+    /// The buckets that this site has as an archive, and that the peer does not send.
+    pub surplus_buckets: Vec<String>,
     /// Why some buckets were not compared or fetched.
     pub errors: Vec<String>,
     /// Whether the peer's release is too old to be compared.
@@ -200,6 +202,9 @@ impl Tally {
     /// Adds the differences to a link's comparison, with one sample for each cause.
     pub fn add_to(&self, link: &mut LinkVerify, names: Names<'_>) {
         link.repaired += self.repaired;
+        let withheld =
+            Vec::from_iter(self.causes.values().filter(|it| outlook(&it.0) == Outlook::Withheld).map(|it| it.1));
+        let mut sum = (withheld.len() > 1).then(|| format!("{}; ", differ(withheld.iter().sum())));
         for (first, objects) in self.causes.values() {
             let (kind, total) = match (outlook(first), first.side) {
                 (Outlook::Withheld, _) => (DifferenceKind::Withheld, None),
@@ -212,11 +217,12 @@ impl Tally {
                 *total += objects;
             }
             let (key, version_id) = (first.key.clone(), first.version.version_id.to_string());
+            let sum = sum.take_if(|_| kind == DifferenceKind::Withheld).unwrap_or_default();
             link.samples.push(Sample {
                 kind: kind.into(),
                 key,
                 version_id,
-                reason: Some(names.explain(first, *objects, true)),
+                reason: Some(sum + &names.explain(first, *objects, true)),
             });
         }
     }

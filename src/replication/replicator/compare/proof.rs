@@ -83,6 +83,8 @@ struct Pass {
     to_recheck: Vec<(String, VersionId)>,
     /// Everything compared so far was at the peer, or is there after a repair.
     is_proven: bool,
+    /// Whether the current objects are compared too. That reads each page again, so every second pass does it.
+    compares_current: bool,
 }
 
 /// What a pass has seen of permanently deleted versions.
@@ -122,7 +124,7 @@ impl Proof {
         let mut report = links.borrow().watch.report.clone();
         let worker = Worker::start_temporary(format!("verify/{}/{}", self.labels.rule, self.labels.peer));
         let mut pass: Option<Pass> = None;
-        let mut pause = self.pace.pause;
+        let (mut pause, mut compares_current) = (self.pace.pause, true);
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, self.pace.pause)).await;
             if !is_live(&report.borrow()) {
@@ -143,7 +145,7 @@ impl Proof {
                 continue;
             }
             let started = Instant::now();
-            let mut current = pass.take().unwrap_or_else(|| self.begin(&link));
+            let mut current = pass.take().unwrap_or_else(|| Pass { compares_current, ..self.begin(&link) });
             let page = async {
                 let compared = self.page(&link, &mut current, &turns).await;
                 worker::progress(format_args!("{} versions compared", current.versions));
@@ -158,6 +160,7 @@ impl Proof {
             let last_error = match compared {
                 Ok(true) => {
                     self.end(&current);
+                    compares_current = !(current.compares_current && current.is_proven);
                     pause = pause.max(self.pace.after_pass);
                     None
                 }
@@ -205,7 +208,9 @@ impl Proof {
             }
             pass.is_proven &= self.count(fate);
         }
-        if let Some(tally) = Box::pin(link.compare_current(range, &[])).await? {
+        if pass.compares_current
+            && let Some(tally) = Box::pin(link.compare_current(range, &[])).await?
+        {
             pass.is_proven &= tally.faults() == 0;
             self.count_current(tally.repaired, tally.faults());
         }

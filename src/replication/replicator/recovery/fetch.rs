@@ -41,7 +41,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum Reach {
     /// This site's, as far as the peer's grant allows.
     Own,
-    /// Everybody's. An operator has asked for that, so it needs no grant, but it permanently deletes no data.
+    /// Everybody's. An operator has asked for that, so it needs no grant, except to delete data permanently.
     All,
 }
 

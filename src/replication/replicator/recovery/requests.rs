@@ -241,13 +241,13 @@ impl Run {
         links.into_iter().map(Pair::Sent).chain(received.into_iter().map(Pair::Received)).collect()
     }
 
-    /// Lists the selected buckets that are not the same bucket here and at an archive, and whether each is in conflict.
+    /// Lists the selected buckets that are not the same bucket here and at a one-way member, and whether each is in conflict.
     fn unbound(&self) -> Vec<(String, bool)> {
         let status = self
             .fetcher
             .site
             .members
-            .with(&self.request.peer, |it, known| known.buckets.clone().filter(|_| !it.receives));
+            .with(&self.request.peer, |it, known| known.buckets.clone().filter(|_| it.sends != it.receives));
         let status = status.flatten().unwrap_or_default();
         let unbound = status.buckets.iter().filter(|(name, it)| it.binding.is_none() && self.selects(name));
         let apart = unbound.filter(|(_, it)| matches!(it.state, BucketState::Declined | BucketState::Conflict));
@@ -255,16 +255,18 @@ impl Run {
     }
 
     async fn find_missing_buckets(&self) -> anyhow::Result<()> {
+        let is_archive = self.fetcher.site.members.with(&self.request.peer, |it, _| !it.sends) == Some(true);
         for (bucket, is_in_conflict) in self.unbound() {
             match (self.fetcher.site.comparer.store.bucket(&bucket).await, is_in_conflict) {
-                (Err(store::Error::NoSuchBucket(_)), false) => {
+                (Err(store::Error::NoSuchBucket(_)), false) if !is_archive => {
                     self.show.send_modify(|it| it.missing_buckets.push(bucket))
                 }
+                (Ok(_), false) if is_archive => self.show.send_modify(|it| it.surplus_buckets.push(bucket)),
                 (Ok(_), true) => {
                     self.note(Err(anyhow!("bucket {bucket} is in conflict; see CONFLICT in isthmus status")))
                 }
                 // The peer does not select the bucket, or has kept one that was deleted.
-                (Ok(_), false) | (Err(store::Error::NoSuchBucket(_)), true) => {}
+                (Ok(_), false) | (Err(store::Error::NoSuchBucket(_)), _) => {}
                 (Err(error), _) => return Err(error.into()),
             }
         }
