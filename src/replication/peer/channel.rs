@@ -25,9 +25,9 @@ const HANDLED_BYTES_MAX: usize = 64 << 20;
 const HANDLER_MAX: Duration = Duration::from_secs(120);
 /// A peer's error message is cut off after this many characters.
 const MESSAGE_CHARS_MAX: usize = 2_000;
-/// The topics that wait while a peer is held, and how long at most.
+/// The topics that wait while a peer is held, and how long they wait before they fail.
 const HELD_TOPICS: [&str; 2] = ["accounts", "buckets"];
-pub(crate) const HOLD_MAX: Duration = Duration::from_secs(5);
+const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// The numbers of the fields in a Hello frame.
 const TOPIC: u32 = 20;
@@ -106,10 +106,13 @@ impl SiteChannel {
         self.held.send_replace(peers);
     }
 
-    pub(crate) async fn until_released(&self, peer: &str) {
-        if self.held.borrow().contains(peer) {
-            _ = timeout(HOLD_MAX, self.held.subscribe().wait_for(|held| !held.contains(peer))).await;
+    /// Waits for a short time, and fails if the peer is still held.
+    pub(crate) async fn until_released(&self, peer: &str) -> Result<(), CallError> {
+        let is_held = self.held.borrow().contains(peer);
+        if is_held && timeout(HOLD_MAX, self.held.subscribe().wait_for(|held| !held.contains(peer))).await.is_err() {
+            return Err(CallError::Unavailable("the sites are still comparing their members".into()));
         }
+        Ok(())
     }
 
     /// Sends a request to the Peer with this name, and waits up to `limit` for the response. Cancel-safe.
@@ -125,7 +128,7 @@ impl SiteChannel {
     ) -> Result<A, CallError> {
         let connection = self.peers.connection(peer)?;
         if HELD_TOPICS.contains(&topic) {
-            self.until_released(peer).await;
+            self.until_released(peer).await?;
         }
         call_on(&connection, topic, request, limit).await
     }
@@ -175,7 +178,11 @@ impl SiteChannel {
         let _room =
             self.handled_bytes.try_acquire_many(body.len() as u32).map_err(|_| unavailable("the peer is busy"))?;
         if HELD_TOPICS.contains(&topic.as_str()) {
-            self.until_released(&caller.peer).await;
+            let released = self.until_released(&caller.peer).await;
+            // A peer that this site cannot call would never be released.
+            if self.is_connected(&caller.peer) {
+                released?;
+            }
         }
         let handling = handler(caller, &body);
         drop((request, body));

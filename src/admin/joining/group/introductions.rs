@@ -9,7 +9,7 @@ use super::{KIND, SiteStopped, check_unmanaged, edit};
 use crate::joining::Joining;
 use crate::joining::error::Error;
 use crate::joining::message::Introduction;
-use crate::peer::channel::{CallError, Caller, HOLD_MAX, SiteChannel};
+use crate::peer::channel::{CallError, Caller, SiteChannel};
 use crate::report::ProblemReport;
 use crate::rule::PeerDoc;
 use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
@@ -35,7 +35,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 const CALL_MAX: Duration = Duration::from_secs(15);
 /// How long a starting site waits for all rosters before it acts on any, or shares anything. It may have missed a removal.
-const STARTUP_MAX: Duration = Duration::from_secs(3);
+const STARTUP_MAX: Duration = Duration::from_secs(10);
+/// How long a member gets to follow a removal before it receives anything again.
+const HOLD_MAX: Duration = Duration::from_secs(20);
 
 /// Since when members have been held.
 struct Holds {

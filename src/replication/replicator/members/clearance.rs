@@ -49,8 +49,9 @@ impl Clearance {
         let mut last = self.last.lock().await;
         if last.0 <= earlier {
             let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            if let Some(channel) = self.members.channel.get() {
-                channel.until_released(&self.peer).await;
+            if let Some(channel) = self.members.channel.get() && channel.until_released(&self.peer).await.is_err() {
+                *last = (number, false);
+                return false;
             }
             let binding = self.members.cleared(&self.peer, bucket, true).await;
             *last = (number, binding.is_some_and(|binding| binding.local_id == link.bucket));
