@@ -158,7 +158,9 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
         if let Some(coverage) = coverage.iter().find(|it| it.from == report.from && !waiting.is_empty()) {
             let unchecked = output::escaped(&coverage.unchecked).into_iter();
             let unchecked = unchecked.filter(|it| !args.compare_contents || it.reason != "Contents");
-            eprintln!("{}", text::unchecked(unchecked).trim_end());
+            for line in text::unchecked(unchecked).lines() {
+                eprintln!("{line}");
+            }
         }
         for bucket in
             waiting.iter().filter(|it| args.compare_contents && (it.phase != Phase::Pending || it.problem.is_none()))

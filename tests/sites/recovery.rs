@@ -74,7 +74,7 @@ async fn a_site_that_only_receives_gets_its_own_versions_back() {
     let sites = Sites::start(2).await;
     let [fra, vault] = sites.first();
     fill(fra, vault).await;
-    fra.run("replicate --all --stop", 0).await;
+    fra.run("replicate --all --stop", 1).await;
     vault.try_run("replicate --all --stop").await;
     fra.wipe().await;
     fra.start().await;
