@@ -110,9 +110,12 @@ impl Exchange {
     }
 
     /// Replaces this store's notice for a name. The peer learns of a bucket that is not sent to it only if it has named the
-    /// bucket itself, or `is_bound` to it.
+    /// bucket itself, or `is_bound` to it, or could restore it from this archive.
     pub fn publish(&mut self, name: &str, notice: Notice, is_bound: bool) {
-        let is_offered = notice.consent.sends && (notice.bucket.is_some() || !notice.tombstones.is_empty());
+        let is_copy = notice.bucket.as_ref().is_some_and(|bucket| bucket.ids.keys().any(|id| *id != notice.local_id));
+        let is_archived = is_copy && notice.consent.receives && notice.class.is_none();
+        let is_offered =
+            is_archived || notice.consent.sends && (notice.bucket.is_some() || !notice.tombstones.is_empty());
         let is_asked = self.theirs(name).is_some_and(|theirs| theirs.consent.is_given());
         let notice = notice.redacted();
         if self.ours(name).map_or(is_offered || is_asked || is_bound, |earlier| **earlier != notice) {
