@@ -357,17 +357,19 @@ async fn the_site_tells_of_itself_while_everything_it_tells_changes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_brake_does_not_count_markers_that_hide_nothing_but_holds_them() {
     let world = World::new().await;
-    world.write_rule("  destinations: [{peer: ams}]\n  brake: {percent: 1, minVersions: 2}");
+    world.write_rule("  destinations: [{peer: ams}]\n  brake: {percent: 1, minVersions: 1}");
     let life = world.start().await;
-    world.put("a").await;
     world.put("b").await;
-    world.arrive(LOGS, &["a", "b"]).await;
-    for key in ["x/", "x/", "x/", "y/", "a", "a"] {
+    let mut keys = vec!["b"];
+    world.arrive(LOGS, &keys).await;
+    for key in ["x/", "x/", "x/", "y/"] {
         world.delete(key).await;
+        keys.push(key);
+        world.arrive(LOGS, &keys).await;
     }
-    world.arrive(LOGS, &["a", "a", "a", "b", "x/", "x/", "x/", "y/"]).await;
     until("the link has saved its position", async || world.behind().await == Some(0)).await;
     world.delete("b").await;
+    life.is_braked(LOGS, 1).await;
     world.delete("b").await;
     life.is_braked(LOGS, 2).await;
     assert!(world.ams.open(LOGS, "b", None).await.is_ok());

@@ -42,8 +42,8 @@ async fn one_command_restores_a_site_from_its_archive_under_its_own_name_or_anot
     let sites = Sites::start(3).await;
     let [fra, vault, waw] = sites.first();
     fill(fra, vault).await;
-    fra.restart().await;
-    fra.until_succeeds("status").await;
+    // A site tells its peers every five seconds how far its store is. They need that to detect a loss.
+    tokio::time::sleep(std::time::Duration::from_secs(15)).await;
     fra.wipe().await;
 
     let set_up = archive(waw, vault).await;
