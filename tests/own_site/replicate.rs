@@ -74,7 +74,8 @@ async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
     put(&ams, "photos", "of-ams").await;
 
     let refusal = pair.run("fra", "replicate photos --with ams", 64);
-    assert!(pair.run("ams", "replicate photos --from fra", 0).starts_with("REPLICATED"), "this keeps the consent");
+    // This keeps the consent.
+    assert_contains(&pair.run("ams", "replicate photos --from fra", 0), &["SENT", "1 object"]);
     assert_contains(&pair.run("ams", last_command(&refusal), 0), &["REPLICATED"]);
     assert!(has(&fra, "photos", "of-ams").await);
     for (site, rule) in [("fra", "rules/photos-to-ams.yaml"), ("ams", "rules/photos-to-fra.yaml")] {
