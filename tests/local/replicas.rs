@@ -86,9 +86,13 @@ async fn versions(site: &Site, key: &str) -> Vec<(String, String)> {
 
 /// Runs `verify`, which must find no difference, and returns how many versions the rule excludes.
 async fn verified(site: &Site) -> u64 {
-    let said = ended(&site.cli(&["verify", BUCKET, "-o", "json"]).await, 0);
+    verified_as(site, "equal", 0).await
+}
+
+async fn verified_as(site: &Site, verdict: &str, code: i32) -> u64 {
+    let said = ended(&site.cli(&["verify", BUCKET, "-o", "json"]).await, code);
     let report: serde_json::Value = serde_json::from_str(&said).expect("JSON");
-    assert_eq!(report["links"][0]["verdict"], "equal", "{said}");
+    assert_eq!(report["links"][0]["verdict"], verdict, "{said}");
     report["links"][0]["excluded"].as_u64().expect("a count")
 }
 
@@ -122,7 +126,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
         let explained = ended(&fra.cli(&["explain", &format!("{BUCKET}/{key}"), "-o", "json"]).await, 0);
         assert!(explained.contains("\"there\""), "{explained}");
     }
-    assert_eq!(verified(&fra).await, 0);
+    assert_eq!(verified_as(&fra, "different", 1).await, 0);
 
     fleet.reshape(Shape::mesh(0..2)).await;
     fleet.drained(TIMEOUT).await;
@@ -145,7 +149,7 @@ async fn objects_that_both_sites_had_before_versioning_survive_and_are_listed_as
     restart_with("versionDeletes: Enabled", "versionDeletes: Disabled").await;
     fra.s3().purge("newer-at-ams", "null").await.expect("delete the null version");
     fleet.drained(TIMEOUT).await;
-    assert_eq!((contents(&ams, "newer-at-ams").await.len(), verified(&fra).await), (2, 1));
+    assert_eq!((contents(&ams, "newer-at-ams").await.len(), verified_as(&fra, "withheld", 0).await), (2, 1));
     restart_with("versionDeletes: Disabled", "versionDeletes: Enabled").await;
     fleet.drained(TIMEOUT).await;
     for site in [&fra, &ams] {

@@ -12,7 +12,10 @@ use std::fs;
 async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
     let pair = Pair::start().await;
     let (fra, ams) = (pair.fra.client(), pair.ams.client());
-    for (bucket, flag, mirrored) in [("one", "--to", "--from"), ("both", "--with", "--with")] {
+    // In one direction, the destination's own object stays a difference.
+    for (bucket, flag, mirrored, verdict) in
+        [("one", "--to", "--from", "SENT"), ("both", "--with", "--with", "REPLICATED")]
+    {
         create(&fra, bucket, "of-fra").await;
         create(&ams, bucket, "of-ams").await;
         let before = pair.manifests();
@@ -24,13 +27,13 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
         assert!(!is_versioned(&fra, bucket).await && !is_versioned(&ams, bucket).await);
         assert_contains(&pair.output("fra", "status"), &["CONSENT", second]);
 
-        assert_contains(&pair.run("ams", second, 0), &["REPLICATED", "not replicated; add --version-deletes"]);
+        assert_contains(&pair.run("ams", second, 0), &[verdict, "not replicated; add --version-deletes"]);
         assert!(has(&ams, bucket, "of-fra").await, "it had arrived when the command ended");
         assert_eq!(has(&fra, bucket, "of-ams").await, flag == "--with");
         assert!(!pair.output("fra", "status").contains("CONSENT"), "a consent is used once");
         let after = pair.manifests();
-        assert!(pair.run("fra", &first, 0).starts_with("REPLICATED"));
-        assert!(pair.run("ams", second, 0).starts_with("REPLICATED"));
+        assert!(pair.run("fra", &first, 0).starts_with(verdict));
+        assert!(pair.run("ams", second, 0).starts_with(verdict));
         assert_eq!(pair.manifests(), after);
     }
     let access = "ACCESS  ams may write both (deletes); may read both, one; may create buckets";
@@ -43,7 +46,7 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
     create(&ams, "pulled", "of-ams").await;
     let waiting = pair.run("ams", "replicate pulled --from fra", 1);
     assert!(waiting.contains("WAITING") && !is_versioned(&fra, "pulled").await, "{waiting}");
-    assert_contains(&pair.run("fra", last_command(&waiting), 0), &["REPLICATED"]);
+    assert_contains(&pair.run("fra", last_command(&waiting), 0), &["SENT", "1 object"]);
     assert!(has(&ams, "pulled", "of-fra").await);
 
     // A consent does not extend to a later bucket of the same name.
