@@ -98,7 +98,7 @@ async fn the_fields_of_a_job_decide_what_it_sends_and_how_long_it_is_kept() {
     job("short-lived", json!({"type": "Verify", "ttlAfterFinished": "1s"}));
     until("the job with a TTL is deleted", fra, async || api.get(JOB, "short-lived").is_null()).await;
     let verified = api.writes("short-lived/status").pop().expect("its status was written");
-    assert_eq!(verified["status"]["result"], "Consistent", "{verified}");
+    assert_eq!(verified["status"]["result"], "Divergent", "the peer lacks paused/1: {verified}");
 
     for (name, phase, arrived) in
         [("part", "Complete", 1..=1), ("paused", "Suspended", 0..=0), ("slow", "Running", 0..=1)]
