@@ -135,9 +135,18 @@ impl Requests {
         let mut archives = site.members.select(|it, _| (it.sends && !it.receives).then(|| it.peer.clone()));
         archives.retain(|peer| {
             let [begun, complete] = archive_marks(peer).map(|mark| refill.fetched_after(&mark));
-            complete < begun.max(refill.last_loss().load(Ordering::Relaxed))
+            complete < begun.max(refill.last_loss().load(Ordering::Relaxed)) || self.lacks_all_buckets_of(peer)
         });
         archives
+    }
+
+    /// Whether an archive has buckets, and this site has none of them. Without a link, nothing else shows the loss.
+    fn lacks_all_buckets_of(&self, peer: &str) -> bool {
+        let status = self.fetcher.site.members.with(peer, |_, known| known.buckets.clone());
+        let status = status.flatten().unwrap_or_default();
+        let only_there = format!("only {peer} has");
+        status.buckets.values().all(|it| it.binding.is_none())
+            && status.buckets.values().any(|it| it.detail.starts_with(&only_there))
     }
 }
 
