@@ -166,7 +166,9 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
             waiting.iter().filter(|it| args.compare_contents && (it.phase != Phase::Pending || it.problem.is_none()))
         {
             let compared = verify::compare_contents(socket, format!("migration:{}", bucket.bucket)).await?;
-            eprintln!("{}", verify::text(&output::escaped(&compared)).trim_end());
+            for line in verify::text(&output::escaped(&compared)).trim_end().lines() {
+                eprintln!("{line}");
+            }
             // Versions that are still being copied are checked while they are.
             if compared.links.iter().any(|link| matches!(link.outcome(), Outcome::Different | Outcome::Unknown)) {
                 eprintln!("NOT CUT OVER  the contents of bucket {} are not known to be equal", bucket.bucket);

@@ -141,6 +141,8 @@ async fn objects_that_minio_loses_stay_in_the_copy_and_deleted_ones_go() {
     let backup = stores.site.dir.join("backup");
     fs::remove_dir_all(stores.minio.directory_of("plain/lost")).unwrap();
     fs::rename(stores.minio.directory_of("restored/lost"), &backup).unwrap();
+    let compared = stores.migrate("cutover --bucket plain --compare-contents", 1, "NOT CUT OVER").await;
+    assert!(compared.contains(" lost ") && !compared.contains("\\n"));
     stores.migrate("cutover", 1, "VersionsVanished").await;
     stores.until("only the loss is named", |bucket| bucket.problem.iter().any(|it| it.examples == ["lost"])).await;
 

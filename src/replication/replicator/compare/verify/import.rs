@@ -27,7 +27,12 @@ impl Comparison {
             // A link that did not catch up in time is not waited for again on every page.
             has_caught_up = has_caught_up && (page.count == 0 || self.caught_up().await);
             let is_behind = !has_caught_up && self.has_untried_versions();
-            let judge = |difference| self.evaluate_import(importer, difference, is_behind).boxed();
+            // A receipt goes only after its delete was applied, so the receipts are read before the keys are checked again.
+            let awaited = importer.awaiting_receipts(&page.differences).await?;
+            let judge = |difference: Difference| {
+                let is_pending = is_behind || awaited.contains(&difference.key);
+                self.evaluate_import(importer, difference, is_pending).boxed()
+            };
             let judging: Vec<_> = page.differences.into_iter().map(judge).collect();
             let fates: Vec<Fate> = stream::iter(judging).buffered(REPAIRS_AT_ONCE).try_collect().await?;
             update(&mut |report| {
@@ -117,7 +122,7 @@ impl Comparison {
         &self,
         importer: &Arc<Importer>,
         difference: Difference,
-        is_behind: bool,
+        is_pending: bool,
     ) -> Result<Fate, Error> {
         let shown = shown(&difference);
         // A new catalog lacks the keys that MinIO hides.
@@ -125,7 +130,7 @@ impl Comparison {
             importer.look_up(&difference.key, Vec::new()).await.map_err(Error::Source)?;
         }
         let Some(current) = self.recheck(importer, &difference).await? else { return Ok(Fate::Covered) };
-        if is_behind || current != difference {
+        if is_pending || current != difference {
             return Ok(Fate::Pending(shown));
         }
         if !self.repair {

@@ -1,12 +1,34 @@
 //! Keeps the versions in a migration's copy that the old store no longer has, although no delete is known. The old store
 //! may have lost them, so only an operator can release them for deletion.
-use std::collections::BTreeMap;
+use super::{Difference, Error, Importer, Kind};
+use std::collections::{BTreeMap, BTreeSet};
+use storage_engine::object::migration::ForwardingRequest;
 use storage_engine::version::{Version, VersionId};
 
 /// The most versions that are listed. More can be kept.
 const LISTED_MAX: usize = 1_000;
 /// How far the clocks of the two stores can differ. S3 refuses signatures beyond it.
 const SKEW_MAX_MILLIS: u64 = 15 * 60_000;
+/// The store returns only its oldest batches of receipts. An answer with more than these may be incomplete.
+const FEW_BATCHES: usize = 4;
+
+impl Importer {
+    /// Returns the keys whose local versions may only be waiting for the migration to read the receipt of their delete.
+    pub(crate) async fn awaiting_receipts(&self, differences: &[Difference]) -> Result<BTreeSet<String>, Error> {
+        let kept = differences.iter().filter(|it| self.is_mirror && it.kind == Kind::OnlyLocal);
+        let keys = BTreeSet::from_iter(kept.map(|it| it.key.clone()));
+        if keys.is_empty() {
+            return Ok(keys);
+        }
+        let answer = self.store.forwarding(ForwardingRequest::Receipts { bucket: self.bucket.clone() }).await;
+        let batches = answer.map_err(Error::Local)?.map(|answer| answer.batches).unwrap_or_default();
+        if batches.len() > FEW_BATCHES {
+            return Ok(keys);
+        }
+        let deletes = batches.into_iter().flat_map(|batch| batch.receipts).filter(|it| it.deleted_at.is_some());
+        Ok(deletes.map(|receipt| receipt.key).filter(|key| keys.contains(key)).collect())
+    }
+}
 
 /// The vanished versions of one bucket that this process has come across.
 #[derive(Default)]
