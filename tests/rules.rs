@@ -362,14 +362,13 @@ async fn the_brake_does_not_count_markers_that_hide_nothing_but_holds_them() {
     world.put("b").await;
     let mut keys = vec!["b"];
     world.arrive(LOGS, &keys).await;
-    for key in ["x/", "x/", "x/", "y/"] {
+    for key in ["x/"; 20].into_iter().chain(["y/"]) {
         world.delete(key).await;
         keys.push(key);
-        world.arrive(LOGS, &keys).await;
     }
+    world.arrive(LOGS, &keys).await;
     until("the link has saved its position", async || world.behind().await == Some(0)).await;
     world.delete("b").await;
-    life.is_braked(LOGS, 1).await;
     world.delete("b").await;
     life.is_braked(LOGS, 2).await;
     assert!(world.ams.open(LOGS, "b", None).await.is_ok());

@@ -111,12 +111,13 @@ impl Operations {
 }
 
 /// Whether a key has no versions, or ends in a client's delete marker. `base` is its newest version, including permanently
-/// deleted ones. An object that has expired or was permanently deleted is not absent, because a peer may still serve it.
+/// deleted ones, at one drive, which may be behind. An object that has expired or was permanently deleted is not absent,
+/// because a peer may still serve it.
 fn is_absent(latest: Option<&Record>, base: Option<&Order>) -> bool {
     let Some(Record { version, .. }) = latest else { return base.is_none() };
     version.is_delete_marker()
         && !version.is_expiry_marker()
-        && version.birth.as_ref().map(|birth| &birth.order) == base
+        && version.birth.as_ref().map(|birth| &birth.order) >= base
 }
 
 impl VersionWriter {
