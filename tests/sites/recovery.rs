@@ -42,13 +42,13 @@ async fn one_command_restores_a_site_from_its_archive_under_its_own_name_or_anot
     let sites = Sites::start(3).await;
     let [fra, vault, waw] = sites.first();
     fill(fra, vault).await;
-    // A site tells its peers every five seconds how far its store is. They need that to detect a loss.
-    tokio::time::sleep(std::time::Duration::from_secs(15)).await;
     fra.wipe().await;
 
     let set_up = archive(waw, vault).await;
     assert_contains(&set_up, &["SENT", "only ams has data"]);
     assert_contains(&vault.until_succeeds("replicate --all --from waw").await, &["SENT", "this site also has data"]);
+    // A new source of a shared archive has lost nothing. It is degraded only because fra is down.
+    assert!(!waw.run("status", 1).await.contains("lost data"));
     run_remedy(waw, &set_up).await;
     assert_eq!(waw.keys("data").await, KEYS);
     assert_contains(&waw.until_succeeds("rule verify site:data:ams --strict").await, &["EQUAL"]);
@@ -58,11 +58,11 @@ async fn one_command_restores_a_site_from_its_archive_under_its_own_name_or_anot
     fra.create_bucket("data").await;
     fra.put("data", "written-first").await;
     assert_contains(&fra.run("peer restore ams", 0).await, &["RESTORED  1 bucket from ams: 4 versions"]);
+    fra.run("status", 0).await;
     for site in [fra, vault] {
         until_keys(site, &["of-archive", "of-source", "written-first"]).await;
     }
     assert!(fra.has("data", "of-source").await);
-    fra.until_succeeds("status").await;
     assert_contains(&fra.run("peer restore ams", 0).await, &[": 0 versions"]);
     assert_contains(&fra.run("peer restore ams --bucket dta", 1).await, &["bucket dta is not replicated with ams"]);
     fra.run("peer restore amz", 64).await;

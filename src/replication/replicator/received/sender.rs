@@ -78,7 +78,9 @@ impl Sender {
         if let Some(known) = progress.as_mut().filter(|it| it.digest == request.digest) {
             known.table.buckets.clear();
         }
-        let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && progress.is_some());
+        // An archive sends nothing, but a source without buckets has no link that would tell it of its loss.
+        let has_copies = progress.is_some() || self.members.with(&caller.peer, |it, _| it.receives) == Some(true);
+        let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && has_copies);
         Response { progress, offer: *self.offer.lock(), mark }
     }
 

@@ -28,6 +28,9 @@ use tokio::time::{Instant, sleep, timeout};
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long restored buckets may take to get their links.
 const LINKS_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a complete restore waits for the end of the site's resync, which other peers can hold up.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(200);
 /// How often a restore tries a bucket again while nothing arrives.
 const RETRIES: u64 = 3;
 const BUCKETS_AT_ONCE: usize = 8;
@@ -135,18 +138,9 @@ impl Requests {
         let mut archives = site.members.select(|it, _| (it.sends && !it.receives).then(|| it.peer.clone()));
         archives.retain(|peer| {
             let [begun, complete] = archive_marks(peer).map(|mark| refill.fetched_after(&mark));
-            complete < begun.max(refill.last_loss().load(Ordering::Relaxed)) || self.lacks_all_buckets_of(peer)
+            complete < begun.max(refill.last_loss().load(Ordering::Relaxed))
         });
         archives
-    }
-
-    /// Whether an archive has buckets, and this site has none of them. Without a link, nothing else shows the loss.
-    fn lacks_all_buckets_of(&self, peer: &str) -> bool {
-        let status = self.fetcher.site.members.with(peer, |_, known| known.buckets.clone());
-        let status = status.flatten().unwrap_or_default();
-        let only_there = format!("only {peer} has");
-        status.buckets.values().all(|it| it.binding.is_none())
-            && status.buckets.values().any(|it| it.detail.starts_with(&only_there))
     }
 }
 
@@ -195,6 +189,8 @@ impl Run {
             }
             self.restore_buckets().await?;
         }
+        // The archive may have revealed the loss only now.
+        let since = since.max(refill.last_loss().load(Ordering::Relaxed));
         self.find_missing_buckets().await?;
         let pairs = self.pairs(received);
         if pairs.is_empty() && *purpose == Purpose::Restore {
@@ -221,6 +217,10 @@ impl Run {
             && !lacks_objects
         {
             refill.set_fetched(&complete, since).await;
+            let deadline = Instant::now() + RESYNC_TIMEOUT;
+            while *purpose == Purpose::Restore && refill.open_loss().is_some() && Instant::now() < deadline {
+                sleep(POLL).await;
+            }
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ impl Run {
             }
             let Some(bucket) = awaited.first() else { break };
             ensure!(Instant::now() < deadline, "rule {} has not started; see: isthmus status", rule_name(bucket, peer));
-            sleep(Duration::from_millis(200)).await;
+            sleep(POLL).await;
         }
         Ok(())
     }
