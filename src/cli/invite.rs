@@ -148,7 +148,13 @@ pub async fn join(args: &JoinArgs) -> u8 {
         } else {
             format!("JOINED  {peer}, but it is not connected yet. Next: isthmus peer explain {peer}")
         };
-        say!("{state}\n");
+        say!("{state}");
+        if is_up && consent.is_none() {
+            say!(
+                "Instead of --with, use --to if {peer} is this site's archive, and --from if this site is the archive."
+            );
+        }
+        say_all!("\n");
         say_files("written here", &files);
         say_files(&format!("written at {peer}"), &there);
         say!("{peer} connects to this site at {reached_at}");
@@ -207,7 +213,8 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
                 format!("isthmus replicate --all --stop --with {own}; ")
             };
             say!(
-                "{peer} may still have {own} as a peer: {why}. If so, run this at {peer}: {stop}isthmus peer remove {own}"
+                "{peer} may still have {own} as a peer: {why}. Unless {peer} is lost or has a new configuration, run this at \
+                 {peer}: {stop}isthmus peer remove {own}"
             )
         }
     }

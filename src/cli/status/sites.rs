@@ -109,7 +109,8 @@ fn protection(view: &SitesReport, format: Format) -> String {
         .then(|| format!("a conflict stops the replication of {}: see CONFLICT in isthmus status", list(&in_conflict)));
     let unprotected = (!unprotected.is_empty()).then(|| {
         format!(
-            "no rule replicates {}: isthmus replicate BUCKET --with {peer}, or --all for every bucket",
+            "no rule replicates {}: isthmus replicate BUCKET --with {peer}, or --all for every bucket; for an archive, use --to or \
+             --from instead of --with",
             list(&unprotected)
         )
     });
