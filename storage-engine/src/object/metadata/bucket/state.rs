@@ -78,6 +78,9 @@ pub(crate) struct Sharing {
     pub(crate) stamps: BTreeMap<Setting, (u64, String)>,
     /// The owner as a peer sent it.
     pub(crate) owner: Option<Register>,
+    /// At an archive, the default retention of its source. It has no effect here, and is kept for a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_retention: Option<Register>,
     /// Whether site replication selects the bucket now, and so needs its versioning.
     pub(crate) is_selected: bool,
     pub(crate) window: Option<HistoryWindow>,
