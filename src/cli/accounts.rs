@@ -7,15 +7,17 @@ mod print;
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
-use crate::exit;
-use crate::rule::accept::parse_duration;
-use crate::rule::resource::shared::Duration;
 use anyhow::anyhow;
 use clap::Subcommand;
+use isthmus_rule::accept::parse_duration;
+use isthmus_rule::resource::shared::Duration;
+use isthmus_support::exit;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use storage_engine::account::{AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ManagedAccounts, Secret};
+use storage_services::account::{
+    AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ManagedAccounts, Secret,
+};
 
 /// The subcommands of `isthmus user`.
 #[derive(Subcommand, Debug)]
@@ -357,7 +359,7 @@ async fn change_to(request: &RequestArgs, change: anyhow::Result<AccountRequest>
             return exit::USAGE;
         }
     };
-    super::explain_access::print_warnings(&crate::admin_api::warnings::of_request(&change));
+    super::explain_access::print_warnings(&isthmus_admin::api::warnings::of_request(&change));
     match ask(request, &change).await {
         Ok(answer) => print_answer(request.output, &answer, done),
         Err(code) => code,

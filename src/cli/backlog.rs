@@ -6,9 +6,9 @@ use super::long_list;
 use super::output::{self, Format};
 use super::socket;
 use super::watch::Watch;
-use crate::exit;
-use crate::report::LinkReport;
-use crate::report::answer::{DeleteReport, RowReport};
+use isthmus_report::LinkReport;
+use isthmus_report::answer::{DeleteReport, RowReport};
+use isthmus_support::exit;
 
 /// Arguments of `isthmus rule backlog`.
 #[derive(clap::Args, Debug)]

@@ -7,11 +7,11 @@ use super::remote::Remote;
 use super::resource::Switch;
 use super::socket::{Error, Method};
 use super::{RequestArgs, consumers, diff, explain, heal, lifecycle, locks, plan, target, usage};
-use crate::admin_routes::BucketQuota;
-use crate::exit;
 use anyhow::{Context, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
+use isthmus_routes::BucketQuota;
+use isthmus_support::exit;
 use serde::Deserialize;
 
 /// The value of an option that removes a setting.

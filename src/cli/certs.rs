@@ -1,8 +1,8 @@
 //! `isthmus tools certs`: generates a CA and, for each site, certificates for its replicator, its store and its S3 listener.
 //!
 //! They are meant for testing; in production, certificates come from a real CA. `certificate.rs` does the work.
-use crate::certificate::make;
-use crate::exit;
+use isthmus_support::certificate::make;
+use isthmus_support::exit;
 use std::path::PathBuf;
 
 /// Arguments of `isthmus tools certs`.

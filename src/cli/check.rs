@@ -2,20 +2,20 @@
 //!
 //! It only reads files and prints a report. The checks themselves are in `rule/check.rs` and `config.rs`.
 use super::output::{self, Format};
-use crate::config::{self, Inspection, Role};
-use crate::document::{TEXT_BYTES_MAX, text};
-use crate::exit;
-use crate::rule::SiteDoc;
-use crate::rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
-use crate::rule::refs::{MISSING_REASONS, Refs, unusable};
-use crate::rule::watch_directory::{list, read_text};
 use clap::ValueEnum;
+use isthmus_config::{self as config, Inspection, Role};
+use isthmus_rule::SiteDoc;
+use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
+use isthmus_rule::refs::{MISSING_REASONS, Refs, unusable};
+use isthmus_rule::watch_directory::{list, read_text};
+use isthmus_support::document::{TEXT_BYTES_MAX, text};
+use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use storage_engine::identity::{Identity, IdentityFiles};
-use storage_engine::node;
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_node as node;
 
 /// Arguments of `isthmus check`.
 #[derive(clap::Args, Debug)]

@@ -2,13 +2,13 @@
 use super::remote::Remote;
 use super::socket::{Error, with_query};
 use super::target;
-pub(super) use crate::admin_api::operations as api;
-use crate::report::SiteReport;
 use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
+pub(super) use isthmus_admin::api::operations as api;
+use isthmus_report::SiteReport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;

@@ -1,6 +1,6 @@
 //! `isthmus tools completions SHELL`: prints a shell completion script.
-use crate::exit;
 use clap_complete::Shell;
+use isthmus_support::exit;
 use std::io::Write;
 
 /// Arguments of `isthmus tools completions`.

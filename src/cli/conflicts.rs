@@ -3,8 +3,8 @@
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output;
-use crate::exit;
-use crate::report::answer::{ConflictReport, VersionMark};
+use isthmus_report::answer::{ConflictReport, VersionMark};
+use isthmus_support::exit;
 
 /// Arguments of `isthmus rule conflicts`.
 #[derive(clap::Args, Debug)]

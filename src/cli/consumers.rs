@@ -3,8 +3,8 @@
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::{RequestArgs, heal};
-use crate::exit;
-use crate::report::ConsumerReport;
+use isthmus_report::ConsumerReport;
+use isthmus_support::exit;
 
 /// Arguments of `isthmus bucket drop-consumer`.
 #[derive(clap::Args, Debug)]

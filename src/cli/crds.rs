@@ -1,7 +1,7 @@
 //! `isthmus tools crds`: writes the CRDs (`rule/resource/crd.rs`), one file for each kind, or checks that the files are up to
 //! date.
 use super::generated_files::GeneratedFiles;
-use crate::rule::resource::crd;
+use isthmus_rule::resource::crd;
 use std::path::PathBuf;
 
 /// Arguments of `isthmus tools crds`.

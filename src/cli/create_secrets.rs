@@ -1,8 +1,8 @@
 //! `create-secrets`: creates a site's missing Secrets in a cluster. The Helm chart runs it in a hook Job.
-use crate::exit;
-use crate::install::secrets::{Wanted, api};
-use crate::joining::is_site;
-use crate::setup::documents::trust_domain;
+use isthmus_admin::joining::is_site;
+use isthmus_config::install::secrets::{Wanted, api};
+use isthmus_config::setup::documents::trust_domain;
+use isthmus_support::exit;
 use std::path::PathBuf;
 
 /// Arguments of `create-secrets`.

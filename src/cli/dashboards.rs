@@ -1,7 +1,7 @@
 //! `isthmus tools dashboards`: writes the Grafana dashboards (`dashboard.rs`), one file each, or checks that the files are up
 //! to date.
 use super::generated_files::GeneratedFiles;
-use crate::dashboard::grafana;
+use isthmus_telemetry::dashboard::grafana;
 use std::path::PathBuf;
 
 /// Arguments of `isthmus tools dashboards`.

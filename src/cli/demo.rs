@@ -11,8 +11,8 @@ pub mod sites;
 pub mod verdict;
 
 use super::output::Format;
-use crate::exit;
 use anyhow::Context;
+use isthmus_support::exit;
 use load::Load;
 use sites::{Site, Sites};
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! `isthmus bucket diff`: compares all versions of one bucket on two sites.
 use super::client::{api, call};
 use super::output::{self, Format};
-use crate::exit;
+use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -6,12 +6,12 @@ use super::long_list;
 use super::output::{self, Format};
 use super::socket;
 use super::unchecked::UncheckedSections;
-use crate::exit;
-use crate::report::answer::{Explained, VersionPlaces, VersionState};
-use crate::report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
-use crate::report::verdict::why;
-use crate::report::{LinkReport, PeerReport};
 use anyhow::anyhow;
+use isthmus_report::answer::{Explained, VersionPlaces, VersionState};
+use isthmus_report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
+use isthmus_report::verdict::why;
+use isthmus_report::{LinkReport, PeerReport};
+use isthmus_support::exit;
 use std::time::Duration;
 
 /// Arguments of `isthmus bucket explain`.
@@ -232,7 +232,7 @@ fn rows(site: &str, version: &VersionPlaces) -> Vec<Vec<String>> {
     let born = version.born_millis.map_or("-".into(), output::utc);
     let origin = version.origin.clone().unwrap_or("-".into());
     let here = vec![version.version_id.clone(), origin, born, site.into(), kind.into(), "-".into()];
-    let place = |p: &crate::report::answer::Place| {
+    let place = |p: &isthmus_report::answer::Place| {
         let state = if p.state() == VersionState::InFlight { "in flight" } else { p.state.as_str() };
         let why = if p.why.is_empty() { "-".into() } else { p.why.clone() };
         vec![String::new(), String::new(), String::new(), p.peer.clone(), state.into(), why]

@@ -4,18 +4,19 @@
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::target::{SiteArgs, TargetArgs};
-use crate::{config, exit};
 use anyhow::{anyhow, bail};
+use isthmus_config as config;
+use isthmus_support::exit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_engine::access::acl::{Grant, Grantee};
-use storage_engine::access::{
+use storage_core::access::acl::{Grant, Grantee};
+use storage_core::access::{
     AccessRequest, Acl, BUCKET_ARN, CONDITION_KEYS, Lists, Owner, Permission, Policy, Terms, USER_ARN, User, action,
     decide, is_condition_key,
 };
-use storage_engine::account::{AccountAnswer, AccountRequest};
+use storage_services::account::{AccountAnswer, AccountRequest};
 
 /// The word for requests without a signature.
 const NOBODY: &str = "anonymous";
@@ -115,7 +116,7 @@ fn explain(args: &Args, known: &Known) -> anyhow::Result<Explained> {
         facts.extend(own.map(|(key, value)| (key.to_owned(), vec![value])));
     }
     let is_admin = action::ADMIN.contains(&action.as_str());
-    let resource = if is_admin { storage_engine::access::resource("", None) } else { format!("{BUCKET_ARN}{at}") };
+    let resource = if is_admin { storage_core::access::resource("", None) } else { format!("{BUCKET_ARN}{at}") };
     let request = AccessRequest { user, action: &action, resource, facts: &facts };
     let acl = |given: &Option<String>| given.as_deref().map(acl).transpose();
     let (of_bucket, of_object) = (acl(&args.bucket_acl)?, acl(&args.object_acl)?);

@@ -14,13 +14,13 @@ use super::output::{self, Format};
 use super::resource::OnePeer;
 use super::socket;
 use super::{gaps, status};
-use crate::exit;
-use crate::report::LinkState;
-use crate::report::guarantee::RoleMove;
-use crate::report::{LinkReport, SiteReport};
-use crate::words::printable;
 use anyhow::bail;
 use findings::Findings;
+use isthmus_report::LinkState;
+use isthmus_report::guarantee::RoleMove;
+use isthmus_report::{LinkReport, SiteReport};
+use isthmus_support::exit;
+use isthmus_support::words::printable;
 use serde::Serialize;
 use std::collections::HashMap;
 
@@ -217,7 +217,7 @@ fn cost(report: &SiteReport, peer: &str, format: Format) -> anyhow::Result<Cost>
         bail!("peer {peer} not found; known peers: {}", names.join(", "));
     };
     // Nobody misses what a drill wrote to its canary bucket.
-    let counts = |l: &&LinkReport| l.peer == peer && !l.is_import && !crate::drill::is_canary(&l.bucket);
+    let counts = |l: &&LinkReport| l.peer == peer && !l.is_import && !isthmus_drill::is_canary(&l.bucket);
     // The writes to an external store are counted only once an event or a scan has revealed them.
     let own_scans = report.scans.iter().filter(|scan| scan.peer.is_none());
     let scans: HashMap<&str, _> = own_scans.map(|scan| (scan.bucket.as_str(), scan)).collect();
@@ -420,7 +420,7 @@ fn text(cost: &Cost, format: Format) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::PeerReport;
+    use isthmus_report::PeerReport;
 
     fn cost(report: &SiteReport, peer: &str) -> anyhow::Result<Cost> {
         super::cost(report, peer, Format::Table)
@@ -476,13 +476,13 @@ mod tests {
         let drained = || live("a", Some(0), Some(0.0));
         let plan = |link| text(&cost(&report(vec![link]), "ams").unwrap());
         let checked = |n| LinkReport {
-            proof: Some(crate::report::ProofReport { deleted_at_peer: Some(n), ..Default::default() }),
+            proof: Some(isthmus_report::ProofReport { deleted_at_peer: Some(n), ..Default::default() }),
             ..drained()
         };
         assert!(plan(checked(2)).starts_with("2 VERSIONS  were permanently deleted at ams"));
         assert!(plan(checked(0)).starts_with("NOTHING") && !plan(checked(0)).contains("not been checked"));
         assert!(plan(drained()).contains("deletes made there have not been checked"));
-        let recreated = crate::report::ConditionReport { reason: "BucketRecreated".into(), ..Default::default() };
+        let recreated = isthmus_report::ConditionReport { reason: "BucketRecreated".into(), ..Default::default() };
         let skipping = plan(LinkReport { conditions: vec![recreated], ..drained() });
         assert!(skipping.starts_with("UNKNOWN") && skipping.contains("--repair --existing"), "{skipping}");
     }

@@ -2,13 +2,13 @@
 use super::client::{api, call};
 use super::socket::Error;
 use super::{RequestArgs, long_list, output};
-use crate::exit;
-use crate::joining::readiness::{self, Gap, GapKind, Readiness};
-use crate::joining::verdict::Difference;
-use crate::report::site_replication::{MemberReport, MemberState};
+use isthmus_admin::joining::readiness::{self, Gap, GapKind, Readiness};
+use isthmus_admin::joining::verdict::Difference;
+use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use storage_engine::account::{AccountList, AccountRequest};
+use storage_services::account::{AccountList, AccountRequest};
 
 /// The bucket settings that site replication leaves to each site.
 const LOCAL_SETTINGS: [&str; 3] = ["notifications", "inventories", "request metrics"];

@@ -1,7 +1,7 @@
 //! Writes or checks the generated files that are kept in the repository, such as CRDs and dashboards.
-use crate::exit;
+use isthmus_support::exit;
 use std::path::Path;
-use storage_engine::durable;
+use storage_core::durable;
 
 /// Generated files of one kind.
 pub(super) struct GeneratedFiles<'a> {

@@ -7,10 +7,10 @@ use super::output::{self, Format};
 use super::status;
 use super::unchecked::UncheckedSections;
 use super::watch::Watch;
-use crate::exit;
-use crate::report::health::node_reasons;
-use crate::report::redundancy::Safety;
-use crate::report::{DriveReport, StoreReport, locations};
+use isthmus_report::health::node_reasons;
+use isthmus_report::redundancy::Safety;
+use isthmus_report::{DriveReport, StoreReport, locations};
+use isthmus_support::exit;
 
 /// Arguments of the commands that show a state and support `--watch`.
 #[derive(clap::Args, Debug)]
@@ -145,11 +145,11 @@ fn row(store: &StoreReport, drive: &DriveReport) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::HealingReport;
-    use crate::report::pools::tests::pooled;
-    use crate::report::redundancy::tests::{store, with_lost_versions};
-    use storage_engine::object::cluster::ClusterReport;
-    use storage_engine::object::pools::PoolState;
+    use isthmus_report::HealingReport;
+    use isthmus_report::fixture::pooled;
+    use isthmus_report::fixture::{store, with_lost_versions};
+    use storage_object::cluster::ClusterReport;
+    use storage_object::pools::PoolState;
 
     fn word(store: &StoreReport) -> (u8, String) {
         let (code, headline) = verdict(store);

@@ -1,14 +1,14 @@
 //! `isthmus install`: prints the Kubernetes manifests for a site, for `kubectl apply --server-side -f -`. The `install`
 //! module generates them.
-use crate::certificate;
-use crate::config;
-use crate::exit;
-use crate::install::keys::{Keys, USER};
-use crate::install::layout::StoreLayout;
-use crate::install::{ClusterSite, Component, yaml};
-use crate::joining::token::Token;
-use crate::joining::{is_endpoint, is_site};
 use anyhow::{anyhow, bail};
+use isthmus_admin::joining::token::Token;
+use isthmus_admin::joining::{is_endpoint, is_site};
+use isthmus_config as config;
+use isthmus_config::install::keys::{Keys, USER};
+use isthmus_config::install::layout::StoreLayout;
+use isthmus_config::install::{ClusterSite, Component, yaml};
+use isthmus_support::certificate;
+use isthmus_support::exit;
 use std::path::{Path, PathBuf};
 
 /// Port that peers dial, where none is given.

@@ -6,14 +6,14 @@ use super::output;
 use super::replicate::all;
 use super::replicate::options::SiteOptions;
 use super::socket;
-use crate::exit;
-use crate::joining::group::SiteRequest;
-use crate::joining::requests::{Invited, Joined, LeaveReport};
-use crate::joining::token::Token;
-use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
+use isthmus_admin::joining::group::SiteRequest;
+use isthmus_admin::joining::requests::{Invited, Joined, LeaveReport};
+use isthmus_admin::joining::token::Token;
+use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
+use isthmus_support::exit;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
-use storage_engine::account::{AccountRequest, grants};
+use storage_services::account::{AccountRequest, grants};
 
 /// Timeout of a change to resources. The other site may have to call back, and both wait until their resources are applied.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(45);

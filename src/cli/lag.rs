@@ -4,8 +4,8 @@ use super::RequestArgs;
 use super::client::measured_status;
 use super::long_list;
 use super::output::{self, Format};
-use crate::exit;
-use crate::report::LinkReport;
+use isthmus_report::LinkReport;
+use isthmus_support::exit;
 
 pub use super::heal::Args;
 
@@ -78,7 +78,7 @@ fn row(link: &LinkReport) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::ConditionReport;
+    use isthmus_report::ConditionReport;
 
     fn link(lag_seconds: Option<f64>, rpo_seconds: Option<f64>) -> LinkReport {
         LinkReport { rule: "r".into(), peer: "p".into(), lag_seconds, rpo_seconds, ..LinkReport::default() }

@@ -6,12 +6,12 @@ use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::socket;
-use crate::exit;
+use isthmus_support::exit;
 use rules::read_rules;
 use serde::Serialize;
 use std::path::PathBuf;
-use storage_engine::object::lifecycle::{Forecast, ForecastRow, LifecyclePass};
-use storage_engine::object::{LifecycleAnswer, LifecycleQuestion};
+use storage_object::lifecycle::{Forecast, ForecastRow, LifecyclePass};
+use storage_object::{LifecycleAnswer, LifecycleQuestion};
 
 /// Arguments of `isthmus bucket lifecycle`.
 #[derive(clap::Args, Debug)]
@@ -201,7 +201,7 @@ fn walk(pass: &LifecyclePass) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_engine::object::lifecycle::LifecycleState;
+    use storage_object::lifecycle::LifecycleState;
 
     #[test]
     fn a_rule_that_empties_the_bucket_comes_first_and_what_waits_is_named() {

@@ -3,8 +3,8 @@
 use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
-use crate::exit;
-use crate::report::lock::LockReport;
+use isthmus_report::lock::LockReport;
+use isthmus_support::exit;
 
 /// Arguments of `isthmus bucket locks`.
 #[derive(clap::Args, Debug)]

@@ -1,7 +1,7 @@
 //! Shortens the lists of a large site to their worst entries. `--output wide`, JSON and YAML always show everything.
 use super::output::{self, Format};
-use crate::report::verdict::why;
-use crate::report::{LinkReport, summary};
+use isthmus_report::verdict::why;
+use isthmus_report::{LinkReport, summary};
 use std::cmp::Ordering;
 
 /// A list of up to this many entries is shown in full, in its own order.

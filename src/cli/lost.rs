@@ -3,8 +3,8 @@ use super::RequestArgs;
 use super::client::{api, call};
 use super::output;
 use super::socket;
-use crate::exit;
-use crate::report::lost::{LostReport, LostVersionReport};
+use isthmus_report::lost::{LostReport, LostVersionReport};
+use isthmus_support::exit;
 
 /// Prints the lost versions. Exit code: 0 if there is none, 1 if there are some, 2 if unknown.
 pub async fn run(request: &RequestArgs) -> u8 {

@@ -1,8 +1,8 @@
 //! `isthmus tools man`: generates one man page for each command from the `--help` texts.
 use super::generated_files::GeneratedFiles;
-use crate::exit;
 use clap::Command;
 use clap_mangen::Man;
+use isthmus_support::exit;
 use std::path::PathBuf;
 
 /// Arguments of `isthmus tools man`.

@@ -1,7 +1,7 @@
 //! `isthmus tools metrics-reference`: writes the metrics reference page (`telemetry/catalogue.rs`), or checks that it is up
 //! to date.
 use super::generated_files::GeneratedFiles;
-use crate::telemetry::catalogue;
+use isthmus_telemetry::catalogue;
 use std::path::PathBuf;
 
 /// Arguments of `isthmus tools metrics-reference`.

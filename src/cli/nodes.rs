@@ -6,15 +6,16 @@ use super::client::{api, call};
 use super::output::{self, Format};
 use super::socket;
 use super::target::{SiteArgs, is_remote};
-use crate::report::health::node_reasons;
-use crate::setup::CONFIGURATION;
-use crate::setup::node::STORE;
-use crate::{config, exit};
+use isthmus_config as config;
+use isthmus_config::setup::CONFIGURATION;
+use isthmus_config::setup::node::STORE;
+use isthmus_report::health::node_reasons;
+use isthmus_support::exit;
 use serde::Serialize;
 use std::fs;
 use std::path::PathBuf;
 use storage_cluster::admin::{self, Command, CommandError};
-use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
+use storage_object::cluster::{ClusterReport, NodeReport, NodeRole};
 
 /// Arguments of all commands for nodes.
 #[derive(clap::Args, Debug)]

@@ -7,17 +7,17 @@ use super::remote::Remote;
 use super::resource::Switch;
 use super::socket::Error;
 use super::{RequestArgs, output};
-use crate::exit;
-use crate::rule::accept::parse_duration;
-use crate::rule::resource::shared::Duration as DurationText;
 use anyhow::{Context, anyhow};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use aws_sdk_s3::types::{ObjectLockLegalHold, ObjectLockRetention, Tag, Tagging};
+use isthmus_rule::accept::parse_duration;
+use isthmus_rule::resource::shared::Duration as DurationText;
+use isthmus_support::exit;
 use std::path::PathBuf;
 use std::time::Duration;
-use storage_engine::percent::{encode_component, encode_path};
+use storage_core::percent::{encode_component, encode_path};
 
 /// The longest lifetime that S3 allows for a presigned URL.
 const LINK_LIFETIME_MAX: Duration = Duration::from_secs(7 * 86_400);
@@ -128,7 +128,7 @@ fn failed<E: ProvideErrorMetadata + std::error::Error + Send + Sync + 'static>(e
 
 async fn connect(request: &RequestArgs) -> Result<Client, Error> {
     let endpoint = Remote::of_site(&request.socket)?.endpoint().map_err(Error::refused)?;
-    crate::store::s3::connect::client(&endpoint).await.map_err(Error::Refused)
+    isthmus_store::s3::connect::client(&endpoint).await.map_err(Error::Refused)
 }
 
 /// Addresses a request of the SDK to a [`OneVersion`].

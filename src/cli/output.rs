@@ -1,11 +1,11 @@
 //! Output helpers for all commands. Results go to standard output with the verdict first; progress and errors go to
 //! standard error. Everything printed here is escaped (`words/terminal.rs`).
-pub use crate::report::verdict::{backlog, lag};
-use crate::words::printable;
-use crate::words::terminal::{escape_json, escape_lines, needs_escape};
-pub use crate::words::{bytes, count, object, seconds, utc};
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
+pub use isthmus_report::verdict::{backlog, lag};
+use isthmus_support::words::printable;
+use isthmus_support::words::terminal::{escape_json, escape_lines, needs_escape};
+pub use isthmus_support::words::{bytes, count, object, seconds, utc};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -112,7 +112,7 @@ pub(super) fn done(format: Format, what: &str) -> u8 {
     } else {
         say!("DONE  {what}");
     }
-    crate::exit::OK
+    isthmus_support::exit::OK
 }
 
 /// Prints a value as indented JSON.

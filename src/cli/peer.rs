@@ -3,8 +3,8 @@ use super::client::{api, call};
 use super::resource::{self, Listed, OnePeer};
 use super::socket::Error;
 use super::{RequestArgs, explain, invite, output, status, suspend};
-use crate::exit;
-use crate::report::{Kind, PeerReport};
+use isthmus_report::{Kind, PeerReport};
+use isthmus_support::exit;
 
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum PeerCommand {

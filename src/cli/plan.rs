@@ -1,16 +1,16 @@
 //! `isthmus storage plan`: computes the erasure sets, usable space and fault tolerance of a pool, without a store.
 use super::output::{self, Format, count};
 use super::socket;
-use crate::exit;
-use crate::report::locations::zone_verdict;
-use crate::rule::accept::parse_bytes;
-use crate::rule::resource::shared::Bytes;
+use isthmus_report::locations::zone_verdict;
+use isthmus_rule::accept::parse_bytes;
+use isthmus_rule::resource::shared::Bytes;
+use isthmus_support::exit;
 use serde::Serialize;
 use storage_cluster::{Member, PoolLayout, Topology};
-use storage_engine::config::drives_per_set;
-use storage_engine::drive::open;
-use storage_engine::object::locations::Zone;
-use storage_engine::quorum::{Quorum, SetQuorum};
+use storage_drive::open;
+use storage_model::quorum::{Quorum, SetQuorum};
+use storage_object::locations::Zone;
+use storage_services::config::drives_per_set;
 
 /// The largest drive. The space of a pool of them still fits into 64 bits.
 const DRIVE_BYTES_MAX: f64 = 1e16;

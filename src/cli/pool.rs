@@ -11,16 +11,16 @@ use super::socket::Error;
 use super::status;
 use super::target::TargetArgs;
 use super::watch::Watch;
-use crate::config::edit;
-use crate::exit;
-use crate::report::pools::drain_progress;
-use crate::words::printable;
 use file::ConfigFile;
+use isthmus_config::edit;
+use isthmus_report::pools::drain_progress;
+use isthmus_support::exit;
+use isthmus_support::words::printable;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use storage_engine::api::{PoolList, PoolReport};
-use storage_engine::object::pools::{PoolId, PoolState, SetId};
+use storage_api::{PoolList, PoolReport};
+use storage_object::pools::{PoolId, PoolState, SetId};
 use tokio::time::{Instant, sleep};
 
 /// The pause between two requests of a command that waits.

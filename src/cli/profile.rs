@@ -4,13 +4,13 @@ pub(super) mod file;
 use super::output::{self, Format};
 use super::remote::Remote;
 use super::socket::Error;
-use crate::https::signing::Keys;
-use crate::{document, exit};
 use anyhow::{anyhow, bail};
 use file::Profile;
+use isthmus_support::https::signing::Keys;
+use isthmus_support::{document, exit};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use storage_engine::account::is_valid_name;
+use storage_services::account::is_valid_name;
 
 /// The subcommands of `isthmus profile`.
 #[derive(clap::Subcommand, Debug)]

@@ -2,8 +2,8 @@
 //!
 //! A Kubernetes Service follows only the readiness of its pods, and the store's pods must stay ready on a standby. The chart
 //! therefore puts these relays behind the Service `isthmus-s3-active`, with the health URL as their readiness probe.
-use crate::{exit, shutdown};
 use anyhow::Context;
+use isthmus_support::{exit, shutdown};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::{OneRule, for_rule};
-use crate::exit;
+use isthmus_support::exit;
 
 /// Arguments of `isthmus rule release`.
 #[derive(clap::Args, Debug)]

@@ -1,12 +1,12 @@
 //! The command line of earlier releases. Its spellings keep working, but `--help` and the manual show only those of `tree.rs`.
 use super::output::Format;
 use super::*;
-use crate::exit;
 use clap::{Parser, Subcommand};
+use isthmus_support::exit;
 
 /// S3-compatible object store with active-active bucket replication.
 #[derive(Parser, Debug)]
-#[command(name = "isthmus", version = storage_engine::release::name(), after_help = exit::help())]
+#[command(name = "isthmus", version = storage_core::release::name(), after_help = exit::help())]
 pub struct Cli {
     #[command(subcommand)]
     pub verb: Verb,
@@ -205,7 +205,7 @@ impl StoreArgs {
 
 pub(super) async fn run(verb: Verb) -> u8 {
     if matches!(verb, Verb::Site(_) | Verb::Store(_) | Verb::Replicator { .. }) {
-        storage_engine::drive::permissions::create_private_files();
+        storage_drive::permissions::create_private_files();
     }
     match verb {
         Verb::Site(args) => serve::site(&args).await,

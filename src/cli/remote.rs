@@ -4,21 +4,21 @@ use super::pool::file::ConfigFile;
 use super::profile::file::Profile;
 use super::socket::Error;
 use super::target;
-use crate::admin_api::PREFIX;
-use crate::https::signing::{Keys, REGION};
-use crate::https::transport::Transport;
-use crate::store::s3;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode};
+use isthmus_admin::api::PREFIX;
+use isthmus_store::s3;
+use isthmus_support::https::signing::{Keys, REGION};
+use isthmus_support::https::transport::Transport;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
-use storage_engine::config::Settings;
-use storage_engine::s3::admin::relay::REPLY_BYTES_MAX;
+use storage_s3::admin::relay::REPLY_BYTES_MAX;
+use storage_services::config::Settings;
 
 /// A client for one site. Clones share their connections.
 #[derive(Clone)]
@@ -49,7 +49,7 @@ impl Remote {
     pub fn new(profile: Profile) -> anyhow::Result<Remote> {
         let transport = match &profile.ca_file {
             Some(file) => {
-                let ca = crate::document::file::read(file).map_err(anyhow::Error::msg)?;
+                let ca = isthmus_support::document::file::read(file).map_err(anyhow::Error::msg)?;
                 Transport::new(Some(ca.as_bytes())).map_err(|why| anyhow!("{}: {why}", file.display()))?
             }
             None => Transport::new(None).map_err(anyhow::Error::msg)?,
@@ -152,10 +152,10 @@ fn local_profile(store: &Settings) -> Option<Profile> {
     let administrators =
         store.users.iter().filter(|user| !user.disabled && user.policies.is_none() && user.groups.is_empty());
     let key = administrators.flat_map(|user| &user.keys).find(|key| key.expires_millis.is_none())?;
-    let secret_key = crate::document::file::read(&key.secret_key_file).ok()?.trim().into();
+    let secret_key = isthmus_support::document::file::read(&key.secret_key_file).ok()?.trim().into();
     let scheme = if store.s3_tls_dir.is_some() { "https" } else { "http" };
     (store.s3_listen.port() != 0).then(|| Profile {
-        endpoint: format!("{scheme}://{}", crate::config::address::near(store.s3_listen)),
+        endpoint: format!("{scheme}://{}", isthmus_config::address::near(store.s3_listen)),
         keys: Keys { access_key: key.access_key.clone(), secret_key, session_token: None },
         ca_file: store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file()),
     })

@@ -2,9 +2,9 @@
 use super::client::{api, call};
 use super::socket::Error;
 use super::{RequestArgs, output};
-use crate::exit;
-use crate::report::Kind;
-use crate::report::resources::ResourceReport;
+use isthmus_report::Kind;
+use isthmus_report::resources::ResourceReport;
+use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -3,7 +3,7 @@ use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::for_rule;
-use crate::exit;
+use isthmus_support::exit;
 
 /// Arguments of `isthmus rule retry`.
 #[derive(clap::Args, Debug)]

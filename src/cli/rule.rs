@@ -4,8 +4,8 @@ use super::invite::TIMEOUT;
 use super::resource::{self, Listed, OneRule, Switch, for_rule};
 use super::socket::Error;
 use super::{RequestArgs, backlog, conflicts, lag, output, release, replicate, retry, suspend, verify};
-use crate::exit;
-use crate::report::{Kind, LinkReport};
+use isthmus_report::{Kind, LinkReport};
+use isthmus_support::exit;
 use std::collections::HashMap;
 
 #[derive(clap::Subcommand, Debug)]

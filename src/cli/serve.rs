@@ -1,12 +1,14 @@
 //! `isthmus serve`: starts a site, or only its store or replicator. `site.rs` prepares a site's directory.
 use super::socket::Error;
 use super::{output, site};
-use crate::setup::node::REPLICATOR;
-use crate::{crash, exit, role, telemetry};
 use clap::Args as _;
 use futures::future::LocalBoxFuture;
+use isthmus_config::setup::node::REPLICATOR;
+use isthmus_role as role;
+use isthmus_support::{crash, exit};
+use isthmus_telemetry as telemetry;
 use std::path::{Path, PathBuf};
-use storage_engine::node::OpenOptions;
+use storage_node::OpenOptions;
 
 #[derive(clap::Args, Debug)]
 #[command(mut_arg("dir", |dir| dir.required_unless_present("kubeconfig")))]

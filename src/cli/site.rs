@@ -8,10 +8,10 @@ mod external;
 pub mod lines;
 pub(super) mod node;
 
-use crate::config::{self, Problem};
-use crate::exit;
-use crate::setup::{self, CONFIGURATION, DRIVES, Found, NewSite, address, drives};
 use anyhow::{anyhow, bail};
+use isthmus_config::setup::{self, CONFIGURATION, DRIVES, Found, NewSite, address, drives};
+use isthmus_config::{self as config, Problem};
+use isthmus_support::exit;
 use lines::Typed;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -226,12 +226,12 @@ fn absolute_dir(dir: &Path) -> anyhow::Result<PathBuf> {
 fn credentials() -> anyhow::Result<(String, String)> {
     let access_key = std::env::var(ACCESS_KEY_VARIABLE).unwrap_or_else(|_| ACCESS_KEY.into());
     let secret_key = match std::env::var(SECRET_KEY_VARIABLE) {
-        Ok(secret) if secret.trim().len() < storage_engine::config::SECRET_BYTES_MIN => {
-            let least = storage_engine::config::SECRET_BYTES_MIN;
+        Ok(secret) if secret.trim().len() < storage_services::config::SECRET_BYTES_MIN => {
+            let least = storage_services::config::SECRET_BYTES_MIN;
             bail!("{SECRET_KEY_VARIABLE} is too short; use at least {least} characters, or unset it");
         }
         Ok(secret) => secret.trim().into(),
-        Err(_) => storage_engine::entropy::id().as_simple().to_string(),
+        Err(_) => storage_drive::entropy::id().as_simple().to_string(),
     };
     Ok((access_key, secret_key))
 }

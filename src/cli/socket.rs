@@ -1,13 +1,13 @@
 //! Finds the admin socket of a running process, and sends requests by path. Commands use the typed `client.rs`.
 use super::client::Call;
-use crate::exit;
-use crate::setup::node::REPLICATOR;
 pub use hyper::Method;
+use isthmus_config::setup::node::REPLICATOR;
+use isthmus_support::exit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use storage_engine::percent;
+use storage_core::percent;
 
 /// Why a request to the admin socket failed.
 #[derive(Debug)]
@@ -52,9 +52,9 @@ pub const SOCKET: &str = "admin.sock";
 /// Fails if several sites are running there, and lists them.
 pub fn find(typed: &str) -> Result<PathBuf, String> {
     let dir = Path::new(typed);
-    if dir.is_file() && crate::rule::watch_directory::is_manifest(dir) {
-        let site = crate::config::site(dir).map(|site| site.replicator);
-        let replicator = site.or_else(|_| crate::config::replicator(Some(&dir.with_file_name(REPLICATOR)), None));
+    if dir.is_file() && isthmus_rule::watch_directory::is_manifest(dir) {
+        let site = isthmus_config::site(dir).map(|site| site.replicator);
+        let replicator = site.or_else(|_| isthmus_config::replicator(Some(&dir.with_file_name(REPLICATOR)), None));
         return Ok(replicator.map_or_else(|_| dir.with_file_name(SOCKET), |replicator| replicator.admin_socket));
     }
     let own = if dir == Path::new(".") { SOCKET.into() } else { dir.join(SOCKET) };

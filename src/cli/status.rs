@@ -14,28 +14,28 @@ use super::socket::Error;
 use super::target::TargetArgs;
 use super::unchecked::UncheckedSections;
 use super::watch::Watch;
-use crate::exit;
-use crate::joining::access::PeerAccess;
-use crate::joining::group::Detour;
-use crate::report::failover::GroupReport;
-use crate::report::health::node_reasons;
-use crate::report::locations::{shared_disks, zones};
-use crate::report::protection::{NOT_RELAYED, ProtectionReport};
-use crate::report::received::ReceivedReport;
-use crate::report::requests::RequestRate;
-use crate::report::site_replication::SiteReplicationReport;
-use crate::report::sites::SitesReport;
-use crate::report::software::SoftwareReport;
-use crate::report::verdict::{verdict, why};
-use crate::report::{
+use isthmus_admin::joining::access::PeerAccess;
+use isthmus_admin::joining::group::Detour;
+use isthmus_report::failover::GroupReport;
+use isthmus_report::health::node_reasons;
+use isthmus_report::locations::{shared_disks, zones};
+use isthmus_report::protection::{NOT_RELAYED, ProtectionReport};
+use isthmus_report::received::ReceivedReport;
+use isthmus_report::requests::RequestRate;
+use isthmus_report::site_replication::SiteReplicationReport;
+use isthmus_report::sites::SitesReport;
+use isthmus_report::software::SoftwareReport;
+use isthmus_report::verdict::{verdict, why};
+use isthmus_report::{
     ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
     SiteReport, StoreReport, forecast,
 };
-use crate::words::{printable, some_of};
+use isthmus_support::exit;
+use isthmus_support::words::{printable, some_of};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
-use storage_engine::object::locations::Locations;
+use storage_object::locations::Locations;
 
 #[derive(clap::Args, Debug)]
 #[command(mut_arg("socket", |socket| socket.alias("config")))]
@@ -404,7 +404,7 @@ fn render(report: &SiteReport, format: Format) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::BucketReport;
+    use isthmus_report::BucketReport;
 
     #[test]
     fn dead_bytes_are_told_by_what_holds_them() {

@@ -5,10 +5,10 @@ use super::long_list;
 use super::output::{self, Format};
 use super::resource::for_rule;
 use super::socket;
-use crate::exit;
-use crate::joining::group::Detour;
-use crate::report::LinkReport;
-use crate::words::printable;
+use isthmus_admin::joining::group::Detour;
+use isthmus_report::LinkReport;
+use isthmus_support::exit;
+use isthmus_support::words::printable;
 
 /// Arguments of `isthmus rule suspend` and `isthmus rule resume`.
 #[derive(clap::Args, Debug)]

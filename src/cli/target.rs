@@ -5,10 +5,10 @@
 use super::profile::file::{self, Profile};
 use super::remote::Remote;
 use super::{RequestArgs, output::Format, socket};
-use crate::words::printable;
 use anyhow::{Context, bail, ensure};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches};
+use isthmus_support::words::printable;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,8 @@ use super::client::{api, call};
 use super::output;
 use super::socket::Error;
 use super::{RequestArgs, long_list};
-use crate::exit;
-use crate::report::teams::{ClaimReport, TeamAccess, TeamBucket, TeamUsage, TeamsReport};
+use isthmus_report::teams::{ClaimReport, TeamAccess, TeamBucket, TeamUsage, TeamsReport};
+use isthmus_support::exit;
 
 /// Prints the report. Exit code: 0 if everything is ready and replicated, 1 if not, 2 if that is unknown.
 pub(super) async fn run(request: &RequestArgs, namespace: Option<&str>) -> Result<u8, Error> {
@@ -59,7 +59,7 @@ pub(super) fn status_line(report: &TeamsReport) -> String {
     if *report == TeamsReport::default() {
         return String::new();
     }
-    format!("\nTEAMS  {}; see isthmus bucket teams\n", crate::words::printable(&summary(report)))
+    format!("\nTEAMS  {}; see isthmus bucket teams\n", isthmus_support::words::printable(&summary(report)))
 }
 
 /// Returns a warning unless the namespace is known to be within the total size that the class allows.

@@ -1,12 +1,12 @@
 //! The tree of commands, and its dispatch. A command is a noun and a verb, and its subject is positional.
 use super::socket::Error;
 use super::*;
-use crate::exit;
 use clap::{Parser, Subcommand};
+use isthmus_support::exit;
 
 /// S3-compatible object store with active-active bucket replication.
 #[derive(Parser, Debug)]
-#[command(name = "isthmus", version = storage_engine::release::name(), after_help = exit::help())]
+#[command(name = "isthmus", version = storage_core::release::name(), after_help = exit::help())]
 pub(super) enum Command {
     /// Start a site, creating it if needed.
     #[command(alias = "server")]
@@ -128,7 +128,7 @@ impl Command {
     pub async fn run(self) -> u8 {
         // The other commands write files for other programs, and give each secret its own mode.
         if matches!(self, Self::Serve(_) | Self::Storage(_) | Self::Demo(_)) {
-            storage_engine::drive::permissions::create_private_files();
+            storage_drive::permissions::create_private_files();
         }
         let code = |result: Result<u8, Error>| result.unwrap_or_else(|error| error.report());
         match self {

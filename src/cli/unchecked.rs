@@ -1,6 +1,6 @@
 //! The optional sections of a report that a command could not read. They would otherwise look like empty ones.
 use super::client::Call;
-use crate::words::printable;
+use isthmus_support::words::printable;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,8 +1,8 @@
 //! `isthmus bucket list`: shows the object count, size and quota usage of each bucket.
 use super::output::{self, Format};
 use super::{RequestArgs, heal};
-use crate::exit;
-use crate::report::BucketReport;
+use isthmus_report::BucketReport;
+use isthmus_support::exit;
 
 /// Prints the usage. Exit code: 0 if every bucket is below its quota, 1 if one has reached it, 2 if unknown.
 pub async fn run(request: &RequestArgs) -> u8 {

@@ -4,9 +4,9 @@ use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::{OneRule, for_rule};
 use super::socket;
-use crate::exit;
-use crate::report::verification::{DifferenceKind, Outcome};
-use crate::report::{LinkVerify, VerifyReport};
+use isthmus_report::verification::{DifferenceKind, Outcome};
+use isthmus_report::{LinkVerify, VerifyReport};
+use isthmus_support::exit;
 use std::path::Path;
 use std::time::Duration;
 

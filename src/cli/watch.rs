@@ -19,7 +19,7 @@ impl Watch {
             return once().await;
         }
         let mut stop = std::pin::pin!(tokio::signal::ctrl_c());
-        let mut code = crate::exit::UNKNOWN;
+        let mut code = isthmus_support::exit::UNKNOWN;
         loop {
             super::output::clear_screen();
             tokio::select! {

@@ -4,10 +4,10 @@ use super::client::{api, call};
 use super::output::{self, Format};
 use super::socket;
 use super::watch::Watch;
-use crate::exit;
-use crate::report::WorkersReport;
+use isthmus_report::WorkersReport;
+use isthmus_support::exit;
 use std::path::Path;
-use storage_engine::worker::{WorkerState, WorkerStatus};
+use storage_core::worker::{WorkerState, WorkerStatus};
 
 /// Arguments of `isthmus status --workers`.
 #[derive(clap::Args, Debug)]
@@ -99,7 +99,8 @@ fn verdict(report: &WorkersReport) -> (u8, String) {
         (exit::DEGRADED, format!("DEGRADED  {summary}"))
     } else if count(WorkerState::Stalled) > 0 {
         let stalled = all(report).filter(|(_, worker)| worker.state == WorkerState::Stalled);
-        let names = crate::words::some_of(&stalled.map(|(_, worker)| worker.name.as_str()).collect::<Vec<_>>(), ", ");
+        let names =
+            isthmus_support::words::some_of(&stalled.map(|(_, worker)| worker.name.as_str()).collect::<Vec<_>>(), ", ");
         (exit::UNKNOWN, format!("UNKNOWN  these workers have stopped reporting progress and may hang: {names}"))
     } else if count(WorkerState::Unknown) > 0 {
         (exit::UNKNOWN, "UNKNOWN  a worker is in a state that this release does not know; upgrade it".into())

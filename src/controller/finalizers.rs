@@ -1,8 +1,8 @@
 //! Keeps a deleted resource until its work has ended. Nothing is ever deleted at a store.
 use super::reconciler::Reconciler;
 use super::status::{FINALIZER, WRITES_AT_ONCE, Writer, in_time};
-use crate::rule::watch_kube::{Object, Objects};
 use futures::StreamExt;
+use isthmus_rule::watch_kube::{Object, Objects};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

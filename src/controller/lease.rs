@@ -4,18 +4,18 @@
 //! [`decide`] is a pure function. A Lease counts as expired when this process has seen it unchanged for its full
 //! duration, so clocks are never compared. Leadership ends immediately if another process updates the Lease (HTTP 409)
 //! or a renewal misses its deadline. Replication continues in both cases.
-pub(crate) mod journal_kind;
+pub mod journal_kind;
 
-use crate::report::Leadership;
-use crate::rule::watch_kube::cluster::{Cluster, chain};
+use isthmus_report::Leadership;
+use isthmus_rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::Clock;
-use storage_engine::worker::{self, Worker};
+use storage_core::clock::Clock;
+use storage_core::worker::{self, Worker};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -97,7 +97,8 @@ impl Election {
     }
 
     /// Announces this kind of journal on the Lease while this process holds it.
-    pub(crate) fn announcing(self, journal: &'static str) -> Election {
+    #[doc(hidden)]
+    pub fn announcing(self, journal: &'static str) -> Election {
         Election { journal: Some(journal), ..self }
     }
 

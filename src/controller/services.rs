@@ -2,24 +2,24 @@
 use super::Controller;
 use super::status::Writer;
 use super::status::team::Watches;
-use crate::replicator::Replicator;
-use crate::replicator::drill::DrillRunner;
-use crate::replicator::failover::Failover;
-use crate::replicator::jobs::Jobs;
-use crate::replicator::store_users::UserStates;
-use crate::replicator::teams::Teams;
-use crate::report::cause::Causes;
-use crate::report::site_replication::SiteReplicationReport;
-use crate::report::{Leadership, LinkReport, SiteReport};
-use crate::rule::watch_directory::Snapshot;
-use crate::rule::watch_kube::Objects;
 use async_trait::async_trait;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::drill::DrillRunner;
+use isthmus_replicator::operations::failover::Failover;
+use isthmus_replicator::operations::jobs::Jobs;
+use isthmus_replicator::operations::teams::Teams;
+use isthmus_replicator::state::store_users::UserStates;
+use isthmus_report::cause::Causes;
+use isthmus_report::site_replication::SiteReplicationReport;
+use isthmus_report::{Leadership, LinkReport, SiteReport};
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::watch_kube::Objects;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The services that reconcilers act on. Each reconciler is given only the one that it needs.
-pub(crate) struct Services {
+pub struct Services {
     pub(super) site: Arc<dyn SiteState>,
     pub(super) jobs: Arc<Jobs>,
     pub(super) drills: Arc<DrillRunner>,

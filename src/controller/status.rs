@@ -17,19 +17,19 @@ mod stalled;
 pub(super) mod team;
 pub(super) mod user;
 
-use crate::report::Kind;
-use crate::rule::resource::API_VERSION;
-use crate::rule::watch_kube::cluster::{Cluster, chain};
-use crate::rule::watch_kube::{Object, ObjectId, Objects, Packed};
 use events::NewEvent;
 use futures::{Stream, StreamExt};
+use isthmus_report::Kind;
+use isthmus_rule::resource::API_VERSION;
+use isthmus_rule::watch_kube::cluster::{Cluster, chain};
+use isthmus_rule::watch_kube::{Object, ObjectId, Objects, Packed};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_engine::worker;
+use storage_core::worker;
 use tokio::time::Instant;
 
 /// The released log target of this module.

@@ -16,15 +16,15 @@ mod writer;
 use super::Controller;
 use super::services::SiteState;
 use super::status::team::{self as status, Watches};
-use crate::replicator::teams::Teams;
-use crate::report::teams::ClaimReport;
-use crate::report::{Kind, Leadership};
-use crate::rule::bucket_class::Class;
-use crate::rule::claims::{self, Claims};
-use crate::rule::extension;
-use crate::rule::watch_directory::Snapshot;
-use crate::rule::watch_kube::cluster::Cluster;
 use assignment::{Assigned, Duty, Offer};
+use isthmus_replicator::operations::teams::Teams;
+use isthmus_report::teams::ClaimReport;
+use isthmus_report::{Kind, Leadership};
+use isthmus_rule::bucket_class::Class;
+use isthmus_rule::claims::{self, Claims};
+use isthmus_rule::extension;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::watch_kube::cluster::Cluster;
 use listing::Listing;
 use own_keys::OwnKeys;
 use requests::refresh_interval;
@@ -32,7 +32,7 @@ use secrets::Secrets;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::worker::{self, Worker};
+use storage_core::worker::{self, Worker};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use writer::Writer;
@@ -43,7 +43,7 @@ const GATHER: Duration = Duration::from_millis(50);
 const TICK: Duration = Duration::from_secs(2);
 
 /// Serves the teams' resources of one site.
-pub(crate) struct TeamController {
+pub struct TeamController {
     cluster: Cluster,
     site: Arc<dyn SiteState>,
     teams: Arc<Teams>,

@@ -1,6 +1,5 @@
 //! Serves the admin port and the admin socket, with a connection limit and timeouts.
 use super::listener::Listener;
-use crate::admin_api::socket::SocketUser;
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
@@ -10,14 +9,15 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use isthmus_admin::api::socket::SocketUser;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::listen::{
+use storage_core::listen::{
     AbandonedRequest, Accepted, Acceptor, Activity, OpenFileLimit, ReadError, SlotLimits, TimeoutStream, http1_server,
     read_limited,
 };
-use storage_engine::s3::admin::IMPORT_BYTES_MAX;
+use storage_s3::admin::IMPORT_BYTES_MAX;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -65,7 +65,7 @@ async fn serve(name: &'static str, socket: Listener, routes: Router, body_bytes_
         };
         acceptor.spawn(async move {
             if let Some(Err(error)) = slot.run(connection).await {
-                tracing::debug!(listener = name, %error, "Admin connection failed.");
+                storage_core::debug!(listener = name, %error, "Admin connection failed.");
             }
         });
     }

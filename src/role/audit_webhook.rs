@@ -1,15 +1,15 @@
 //! Posts the audit log's JSON lines, unchanged, to the configured webhook.
 //!
 //! The store keeps the lines until the webhook has accepted them, and schedules the retries.
-use crate::https::client::AddressClient;
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
+use isthmus_support::https::client::AddressClient;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::config::Webhook;
-use storage_engine::node::StoreNode;
-use storage_engine::s3::AuditReceiver;
+use storage_node::StoreNode;
+use storage_s3::AuditReceiver;
+use storage_services::config::Webhook;
 
 /// Longest time for a request, including its answer.
 const TIMEOUT: Duration = Duration::from_secs(30);

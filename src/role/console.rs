@@ -1,12 +1,12 @@
 //! Starts the web console of a store, in every role that has one.
 use super::{bind, take_reserved};
-use crate::config::address::near;
-use crate::console::Console;
 use anyhow::Context;
+use isthmus_admin::console::Console;
+use isthmus_config::address::near;
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
-use storage_engine::config::Settings;
-use storage_engine::node::StoreNode;
+use storage_node::StoreNode;
+use storage_services::config::Settings;
 use tokio_util::task::AbortOnDropHandle;
 
 /// A console that serves until it is dropped.

@@ -1,14 +1,14 @@
 //! Creates the clients for the configured notification targets. The store selects the events and schedules the retries.
 use crate::broker::{Publisher, amqp, kafka, nats};
-use crate::https::client::AddressClient;
 use anyhow::Context;
 use async_trait::async_trait;
+use isthmus_support::https::client::AddressClient;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::config::{EventReceiverSettings, ReceiverKind, Settings};
-use storage_engine::event::{EventMessage, EventReceiver};
-use storage_engine::node::StoreNode;
+use storage_node::StoreNode;
+use storage_services::config::{EventReceiverSettings, ReceiverKind, Settings};
+use storage_services::event::{EventMessage, EventReceiver};
 
 /// Longest time for a receiver to take an event.
 const TIMEOUT: Duration = Duration::from_secs(30);

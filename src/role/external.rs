@@ -3,15 +3,16 @@ use super::Failed::{self, Configuration, Internal};
 use super::private_files::PrivateFiles;
 use super::replication::Replication;
 use super::{exit_code, print_problems, write_ports};
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::trace;
-use crate::{config, shutdown};
 use anyhow::Context;
+use isthmus_config as config;
+use isthmus_support::shutdown;
+use isthmus_telemetry::metrics::Metrics;
+use isthmus_telemetry::trace;
 use serde_json::Value as Json;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -50,7 +51,7 @@ pub(super) async fn serve(
     private_files.restrict();
     let mut addresses = replication.addresses();
     let url = store.rest().endpoint().url.clone();
-    tracing::info!(site, store = url, %addresses, "Listening.");
+    storage_core::info!(site, store = url, %addresses, "Listening.");
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
     addresses["site"] = site.as_str().into();
     addresses["store"] = url.into();
@@ -61,6 +62,6 @@ pub(super) async fn serve(
     let replication = replication.provisioning(store.clone());
     replication.run(store, Metrics::of(&site), clock, &TaskTracker::new(), stop, drained.clone(), Arc::default()).await;
     drained.cancel();
-    tracing::info!("Stopped.");
+    storage_core::info!("Stopped.");
     Ok(())
 }

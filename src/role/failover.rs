@@ -8,22 +8,22 @@ use super::listener::Listeners;
 use super::private_files::PrivateFiles;
 use super::replication::Replication;
 use super::replicator::RemoteStore;
-use crate::config;
-use crate::journal::memory::MemoryJournal;
-use crate::journal::sqlite::SqliteJournal;
-use crate::journal::stored::{self, StoredJournal};
-use crate::journal::{self, Journal};
-use crate::replicator::accepted_documents;
-use crate::setup::address;
-use crate::store::bundled::network::NetworkStore;
-use crate::store::{self, Completeness, Store};
 use anyhow::{Context, anyhow};
+use isthmus_config as config;
+use isthmus_config::setup::address;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_journal::sqlite::SqliteJournal;
+use isthmus_journal::stored::{self, StoredJournal};
+use isthmus_journal::{self as journal, Journal};
+use isthmus_replicator::state::accepted_documents;
+use isthmus_store::bundled::network::NetworkStore;
+use isthmus_store::{self as store, Completeness, Store};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::entropy;
-use storage_engine::object::journal::JournalRequest;
+use storage_drive::entropy;
+use storage_object::journal::JournalRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -79,7 +79,7 @@ pub(super) async fn serve(
             journal = wait_for_journal(&stored, &replication, &remote.store, &active, &failure) => Arc::new(journal),
             () = standby::serve(listeners.clone(), remote.store.clone(), seen, failure.subscribe(), &stop) => break,
         };
-        tracing::info!("This replicator is active.");
+        storage_core::info!("This replicator is active.");
         let (ending, fenced) = (stop.child_token(), journal.ended());
         let replicate = async {
             // Only the journal has the last valid version of an invalid resource. Otherwise, the API server is not needed.
@@ -93,7 +93,7 @@ pub(super) async fn serve(
         };
         let hold_lease = async {
             fenced.run_until_cancelled(renew(&stored)).await;
-            tracing::warn!("The journal has another owner, or the store has lost it. This replicator stands by.");
+            storage_core::warn!("The journal has another owner, or the store has lost it. This replicator stands by.");
             remote.closed.cancel();
             ending.cancel();
             journal.close().await;
@@ -112,7 +112,7 @@ pub(super) async fn serve(
         // The listeners close when their tasks have ended.
         sleep(LEASE_INTERVAL).await;
     }
-    tracing::info!("Stopped.");
+    storage_core::info!("Stopped.");
     Ok(())
 }
 
@@ -177,7 +177,7 @@ async fn wait_for_journal(
             Err(error) => error.to_string(),
         };
         if std::mem::replace(&mut logged, why) != logged {
-            tracing::info!(why = logged, "This replicator stands by.");
+            storage_core::info!(why = logged, "This replicator stands by.");
         }
         sleep(LEASE_INTERVAL).await;
     }

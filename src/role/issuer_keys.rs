@@ -1,10 +1,10 @@
 //! Fetches the signing keys (JWKS) of web identity issuers over HTTPS for the store, which has no HTTP client.
-use crate::https::client::AddressClient;
 use anyhow::{Context, bail};
+use isthmus_support::https::client::AddressClient;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::account::ReadUrl;
-use storage_engine::config::KeyPlace;
+use storage_services::account::ReadUrl;
+use storage_services::config::KeyPlace;
 
 /// Longest time for one reading: a client waits for its session meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(5);

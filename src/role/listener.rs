@@ -1,10 +1,10 @@
 //! Where a replicator's connections come from: its own ports and socket, or a node that passes them on.
 use super::{bind, take_reserved};
-use crate::config;
-use crate::peer::server::Listen;
-use crate::peer::socket::tune_for_distance;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
+use isthmus_config as config;
+use isthmus_peer::server::Listen;
+use isthmus_peer::socket::tune_for_distance;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use storage_engine::listen::{Accepted, Acceptor, ListeningSocket, OpenFileLimit, SlotLimits, Stream};
+use storage_core::listen::{Accepted, Acceptor, ListeningSocket, OpenFileLimit, SlotLimits, Stream};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, ReadBuf, split};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Mutex, mpsc};

@@ -4,13 +4,13 @@
 //! if one of them is in a setgid directory. It also tightens the permissions of files that an earlier release or a restore
 //! left readable. Secret files that an administrator provides only cause a warning, because other programs may need to read
 //! them too.
-use crate::config;
-use crate::journal;
+use isthmus_config as config;
+use isthmus_journal as journal;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use storage_engine::config::{KeyPlace, ReceiverKind, Settings};
-use storage_engine::drive::{folder, parallel, permissions};
+use storage_drive::{folder, parallel, permissions};
+use storage_services::config::{KeyPlace, ReceiverKind, Settings};
 
 /// How long the other drives are waited for once half of them have been checked. A hung drive must not delay the start.
 const DRIVE_GRACE: Duration = Duration::from_millis(500);
@@ -106,12 +106,12 @@ impl PrivateFiles {
         let restricted = on_drives(&self.drives, restrict_drive).iter().sum::<usize>()
             + paths.iter().filter(|path| restrict(path)).count();
         if restricted > 0 {
-            tracing::info!(paths = restricted, "Made drive, journal or audit files inaccessible to other users.");
+            storage_core::info!(paths = restricted, "Made drive, journal or audit files inaccessible to other users.");
         }
         self.secrets.sort();
         self.secrets.dedup();
         for file in self.secrets.iter().filter(|file| permissions::is_world_readable(file)) {
-            tracing::warn!(file = %file.display(), "A secret file is world-readable; restrict it with `chmod o= FILE`.");
+            storage_core::warn!(file = %file.display(), "A secret file is world-readable; restrict it with `chmod o= FILE`.");
         }
     }
 }
@@ -138,7 +138,7 @@ fn restrict_drive(drive: &Path) -> usize {
 fn restrict(path: &Path) -> bool {
     let keeps_group = path.ancestors().take(2).any(permissions::is_shared_with_group);
     permissions::restrict(path, keeps_group).unwrap_or_else(|error| {
-        tracing::warn!(
+        storage_core::warn!(
             path = %path.display(),
             %error,
             "Cannot make private data inaccessible to other users; chown it to this process's user, or run `chmod go= PATH`."

@@ -5,45 +5,47 @@ use super::Failed::{Configuration, Internal};
 use super::listener::{Listener, Listeners};
 use super::site_node::hooks::NodeHooks;
 use super::watching::Watching;
-use crate::admin_api;
-use crate::config;
-use crate::joining::{self, Folder, Joining};
-use crate::journal::{self, Journal};
-use crate::peer::server::{Counters, KnownPeer, Server};
-use crate::replicator::admin::history::History;
-use crate::replicator::admin::page::Door;
-use crate::replicator::compare::proof::Pace;
-use crate::replicator::external_site::{self, ExternalSite};
-use crate::replicator::failover;
-use crate::replicator::read::neighbour::Neighbours;
-use crate::replicator::read::remote_store;
-use crate::replicator::refill;
-use crate::replicator::remote_uploads::RemoteUploads;
-use crate::replicator::resources::SiteResources;
-use crate::replicator::send::claim::{Claims, Terms};
-use crate::replicator::shared_accounts::SharedAccounts;
-use crate::replicator::site_sync::SiteSync;
-use crate::replicator::store_users::UserStates;
-use crate::replicator::team_keys::TeamKeys;
-use crate::replicator::{Replicator, accepted_documents, admin, migration, store_users, teams};
-use crate::report::OtherCertificates;
-use crate::rule::SiteDoc;
-use crate::rule::refs::Refs;
-use crate::rule::site_replication;
-use crate::rule::watch_directory::{self, LoadedFolder, Snapshot};
-use crate::store::commands::CommandQueue;
-use crate::store::external::{ExternalStore, Purpose};
-use crate::store::{Administration, Cursor, Provisioning, Store};
-use crate::telemetry::exported_spans::SpanMetrics;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
+use isthmus_admin::api as admin_api;
+use isthmus_admin::joining::{self, Folder, Joining};
+use isthmus_config as config;
+use isthmus_journal::{self as journal, Journal};
+use isthmus_peer::server::{Counters, KnownPeer, Server};
+use isthmus_replicator::admin::history::History;
+use isthmus_replicator::admin::page::Door;
+use isthmus_replicator::inbound::read::neighbour::Neighbours;
+use isthmus_replicator::inbound::read::remote_store;
+use isthmus_replicator::monitoring::external_site::{self, ExternalSite};
+use isthmus_replicator::operations::failover;
+use isthmus_replicator::operations::remote_uploads::RemoteUploads;
+use isthmus_replicator::operations::{migration, teams};
+use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_replicator::outbound::refill;
+use isthmus_replicator::outbound::resources::SiteResources;
+use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::sharing::shared_accounts::SharedAccounts;
+use isthmus_replicator::sharing::site_sync::SiteSync;
+use isthmus_replicator::sharing::team_keys::TeamKeys;
+use isthmus_replicator::state::store_users::UserStates;
+use isthmus_replicator::state::{accepted_documents, store_users};
+use isthmus_replicator::{Replicator, admin};
+use isthmus_report::OtherCertificates;
+use isthmus_rule::SiteDoc;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::site_replication;
+use isthmus_rule::watch_directory::{self, LoadedFolder, Snapshot};
+use isthmus_store::commands::CommandQueue;
+use isthmus_store::external::{ExternalStore, Purpose};
+use isthmus_store::{Administration, Cursor, Provisioning, Store};
+use isthmus_telemetry::exported_spans::SpanMetrics;
+use isthmus_telemetry::metrics::Metrics;
+use isthmus_telemetry::trace;
 use std::path::Path;
 use std::sync::Arc;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::identity::Identity;
-use storage_engine::version::Origin;
-use storage_engine::worker::{Worker, Workers};
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::identity::Identity;
+use storage_core::worker::{Worker, Workers};
+use storage_model::version::Origin;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -156,7 +158,7 @@ impl Replication {
         };
         // A store that cannot save this accepts no other write either.
         if let Err(error) = failover::restore(store, consents).await {
-            tracing::warn!(%error, "Cannot apply the failover groups; will retry.");
+            storage_core::warn!(%error, "Cannot apply the failover groups; will retry.");
         }
     }
 
@@ -295,19 +297,19 @@ impl Bound {
         let owns_socket = matches!(local, Listener::Socket(_));
         let Replication { settings, site, refs, source, identity, journal, workers, compact_metrics } = opened;
         metrics.keep_link_records(compact_metrics, clock.clone());
-        metrics.collect(crate::telemetry::crashes::CrashMetrics);
+        metrics.collect(isthmus_telemetry::crashes::CrashMetrics);
         let counters = Arc::new(Counters::default());
-        metrics.collect(crate::telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
+        metrics.collect(isthmus_telemetry::peer_listener::PeerListenerMetrics(counters.clone()));
         if let Some(counts) = trace::counts() {
             metrics.collect(SpanMetrics(counts));
         }
         if let Source::Kubernetes(watching) = &source {
-            metrics.collect(crate::telemetry::api_server::ApiServerMetrics {
+            metrics.collect(isthmus_telemetry::api_server::ApiServerMetrics {
                 cluster: watching.cluster.clone(),
                 leadership: watching.leadership(),
             });
         }
-        let holder = format!("{}-{}", site.site_id, storage_engine::entropy::id().as_simple());
+        let holder = format!("{}-{}", site.site_id, storage_drive::entropy::id().as_simple());
         let shared = SiteResources {
             store: store.clone(),
             claims: Arc::new(Claims::new(journal.clone(), holder.clone(), Terms::default())),
@@ -425,7 +427,7 @@ impl Bound {
             resolver: resolver(rules, refs),
             receiver: replicator.receiver(),
             clock: clock.clone(),
-            settings: crate::peer::server::Settings::default(),
+            settings: isthmus_peer::server::Settings::default(),
             counters,
             reception: Some(node.reception(joining.clone())),
         });
@@ -482,12 +484,12 @@ pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyho
 /// Loads the peer listener's certificate. The replicator adds the peers' CAs later, because they change with the Peer
 /// resources.
 pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<Identity>> {
-    crate::setup::peer_key::finish(&refs.folder(true, &site.tls_secret)?)?;
+    isthmus_config::setup::peer_key::finish(&refs.folder(true, &site.tls_secret)?)?;
     Ok(Arc::new(Identity::load(refs.identity(&site.tls_secret)?).await?))
 }
 
 /// Finds the Peer that a certificate belongs to, under the present documents.
-fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> crate::peer::server::Resolver {
+fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> isthmus_peer::server::Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
         let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;

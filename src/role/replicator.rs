@@ -6,21 +6,21 @@ use super::Failed::{Configuration, Internal};
 use super::private_files::PrivateFiles;
 use super::replication::{Bound, Replication};
 use super::{exit_code, print_problems, write_ports};
-use crate::certificate;
-use crate::config;
-use crate::report::{OtherCertificate, Validity};
-use crate::shutdown;
-use crate::store::bundled::network::NetworkStore;
-use crate::store::bundled::network::line::Target;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
 use futures::future::BoxFuture;
+use isthmus_config as config;
+use isthmus_report::{OtherCertificate, Validity};
+use isthmus_store::bundled::network::NetworkStore;
+use isthmus_store::bundled::network::line::Target;
+use isthmus_support::certificate;
+use isthmus_support::shutdown;
+use isthmus_telemetry::metrics::Metrics;
+use isthmus_telemetry::trace;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_engine::clock::SystemClock;
-use storage_engine::identity::{Identity, IdentityFiles};
-use storage_engine::worker::Worker;
+use storage_core::clock::SystemClock;
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_core::worker::Worker;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -52,7 +52,7 @@ async fn serve(settings: config::Replicator, file: Option<&Path>) -> Result<(), 
     private_files.restrict();
     store.announce(&replication.addresses(), ports_file.as_deref())?;
     store.replicate(replication, stop).await;
-    tracing::info!("Stopped.");
+    storage_core::info!("Stopped.");
     Ok(())
 }
 
@@ -112,7 +112,7 @@ impl RemoteStore {
 
     /// Logs the replicator's addresses, and writes them to the file of bound ports.
     pub fn announce(&self, addresses: &serde_json::Value, ports_file: Option<&Path>) -> Result<(), Failed> {
-        tracing::info!(site = self.target.origin, store = self.target.endpoint, %addresses, "Listening.");
+        storage_core::info!(site = self.target.origin, store = self.target.endpoint, %addresses, "Listening.");
         write_ports(ports_file, addresses).map_err(Internal)
     }
 

@@ -5,21 +5,21 @@ use super::Failed::{Configuration, Internal};
 use super::private_files::PrivateFiles;
 use super::replication::Replication;
 use super::{attach_services, exit_code, print_problems, take_reserved, write_ports};
-use crate::config;
-use crate::replicator::read::neighbour::Neighbours;
-use crate::report::{OtherCertificate, OtherCertificates, Validity};
-use crate::shutdown;
-use crate::store::bundled::BundledStore;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
+use isthmus_config as config;
+use isthmus_replicator::inbound::read::neighbour::Neighbours;
+use isthmus_report::{OtherCertificate, OtherCertificates, Validity};
+use isthmus_store::bundled::BundledStore;
+use isthmus_support::shutdown;
+use isthmus_telemetry::metrics::Metrics;
+use isthmus_telemetry::trace;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::drive::mounts;
-use storage_engine::node::StoreNode;
-use storage_engine::version::Origin;
+use storage_core::clock::{Clock, SystemClock};
+use storage_drive::mounts;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -82,14 +82,14 @@ async fn serve(
     private_files.restrict();
     let mut addresses = super::console::with_address(replication.addresses(), console.as_ref());
     addresses["s3"] = serde_json::json!(node.s3_addr());
-    tracing::info!(site, %addresses, "Listening.");
+    storage_core::info!(site, %addresses, "Listening.");
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
     addresses["site"] = site.as_str().into();
     listening(&addresses);
 
     trace::at_site(&site);
     let mut metrics = Metrics::of(&site);
-    metrics.collect_store(crate::telemetry::store::StoreMetrics::of(&node));
+    metrics.collect_store(isthmus_telemetry::store::StoreMetrics::of(&node));
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
     let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().end());
     let replication = replication.administering(node.accounts()).provisioning(node.provisioner());
@@ -105,7 +105,7 @@ async fn serve(
     store_stop.cancel();
     match tokio::time::timeout(shutdown::DEADLINE, store).await {
         Ok(Ok(Ok(()))) => {
-            tracing::info!("Stopped.");
+            storage_core::info!("Stopped.");
             Ok(())
         }
         Ok(Ok(Err(e))) => Err(Internal(anyhow!(e).context("cannot serve S3"))),

@@ -17,17 +17,18 @@ use super::private_files::PrivateFiles;
 use super::replication::Replication;
 use super::store::node;
 use super::{exit_code, print_problems, write_ports};
-use crate::journal::sqlite::SqliteJournal;
-use crate::{config, shutdown};
 use anyhow::Context;
 use host::Host;
+use isthmus_config as config;
+use isthmus_journal::sqlite::SqliteJournal;
+use isthmus_support::shutdown;
 use serde_json::{Value as Json, json};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::replicator::ReplicatorNode;
-use storage_engine::node::OpenOptions;
+use storage_node::OpenOptions;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -60,8 +61,8 @@ pub async fn run(
 fn mentions_failover_group(rules_dir: &Path) -> bool {
     let files = std::fs::read_dir(rules_dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut texts =
-        files.filter(|path| crate::rule::watch_directory::is_manifest(path)).flat_map(std::fs::read_to_string);
-    texts.any(|text| text.contains(crate::report::Kind::FailoverGroup.word()))
+        files.filter(|path| isthmus_rule::watch_directory::is_manifest(path)).flat_map(std::fs::read_to_string);
+    texts.any(|text| text.contains(isthmus_report::Kind::FailoverGroup.word()))
 }
 
 async fn serve(
@@ -97,7 +98,7 @@ async fn serve(
     private_files.restrict();
     let (peer, admin) = ports.as_ref().map(|(peers, admin)| (peers.address(), admin.address())).unwrap_or_default();
     let addresses = json!({ "peer": peer, "admin": admin, "socket": settings.admin_socket });
-    tracing::info!(site, %addresses, "Listening.");
+    storage_core::info!(site, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
     listening(&json!({
         "site": site, "node": name, "s3": bound["s3"], "probes": bound["admin"], "admin": admin,

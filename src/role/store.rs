@@ -5,30 +5,30 @@ use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::private_files::PrivateFiles;
 use super::{attach_services, bind, exit_code, print_problems, write_ports};
-use crate::config;
-use crate::crash;
-use crate::shutdown;
-use crate::telemetry::crashes::CrashMetrics;
-use crate::telemetry::exported_spans::SpanMetrics;
-use crate::telemetry::metrics::{self, CONTENT_TYPE};
-use crate::telemetry::store::StoreMetrics;
-use crate::telemetry::trace;
 use anyhow::{Context, anyhow};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use isthmus_config as config;
+use isthmus_support::crash;
+use isthmus_support::shutdown;
+use isthmus_telemetry::crashes::CrashMetrics;
+use isthmus_telemetry::exported_spans::SpanMetrics;
+use isthmus_telemetry::metrics::{self, CONTENT_TYPE};
+use isthmus_telemetry::store::StoreMetrics;
+use isthmus_telemetry::trace;
 use prometheus_client::registry::Registry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_cluster::NotReady;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::durable;
-use storage_engine::node::{OpenOptions, StoreNode};
-use storage_engine::object::Completeness;
-use storage_engine::version::Origin;
-use storage_engine::worker::{self, Worker};
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::durable;
+use storage_core::worker::{self, Worker};
+use storage_model::version::Origin;
+use storage_node::{OpenOptions, StoreNode};
+use storage_object::Completeness;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -72,7 +72,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     let console = super::console::start(&node, &settings.store, &settings.origin, &mut Vec::new()).await;
     let console = console.map_err(Configuration)?;
     let addresses = super::console::with_address(addresses, console.as_ref());
-    tracing::info!(origin = settings.origin, %addresses, "Listening.");
+    storage_core::info!(origin = settings.origin, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
     let objects = node.objects();
@@ -121,7 +121,7 @@ impl StartMarker {
             && let Err(error) = durable::write_output(&self.path, &self.text, durable::ORDINARY)
             && !options.wait_for_replicator
         {
-            tracing::info!(note = %self.path.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
+            storage_core::info!(note = %self.path.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
         }
     }
 }
@@ -155,7 +155,7 @@ async fn serve_until_stopped(
     admin_stop.cancel();
     match drained {
         Ok(Ok(Ok(()))) => {
-            tracing::info!("Stopped.");
+            storage_core::info!("Stopped.");
             Ok(())
         }
         Ok(Ok(Err(e))) => Err(Internal(e)),

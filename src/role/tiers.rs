@@ -1,14 +1,14 @@
 //! Creates the S3 clients for the configured tiers.
-use crate::document::file::read_secret;
-use crate::store::s3::tier::S3Tier;
-use crate::store::s3::{Endpoint, Keys};
 use anyhow::Context;
+use isthmus_store::s3::tier::S3Tier;
+use isthmus_store::s3::{Endpoint, Keys};
+use isthmus_support::document::file::read_secret;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::config::split_user;
-use storage_engine::config::{Settings, TierSettings, redact_url};
-use storage_engine::node::StoreNode;
-use storage_engine::object::Tier;
+use storage_node::StoreNode;
+use storage_object::Tier;
+use storage_services::config::split_user;
+use storage_services::config::{Settings, TierSettings, redact_url};
 
 /// Creates an S3 client for each configured tier and passes it to the store.
 ///
@@ -32,7 +32,7 @@ async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
         url = format!("(invalid URL) {}", redact_url(&url));
     }
     if user.is_some() {
-        tracing::warn!(
+        storage_core::warn!(
             tier = tier.class,
             "Ignoring the user and password in the endpoint; use access_key and secret_key_file."
         );

@@ -1,14 +1,14 @@
 //! Decrypts the store's master keys with the Transit engine of Vault or OpenBao.
-use crate::https::client::AddressClient;
 use anyhow::Context;
 use async_trait::async_trait;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use isthmus_support::https::client::AddressClient;
 use serde_json::{Value, json};
 use std::time::Duration;
-use storage_engine::config::{Settings, Webhook};
-use storage_engine::node::StoreNode;
-use storage_engine::seal::KeyService;
+use storage_core::seal::KeyService;
+use storage_node::StoreNode;
+use storage_services::config::{Settings, Webhook};
 
 /// Longest time for one key: the start of the store waits for it.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,27 +4,28 @@
 use super::Failed;
 use super::Failed::{Configuration, Unprepared};
 use super::replication::{identity, own_site};
-use crate::config;
-use crate::controller::lease::{Election, Terms, journal_kind};
-use crate::controller::status::Writer;
-use crate::controller::{Controller, Services, TeamController};
-use crate::journal;
-use crate::replicator::store_users::UserStates;
-use crate::replicator::{Replicator, external_site};
-use crate::report::Kind;
-use crate::report::Leadership;
-use crate::rule::SiteDoc;
-use crate::rule::refs::Refs;
-use crate::rule::watch_directory::Snapshot;
-use crate::rule::watch_kube::cluster::{self, Cluster};
-use crate::rule::watch_kube::secrets::Secrets;
-use crate::rule::watch_kube::{self, Judge, Objects, Outputs, site_file};
 use anyhow::Context;
+use isthmus_config as config;
+use isthmus_controller::lease::{Election, Terms, journal_kind};
+use isthmus_controller::status::Writer;
+use isthmus_controller::{Controller, Services, TeamController};
+use isthmus_journal as journal;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::monitoring::external_site;
+use isthmus_replicator::state::store_users::UserStates;
+use isthmus_report::Kind;
+use isthmus_report::Leadership;
+use isthmus_rule::SiteDoc;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::watch_kube::cluster::{self, Cluster};
+use isthmus_rule::watch_kube::secrets::Secrets;
+use isthmus_rule::watch_kube::{self, Judge, Objects, Outputs, site_file};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::Clock;
-use storage_engine::identity::Identity;
-use storage_engine::worker;
+use storage_core::clock::Clock;
+use storage_core::identity::Identity;
+use storage_core::worker;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -201,7 +202,9 @@ impl Watching {
     pub(super) async fn ended(&self) {
         self.duties.close();
         if tokio::time::timeout(DUTIES_END_MAX, self.duties.wait()).await.is_err() {
-            tracing::warn!("The leader's tasks did not stop in time; the Lease will expire instead of being released.");
+            storage_core::warn!(
+                "The leader's tasks did not stop in time; the Lease will expire instead of being released."
+            );
         }
     }
 }
@@ -209,7 +212,7 @@ impl Watching {
 /// Logs why it waits, once for each reason.
 fn log_once(last_reason: &mut String, why: String, what: &str) {
     if *last_reason != why {
-        tracing::warn!(why, "{what}");
+        storage_core::warn!(why, "{what}");
         *last_reason = why;
     }
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fmt, fs, panic};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 /// The name of the worker through which a separate store reports its crash to the replicator.
 pub const WORKER: &str = "last-crash";
@@ -44,7 +44,7 @@ impl Crash {
     }
 
     fn write(&self) -> io::Result<()> {
-        storage_engine::durable::write(&self.file, format!("{} {}\n", self.at, self.location), 0o600)
+        storage_core::durable::write(&self.file, format!("{} {}\n", self.at, self.location), 0o600)
     }
 }
 

@@ -26,7 +26,7 @@ pub const ALL: [(u8, &str); 6] = [
     (UNPREPARED, "the API server lacks the definitions, i.e. the CRDs, or the RBAC permissions are insufficient"),
 ];
 
-pub(super) fn help() -> String {
+pub fn help() -> String {
     let line = |(code, meaning): &(u8, &str)| format!("  {code:>2}  {meaning}");
     format!("Exit codes:\n{}", ALL.iter().map(line).collect::<Vec<_>>().join("\n"))
 }

@@ -26,7 +26,7 @@ pub fn on_signal() -> std::io::Result<CancellationToken> {
             _ = term.recv() => "SIGTERM",
             _ = int.recv() => "SIGINT",
         };
-        tracing::info!(signal = name, "Stopping.");
+        storage_core::info!(signal = name, "Stopping.");
         stop.cancel();
     });
     Ok(token)

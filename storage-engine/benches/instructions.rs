@@ -36,8 +36,8 @@ const PATHS: [(&str, usize); 6] = [
 
 /// Functions that timers start. None may call another, because Callgrind would then count the inner one again.
 const PERIODIC: [&str; 4] = [
-    "storage_engine::node::StoreNode::serve::{{closure}}",
-    "storage_engine::object::background::watchdog::Watchdog::run::{{closure}}",
+    "storage_node::StoreNode::serve::{{closure}}",
+    "storage_object::background::watchdog::Watchdog::run::{{closure}}",
     "storage_drive::superblock::Superblock::check_is_in_place",
     "storage_drive::superblock::Superblock::store",
 ];

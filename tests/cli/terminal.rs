@@ -179,12 +179,8 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn no_code_prints_without_escaping() {
     // The files that escape what they print, and completions, whose script has no text from users.
-    let printers = [
-        "src/support/words/terminal.rs",
-        "src/cli/output.rs",
-        "src/monitoring/telemetry/mod.rs",
-        "src/cli/completions.rs",
-    ];
+    let printers =
+        ["src/support/words/terminal.rs", "src/cli/output.rs", "src/telemetry/lib.rs", "src/cli/completions.rs"];
     let direct = regex::Regex::new(r"\b(print|println|eprint|dbg|std::eprintln)!|\bio::std(out|err)\b").unwrap();
     // `say!` escapes for people, which would make JSON invalid. `output::data` prints JSON.
     let raw_json = regex::Regex::new(r"say!\(.*serde_json::").unwrap();

@@ -88,7 +88,7 @@ fn every_row_of_the_quick_check_can_match_and_every_source_file_has_a_row() {
 #[test]
 fn the_quick_check_selects_by_the_first_row_and_more_for_an_unknown_path() {
     assert_eq!(plan("storage-engine/drive/src/log.rs"), ["drive", "engine", "tidy"]);
-    assert_eq!(plan("src/stores/store/s3/send.rs"), ["system:foreign", "tidy", "unit"]);
+    assert_eq!(plan("src/store/s3/send.rs"), ["system:foreign", "tidy", "unit"]);
     assert!(plan("tests/local/mesh.rs").contains(&"system:local::mesh".to_owned()));
     assert!(!plan("tests/local/site.rs").contains(&"system:local::site".to_owned()), "this file has no tests");
     let unknown = plan("a/new/directory");

@@ -11,14 +11,14 @@ const CONSTRUCTORS: [&str; 6] =
 const EXCEPTIONS: [(&str, &str); 8] = [
     // Logs are appended to.
     ("src/cli/demo", "append(true)"),
-    ("storage-engine/src/s3/security/audit", "append(true)"),
+    ("storage-engine/s3/src/security/audit", "append(true)"),
     // The file is opened only to lock it.
-    ("src/configuration/config/edit", "File::options().write(true).open("),
+    ("src/config/edit", "File::options().write(true).open("),
     // A socket ends with its process.
     ("src/role", "fs::remove_file("),
     // These are working copies of what the store has.
-    ("src/replication/journal/stored", ""),
-    ("src/configuration/site_files/active", ""),
+    ("src/journal/stored", ""),
+    ("src/admin/site_files/active", ""),
     ("src/role/site_node/host", "NamedTempFile"),
     ("src/role/site_node/primary", "NamedTempFile"),
 ];
@@ -34,7 +34,7 @@ fn changes_files(line: &str) -> bool {
 fn files_are_changed_only_through_the_durable_module() {
     let mut found = Vec::new();
     for (path, text) in read_sources(&["src", "storage-engine/src", CLUSTER, CONSENSUS]) {
-        if path.contains("tests") || is_within(&path, &["storage-engine/src/durable"]) {
+        if path.contains("tests") || is_within(&path, &["storage-engine/core/src/durable"]) {
             continue;
         }
         let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();

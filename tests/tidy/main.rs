@@ -49,7 +49,7 @@ fn no_module_is_included_by_path() {
 
 #[test]
 fn sql_lives_in_the_journal() {
-    assert_only_in(&["src"], "sqlx::", &["src/replication/journal"]);
+    assert_only_in(&["src"], "sqlx::", &["src/journal"]);
 }
 
 #[test]
@@ -57,18 +57,13 @@ fn the_aws_sdk_is_used_only_by_s3_clients() {
     assert_only_in(
         &["src"],
         "aws_sdk_s3",
-        &["src/cli/demo", "src/cli/drill/endpoint", "src/cli/object", "src/stores/store/s3"],
+        &["src/cli/demo", "src/cli/drill/endpoint", "src/cli/object", "src/store/s3"],
     );
 }
 
 #[test]
 fn kubernetes_stays_at_the_rule_edge() {
-    let allowed = [
-        "src/configuration/rule/resource",
-        "src/configuration/rule/watch_kube",
-        "src/controller",
-        "src/configuration/install/secrets/api",
-    ];
+    let allowed = ["src/rule/resource", "src/rule/watch_kube", "src/controller", "src/config/install/secrets/api"];
     // `kube::` is the crate, but `watch_kube::` is our own module.
     let names_kube = |line: &str| {
         let is_crate = |at: usize| !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_');
@@ -84,10 +79,10 @@ fn kubernetes_stays_at_the_rule_edge() {
 
 #[test]
 fn only_telemetry_knows_open_telemetry_and_the_link_traces_nothing() {
-    assert_only_in(&["src"], "opentelemetry", &["src/monitoring/telemetry/trace"]);
+    assert_only_in(&["src"], "opentelemetry", &["src/telemetry/trace"]);
     assert_only_in(&STORE, "opentelemetry", &[]);
     for word in ["telemetry::", "tracing::"] {
-        assert_only_in(&["src/replication/link"], word, &[]);
+        assert_only_in(&["src/link"], word, &[]);
     }
 }
 
@@ -106,7 +101,7 @@ fn the_store_knows_no_resources_and_knows_peers_only_to_share_buckets() {
     assert_only_in(
         &STORE,
         "struct Peer",
-        &["storage-engine/src/shared_buckets", "storage-engine/src/s3/bucket/sharing"],
+        &["storage-engine/core/src/shared_buckets", "storage-engine/s3/src/bucket/sharing"],
     );
 }
 
@@ -114,13 +109,13 @@ fn the_store_knows_no_resources_and_knows_peers_only_to_share_buckets() {
 fn drive_files_are_opened_by_the_drive_alone() {
     let allowed = [
         "storage-engine/drive/src",
-        "storage-engine/src/node",
-        "storage-engine/src/config",
-        "storage-engine/src/durable",
+        "storage-engine/node/src",
+        "storage-engine/services/src/config",
+        "storage-engine/core/src/durable",
         // Spool files have no name, and are no part of a drive's format.
-        "storage-engine/src/object/set/blob/write/spool",
-        "storage-engine/src/s3/security/audit",
-        "storage-engine/src/worker/tests.rs",
+        "storage-engine/object/src/set/blob/write/spool",
+        "storage-engine/s3/src/security/audit",
+        "storage-engine/core/src/worker/tests.rs",
     ];
     assert_only_in(&STORE, "std::fs", &allowed);
     assert_only_in(&[CLUSTER, CONSENSUS], "std::fs", &["storage-engine/cluster/src/control/directories"]);

@@ -138,14 +138,8 @@ fn modules_have_no_dependency_cycle() {
 #[test]
 fn pure_modules_have_no_runtime_clock_or_dice() {
     // The pure parts of other modules. The tables mark the modules that are pure as a whole.
-    let mut pure = [
-        "src/configuration/rule/validate",
-        "src/configuration/rule/plan",
-        "src/configuration/rule/allow",
-        "src/replication/peer/frame",
-    ]
-    .map(String::from)
-    .to_vec();
+    let mut pure =
+        ["src/rule/validate", "src/rule/plan", "src/rule/allow", "src/peer/frame"].map(String::from).to_vec();
     for (src, heading) in TABLES {
         let rows = table(heading);
         let is_marked = |path: &String| module_of(src, path).is_some_and(|module| rows[&module].is_pure);

@@ -2,7 +2,7 @@
 use crate::imports::{Imports, Module, imports, in_forbidden_cycle, paths, sources};
 use crate::sources::{assert_only_in, code_lines, read};
 
-const DIRECTORY: &str = "storage-engine/src/object";
+const DIRECTORY: &str = "storage-engine/object/src";
 /// The modules of the object layer, from the lowest to the highest.
 const LAYERS: [&str; 9] = ["error", "body", "set", "pool", "metadata", "request", "background", "objects", "fixture"];
 
@@ -57,6 +57,6 @@ fn an_import_through_a_re_export_is_found() {
 
 #[test]
 fn only_the_top_layer_and_the_private_api_add_methods_to_objects() {
-    let allowed = ["storage-engine/src/object/objects", "storage-engine/src/api.rs"];
+    let allowed = ["storage-engine/object/src/objects", "storage-engine/api/src/lib.rs"];
     assert_only_in(&["storage-engine/src"], "impl Objects", &allowed);
 }

@@ -1,10 +1,10 @@
-//! Checks the imports inside `src/replication/replicator`: its submodules form layers, and its files form no cycle, except a parent
+//! Checks the imports inside `src/replicator`: its submodules form layers, and its files form no cycle, except a parent
 //! module with its own descendants.
 use crate::imports::{Module, imports, in_forbidden_cycle, paths, sources};
 use crate::sources::root;
 use std::collections::BTreeSet;
 
-const DIRECTORY: &str = "src/replication/replicator";
+const DIRECTORY: &str = "src/replicator";
 
 #[test]
 fn each_submodule_uses_only_those_that_architecture_md_lists_before_it() {

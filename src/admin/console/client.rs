@@ -1,8 +1,7 @@
 //! The console's client of the S3 API and the admin API, which acts for one user.
 use super::error::{Error, Result};
 use super::params::url;
-use crate::admin_api::operations::Operation;
-use crate::https::signing::Keys;
+use crate::api::operations::Operation;
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,13 +9,14 @@ use bytes::Bytes;
 use hyper::header::{HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use isthmus_support::https::signing::Keys;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
-use storage_engine::percent::{encode_component, encode_path};
-use storage_engine::s3::LocalConnector;
+use storage_core::percent::{encode_component, encode_path};
+use storage_s3::LocalConnector;
 
 /// An IP address, so that the store never takes the host for a bucket.
 const STORE_HOST: &str = "127.0.0.1";
@@ -25,7 +25,7 @@ const PERMISSIONS: &str = "/_isthmus/console/permissions";
 /// The browser's headers that policy conditions read. The store believes the first two only from a trusted proxy.
 const PASSED_ON: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
 /// The largest response that is read into memory.
-const DOCUMENT_BYTES_MAX: usize = storage_engine::s3::admin::relay::REPLY_BYTES_MAX;
+const DOCUMENT_BYTES_MAX: usize = storage_s3::admin::relay::REPLY_BYTES_MAX;
 /// The pauses before a request is repeated.
 const RETRY_MILLIS: [u64; 5] = [250, 500, 1000, 2000, 4000];
 

@@ -9,8 +9,8 @@ use futures::{StreamExt, TryStreamExt};
 use hyper::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::listen::{Activity, ReadError, read_limited};
-use storage_engine::s3::LocalReservation;
+use storage_core::listen::{Activity, ReadError, read_limited};
+use storage_s3::LocalReservation;
 
 /// The limits of a form. It holds a page of the longest keys, or the ETags of 10,000 parts.
 const BYTES_MAX: usize = 1 << 20;

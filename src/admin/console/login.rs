@@ -4,8 +4,8 @@ use super::client::Permissions;
 use super::error::{Error, Result};
 use super::pages::{Reply, Visit};
 use super::session::{Kind, Session, is_same_token, new_token};
-use crate::https::signing::Keys;
 use hyper::StatusCode;
+use isthmus_support::https::signing::Keys;
 use serde_json::{Value as Json, json};
 
 /// How long the login form stays valid.
@@ -86,7 +86,11 @@ pub async fn end(visit: &mut Visit<'_>, session: &Session) -> Reply {
     if let Err(error) = visit.client.report("ConsoleLogout", &[]).await
         && error.status().is_server_error()
     {
-        tracing::warn!(access_key = session.keys.access_key, error = error.message, "Cannot audit a console logout.");
+        storage_core::warn!(
+            access_key = session.keys.access_key,
+            error = error.message,
+            "Cannot audit a console logout."
+        );
     }
     Reply::done("/login", "You have logged out.")
 }

@@ -10,18 +10,18 @@ use super::login;
 use super::pages::{Reply, Visit};
 use super::params::url;
 use super::session::{Kind, is_same_token, new_token};
-use crate::https::client::AddressClient;
-use crate::https::signing::Keys;
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use hyper::{Method, StatusCode, Uri};
+use isthmus_support::https::client::AddressClient;
+use isthmus_support::https::signing::Keys;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use storage_engine::config::ConsoleOidc;
-use storage_engine::percent::encode_component;
+use storage_core::percent::encode_component;
+use storage_services::config::ConsoleOidc;
 
 /// The path of the redirect URI.
 pub const CALLBACK: &str = "/login/callback";
@@ -102,7 +102,7 @@ fn settings<'a>(visit: &Visit<'a>) -> Result<&'a ConsoleOidc> {
 
 /// Logs the details, which are not for anonymous users.
 fn failed(error: anyhow::Error) -> Error {
-    tracing::warn!(error = format!("{error:#}"), "A console login through the identity provider failed.");
+    storage_core::warn!(error = format!("{error:#}"), "A console login through the identity provider failed.");
     Error::new(StatusCode::BAD_GATEWAY, "The login at the identity provider failed. The server's log has the reason.")
 }
 

@@ -26,7 +26,7 @@ use super::client::{Client, Permissions, bucket_path, object_path};
 use super::error::{Error, Result};
 use super::params::{Params, url};
 use super::session::{Kind, Session};
-use crate::admin_api::operations::Operation;
+use crate::api::operations::Operation;
 use axum::response::Response;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -3,8 +3,8 @@
 //! Object keys always travel in the query. Browsers would remove `..` from a path, and change line breaks in a form field.
 use super::error::{Error, Result};
 use hyper::StatusCode;
-use storage_engine::percent::encode_component;
-use storage_engine::s3::admin::JsonLimit;
+use storage_core::percent::encode_component;
+use storage_s3::admin::JsonLimit;
 
 /// Names and values, in the order in which they were sent.
 #[derive(Default)]

@@ -13,7 +13,7 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use storage_engine::listen::Activity;
+use storage_core::listen::Activity;
 
 /// The longest notice. Browsers drop cookies above 4 KiB.
 const NOTICE_CHARS_MAX: usize = 400;
@@ -135,7 +135,7 @@ fn render(visit: &mut Visit<'_>, status: StatusCode, template: &str, mut values:
     match view::render(template, &values) {
         Ok(html) => (status, Html(html)).into_response(),
         Err(error) => {
-            tracing::error!(template, %error, "Cannot render a console page.");
+            storage_core::error!(template, %error, "Cannot render a console page.");
             (StatusCode::INTERNAL_SERVER_ERROR, "The page cannot be shown. The server's log has the reason.")
                 .into_response()
         }

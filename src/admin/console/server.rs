@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use storage_engine::listen::{
+use storage_core::listen::{
     AbandonedRequest, Accepted, Acceptor, Activity, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream, TimeoutStream,
     http1_server,
 };
@@ -36,7 +36,7 @@ pub async fn serve(console: Arc<Console>, listener: TcpListener) {
         let connection = Box::pin(serve_connection(console.clone(), stream, client, slot.activity()));
         acceptor.spawn(async move {
             if let Some(Err(error)) = slot.run(connection).await {
-                tracing::debug!(%client, %error, "Console connection failed.");
+                storage_core::debug!(%client, %error, "Console connection failed.");
             }
         });
     }

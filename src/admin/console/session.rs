@@ -2,19 +2,19 @@
 //!
 //! A login is kept in its cookie, so that every node can serve it, even while the store accepts no writes. The store checks
 //! the credentials in it with each request, so disabling a user or key ends the login at once.
-use crate::https::signing::Keys;
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::{constant_time, hkdf};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use hyper::HeaderMap;
 use hyper::header::{COOKIE, HeaderValue};
+use isthmus_support::https::signing::Keys;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
-use storage_engine::clock::Clock;
-use storage_engine::entropy;
+use storage_core::clock::Clock;
+use storage_drive::entropy;
 
 /// The number of logouts that are remembered individually.
 const LOGOUTS_MAX: usize = 50_000;
@@ -136,7 +136,7 @@ pub fn is_same_token(sent: &str, expected: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_engine::clock::SystemClock;
+    use storage_core::clock::SystemClock;
 
     fn cookies(secret: &[u8]) -> Cookies {
         Cookies::new(secret, "fra", Arc::new(SystemClock))

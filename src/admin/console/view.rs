@@ -1,15 +1,15 @@
 //! The templates and static files, which are compiled into the binary. Templates escape every value.
 use super::params;
-use crate::rfc2047::decode_words;
-use crate::words;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
+use isthmus_support::rfc2047::decode_words;
+use isthmus_support::words;
 use minijinja::value::{Kwargs, Serde, Value};
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
-use storage_engine::percent::encode_component;
+use storage_core::percent::encode_component;
 
 macro_rules! embed {
     ($directory:literal: $($name:literal),+) => { &[$(($name, include_str!(concat!($directory, "/", $name)))),+] };
@@ -38,7 +38,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.set_debug(false);
     environment.set_loader(|name| Ok(find(TEMPLATES, name).map(String::from)));
     environment.add_global("assets", ASSET_PATH.as_str());
-    environment.add_global("release", storage_engine::release::name());
+    environment.add_global("release", storage_core::release::name());
     environment.add_function("url", url);
     environment.add_filter("bytes", |value: Option<u64>| or_unknown(value.map(size)));
     environment.add_filter("seconds", |value: Option<f64>| or_unknown(value.map(duration)));

@@ -1,10 +1,10 @@
 //! Audits the requests with which another site changes this one.
 use super::Joining;
 use super::message::{Answer, Question};
-use crate::peer::visit::Visitor;
-use crate::store::audit::PendingEntry;
-use storage_engine::object::audit::AuditEntry;
-use storage_engine::percent::encode_component;
+use isthmus_peer::visit::Visitor;
+use isthmus_store::audit::PendingEntry;
+use storage_core::percent::encode_component;
+use storage_object::audit::AuditEntry;
 
 /// Begins the audit line of a request, unless it only reads.
 pub(super) fn begin(joining: &Joining, visitor: &Visitor, question: &Question) -> Option<PendingEntry> {

@@ -4,12 +4,12 @@ use super::error::Error;
 use super::message::Answer;
 use super::side::{Remote, Side};
 use super::{Joining, is_unknown_question, read};
-use crate::rule::PeerDoc;
-use crate::rule::index::Index;
 use futures::{StreamExt, TryStreamExt, stream};
+use isthmus_rule::PeerDoc;
+use isthmus_rule::index::Index;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use storage_engine::s3::provision::settings::BucketSettings;
+use storage_s3::provision::settings::BucketSettings;
 
 /// The maximum number of buckets in one request.
 pub(super) const BUCKETS_MAX: usize = 1_000;

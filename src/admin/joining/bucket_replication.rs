@@ -10,24 +10,24 @@ use super::message::{Answer, Proposal, Question};
 use super::rules::manager_at_peer;
 use super::stored::{RULE, StoredResource, merge};
 use super::terms::Terms;
-use crate::admin_error::RouteGroup;
-use crate::rule::{Filter, RULES_MAX, Rule, site_replication};
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
 use axum::{Json, Router};
+use isthmus_routes::error::RouteGroup;
+use isthmus_rule::{Filter, RULES_MAX, Rule, site_replication};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::s3::provision::settings::BucketSettings;
-use storage_engine::s3::wanted_replication::{IGNORED, PATH, WantedRule, WantedRules};
+use storage_s3::provision::settings::BucketSettings;
+use storage_s3::wanted_replication::{IGNORED, PATH, WantedRule, WantedRules};
 use tokio::time::{Instant, sleep};
 
 const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the route for the local store's requests.
-pub(crate) fn routes(joining: Arc<Joining>) -> Router {
+pub fn routes(joining: Arc<Joining>) -> Router {
     Router::new().route(PATH, post(answer)).with_state(joining)
 }
 

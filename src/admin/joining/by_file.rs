@@ -4,7 +4,7 @@ use super::token::Token;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
-use storage_engine::worker::{self, Worker};
+use storage_core::worker::{self, Worker};
 
 /// The interval between attempts. The file may appear, or the other site may start, later.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ impl Joining {
                 Attempt::Over => return worker.finish(),
                 Attempt::Expired => return worker.give_up(),
                 Attempt::Failed(why) if attempt != last => {
-                    tracing::warn!(why, file = %file.display(), "Cannot join the other site yet; retrying.");
+                    storage_core::warn!(why, file = %file.display(), "Cannot join the other site yet; retrying.");
                 }
                 _ => {}
             }
@@ -69,11 +69,11 @@ impl Joining {
         }
         match self.join(&text).await {
             Ok(joined) => {
-                tracing::info!(peer = joined.peer, reached_at = joined.reached_at, "Joined another site.");
+                storage_core::info!(peer = joined.peer, reached_at = joined.reached_at, "Joined another site.");
                 Attempt::Over
             }
             Err(error) if self.clock.now_millis() > token.until_millis => {
-                tracing::error!(why = error.to_string(), file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus peer invite`, then restart.");
+                storage_core::error!(why = error.to_string(), file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus peer invite`, then restart.");
                 Attempt::Expired
             }
             Err(error) => Attempt::Failed(error.to_string()),

@@ -3,15 +3,15 @@
 use super::documents::{Documents, Mode, RuleChange};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE, StoredResource, add_grant, manifest, replacing};
-use crate::document;
-use crate::rule::FileRef;
-use crate::rule::extension::is_declared;
-use crate::rule::refs::Refs;
-use crate::rule::watch_kube::cluster::Cluster;
-use crate::rule::watch_kube::managers;
-use crate::rule::watch_kube::written::PEER_CAS;
-use crate::setup::documents;
 use async_trait::async_trait;
+use isthmus_config::setup::documents;
+use isthmus_rule::FileRef;
+use isthmus_rule::extension::is_declared;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_kube::cluster::Cluster;
+use isthmus_rule::watch_kube::managers;
+use isthmus_rule::watch_kube::written::PEER_CAS;
+use isthmus_support::document;
 use serde_json::{Value as Json, json};
 
 /// Writes a site's resources as Kubernetes objects.
@@ -233,13 +233,13 @@ fn parsed(text: &str) -> Json {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rule::watch_kube::mock::Mock;
+    use test_servers::api_server::Mock;
 
     #[tokio::test]
     async fn what_is_written_names_the_peer_and_goes_whole() {
         let (dir, mock) = (tempfile::tempdir().unwrap(), Mock::default());
         mock.put("ConfigMap", PEER_CAS, Json::Null);
-        let objects = Objects { cluster: mock.cluster(), refs: Refs::new(dir.path()) };
+        let objects = Objects { cluster: Cluster::new(mock.client(), "default"), refs: Refs::new(dir.path()) };
         let other = Introduction {
             site: "ams".into(),
             endpoint: "10.0.0.5:8443".into(),

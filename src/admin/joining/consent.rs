@@ -7,7 +7,7 @@ use super::terms::Terms;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use storage_engine::durable;
+use storage_core::durable;
 
 /// How long a peer has to run the matching `isthmus replicate` command. Its administrator may work in another time zone.
 pub const VALID_MILLIS: u64 = 24 * 3_600_000;

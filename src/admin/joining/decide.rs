@@ -4,7 +4,7 @@ use super::error::Error;
 use super::side::Side;
 use super::terms::{Copyable, Terms};
 use std::collections::BTreeSet;
-use storage_engine::s3::provision::settings::BucketSettings;
+use storage_s3::provision::settings::BucketSettings;
 
 /// A site's decision about a peer's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use crate::joining::side::{GrantState, RuleState};
     use crate::joining::verdict::{Difference, differences};
-    use storage_engine::s3::provision::settings::BucketOwner;
+    use storage_s3::provision::settings::BucketOwner;
 
     fn terms(flags: u8) -> Terms {
         Terms { send: flags & 1 > 0, receive: flags & 2 > 0, version_deletes: flags & 4 > 0, copy: BTreeSet::new() }

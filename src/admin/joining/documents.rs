@@ -2,9 +2,9 @@
 //! Kubernetes API server (`cluster.rs`).
 use super::message::Introduction;
 use super::stored::Inventory;
-use crate::rule::FileRef;
-use crate::setup::documents;
 use async_trait::async_trait;
+use isthmus_config::setup::documents;
+use isthmus_rule::FileRef;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 

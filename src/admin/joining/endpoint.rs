@@ -6,9 +6,9 @@ use super::message::Answer;
 use super::readiness::{Gap, GapKind};
 use super::verdict::Difference;
 use super::{Joining, is_unknown_question, read};
-use crate::rule::PeerDoc;
+use isthmus_rule::PeerDoc;
 use serde::{Deserialize, Serialize};
-use storage_engine::s3::provision::endpoint::EndpointSettings;
+use storage_s3::provision::endpoint::EndpointSettings;
 
 /// Every store accepts signatures for this region.
 const DEFAULT_REGION: &str = "us-east-1";

@@ -2,18 +2,18 @@
 use super::Joining;
 use super::error::Error;
 use super::stored::{StoredResource, manifest};
-use crate::admin_error::RouteGroup;
-use crate::report::Kind;
-use crate::report::failover::DEFAULT_GROUP;
-use crate::rule::extension::{self, Extension};
-use crate::rule::failover_group::DeclaredGroup;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use isthmus_report::Kind;
+use isthmus_report::failover::DEFAULT_GROUP;
+use isthmus_routes::error::RouteGroup;
+use isthmus_rule::extension::{self, Extension};
+use isthmus_rule::failover_group::DeclaredGroup;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage_engine::object::site_roles::Request;
+use storage_object::site_roles::Request;
 
 const KIND: &str = Kind::FailoverGroup.word();
 
@@ -54,7 +54,7 @@ fn two_way_peers(joining: &Joining) -> BTreeSet<String> {
     let snapshot = joining.rules.borrow();
     let set = &snapshot.rules;
     let sent_to = set.links_of(&joining.site).filter_map(|(_, to)| set.peers.get(&to.peer));
-    let members = crate::rule::site_replication::members(&snapshot, &joining.site).into_iter();
+    let members = isthmus_rule::site_replication::members(&snapshot, &joining.site).into_iter();
     let members = members.filter(|member| member.sends && member.receives).map(|member| member.peer);
     sent_to.filter(|peer| !peer.inbound.is_empty()).map(|peer| peer.name.clone()).chain(members).collect()
 }

@@ -4,14 +4,14 @@ use super::error::Error;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use storage_engine::shared_buckets::{Request, Response};
+use storage_core::shared_buckets::{Request, Response};
 
 /// The field of an offer that has the history window in days. Earlier releases ignore it.
 pub(super) const HISTORY_FIELD: &str = "history_days";
 
 /// What is left to say about a bucket once its peers are set up.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct BucketReach {
+pub struct BucketReach {
     /// The peers to which this site relays the versions of other sites.
     pub relayed_to: Vec<String>,
     /// The objects that may not reach a peer, each with the remedy.
@@ -23,7 +23,7 @@ pub(crate) struct BucketReach {
 }
 
 /// Returns how a list of changes names a bucket's history window.
-pub(crate) fn history_change(bucket: &str) -> String {
+pub fn history_change(bucket: &str) -> String {
     format!("history window of bucket {bucket}")
 }
 
@@ -73,7 +73,7 @@ impl Joining {
         files.extend(relays.files);
         files.dedup();
         for why in relays.problems {
-            tracing::warn!(bucket, why, "Cannot relay a bucket between two peers.");
+            storage_core::warn!(bucket, why, "Cannot relay a bucket between two peers.");
         }
     }
 }

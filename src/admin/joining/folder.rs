@@ -10,18 +10,18 @@ mod resource;
 use super::documents::{Documents, Mode, RuleChange, free_name};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE};
-use crate::document::{self, Node, Value, section};
-use crate::rule::FileRef;
-use crate::rule::refs::Refs;
-use crate::rule::watch_directory::{ACTIVE_DIR, list, read_text, shown};
-use crate::rule::watch_kube::secrets;
-use crate::setup::documents;
 use async_trait::async_trait;
+use isthmus_config::setup::documents;
+use isthmus_rule::FileRef;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_directory::{ACTIVE_DIR, list, read_text, shown};
+use isthmus_rule::watch_kube::secrets;
+use isthmus_support::document::{self, Node, Value, section};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_engine::durable;
+use storage_core::durable;
 use tokio::sync::Notify;
 
 /// The size above which only those documents of a file are parsed that may hold the wanted resource.

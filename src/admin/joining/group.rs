@@ -10,17 +10,17 @@ mod ledger;
 mod removals;
 mod roster;
 
-pub(crate) use detours::Detour;
-pub(crate) use introductions::Introductions;
+pub use detours::Detour;
+pub use introductions::Introductions;
 
 use super::Joining;
 use super::error::Error;
 use super::stored::{Inventory, StoredResource, manifest};
-use crate::report::Kind;
-use crate::rule::PeerDoc;
-use crate::rule::extension;
-use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
-use crate::rule::site_replication::{self, Member, SiteGroup};
+use isthmus_report::Kind;
+use isthmus_rule::PeerDoc;
+use isthmus_rule::extension;
+use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
+use isthmus_rule::site_replication::{self, Member, SiteGroup};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
@@ -30,7 +30,7 @@ const KIND: &str = Kind::SiteReplication.word();
 /// A request to replicate the whole site with some peers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(crate) struct SiteRequest {
+pub struct SiteRequest {
     pub peers: Vec<SitePeer>,
     /// A JSON merge patch for the spec of the SiteReplication that has these peers. A new resource for the direction Both
     /// begins with settings, accounts and introductions enabled.
@@ -43,7 +43,7 @@ pub(crate) struct SiteRequest {
 
 /// The response to a request that sets up site replication.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct SiteOutcome {
+pub struct SiteOutcome {
     /// The ID of this site.
     pub site: String,
     /// The files or objects that were written.
@@ -53,7 +53,7 @@ pub(crate) struct SiteOutcome {
 
 /// A SiteReplication after a change.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct SharedSite {
+pub struct SharedSite {
     pub yaml: String,
     /// What the resource allows, and its warnings, in sentences.
     pub notes: Vec<String>,

@@ -7,14 +7,14 @@ use super::documents::{Mode, RuleChange};
 use super::error::Error;
 use super::side::{self, Side};
 use super::terms::Terms;
-use crate::drill::is_canary;
-use crate::rule::site_replication::{is_generated, members_and_class_peers};
-use crate::rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
-use crate::store::audit_bucket::AuditBucket;
-use crate::store::{self, ProvisionAnswer, ProvisionRequest};
-use storage_engine::object::bucket::name;
-use storage_engine::s3::provision::settings::{BucketChange, BucketSettings};
-use storage_engine::shared_buckets::{BucketState, Request, Response};
+use isthmus_drill::is_canary;
+use isthmus_rule::site_replication::{is_generated, members_and_class_peers};
+use isthmus_rule::{GRANTS_MAX, Grant, PeerDoc, RULES_MAX};
+use isthmus_store::audit_bucket::AuditBucket;
+use isthmus_store::{self as store, ProvisionAnswer, ProvisionRequest};
+use storage_core::shared_buckets::{BucketState, Request, Response};
+use storage_object::bucket::name;
+use storage_s3::provision::settings::{BucketChange, BucketSettings};
 
 /// This site's side of the replication of one bucket with one peer.
 pub(super) struct Half<'a> {
@@ -301,7 +301,7 @@ impl Half<'_> {
         let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);
-            let is_wanted = |rule: &crate::rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
+            let is_wanted = |rule: &isthmus_rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
             self.joining.in_force(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
         }
         Ok(written)

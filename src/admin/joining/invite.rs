@@ -6,8 +6,8 @@ use super::message::{Answer, Introduction, Question, is_endpoint, is_site};
 use super::requests::{Invited, Joined};
 use super::token::{Secret, Token, is_proven};
 use super::{Joining, bytes, check_host, host_of, proof, read};
-use crate::certificate;
-use crate::peer::visit::{self, Channel, Visitor, settings_to_join};
+use isthmus_peer::visit::{self, Channel, Visitor, settings_to_join};
+use isthmus_support::certificate;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
@@ -84,7 +84,7 @@ impl Joining {
                 Err(Error::Invalid(format!("invalid address `{typed}`: expected host:port")))
             }
         })?;
-        let secret = *storage_engine::entropy::id().as_bytes();
+        let secret = *storage_drive::entropy::id().as_bytes();
         let until_millis = self.clock.now_millis() + VALID_MILLIS;
         self.keep(site, &Invitation { secret, until_millis, used_by: None, replication: None })?;
         let token = Token { from: me.site, endpoint: endpoint.clone(), to: site.into(), until_millis, secret };
@@ -165,7 +165,7 @@ impl Joining {
         if now > invitation.until_millis {
             return Err(Error::Denied(format!(
                 "the token expired at {}; {again}",
-                crate::words::utc(invitation.until_millis)
+                isthmus_support::words::utc(invitation.until_millis)
             )));
         }
         let ca = Sha256::digest(other.ca.as_bytes()).to_vec();
@@ -198,7 +198,7 @@ impl Joining {
             files.extend(self.replicate_site(&request).await?.files);
             self.keep(&site, &invitation)?;
         }
-        tracing::info!(site, endpoint, "Another site joined as a peer.");
+        storage_core::info!(site, endpoint, "Another site joined as a peer.");
         let proof = proof(&invitation.secret, HOST, &visitor.channel);
         Ok(Answer::Welcome { proof, me, you_at: endpoint, files })
     }
@@ -258,7 +258,7 @@ fn compare_clocks(own: (&str, u64), other: (&str, u64)) -> Result<(), Error> {
     if apart <= CLOCKS_APART_MAX_MILLIS {
         return Ok(());
     }
-    let apart = crate::words::seconds(apart as f64 / 1000.0);
+    let apart = isthmus_support::words::seconds(apart as f64 / 1000.0);
     let (own, other) = (own.0, other.0);
     Err(Error::Conflict(format!(
         "the clocks of {own} and {other} are {apart} apart; correct the wrong one (chronyc makestep), then join again"

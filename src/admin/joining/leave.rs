@@ -4,8 +4,8 @@ use super::Joining;
 use super::error::Error;
 use super::message::{Answer, Question};
 use super::requests::LeaveReport;
-use crate::rule::PeerDoc;
-use storage_engine::durable;
+use isthmus_rule::PeerDoc;
+use storage_core::durable;
 
 impl Joining {
     /// Removes a peer here, and asks it to remove this site. The other members of its group follow.

@@ -6,8 +6,8 @@ use super::verdict::Difference;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
-use storage_engine::account::ManagedAccounts;
-use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint};
+use storage_s3::provision::settings::{BucketSettings, Fingerprint};
+use storage_services::account::ManagedAccounts;
 
 /// The details that a site sends about itself, from which the other site writes a Peer resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn nothing_from_outside_gets_into_a_document_unchecked() {
-        let ca = crate::certificate::authority("fra").unwrap().pem();
+        let ca = isthmus_support::certificate::authority("fra").unwrap().pem();
         let good = Introduction {
             site: "fra".into(),
             endpoint: "10.0.0.4:8443".into(),

@@ -13,7 +13,7 @@ use super::half::Half;
 use super::message::{Answer, Proposal};
 use super::side::Side;
 use super::terms::Terms;
-use storage_engine::s3::provision::settings::BucketSettings;
+use storage_s3::provision::settings::BucketSettings;
 
 impl Joining {
     /// Answers a peer's request for the state of a bucket's replication here. The state is disclosed only if the peer

@@ -7,16 +7,16 @@ use super::error::Error;
 use super::message::{Answer, Question};
 use super::side::{self, Remote};
 use super::verdict::{Difference, differences};
-use crate::drill::is_canary;
-use crate::rule::PeerDoc;
-use crate::rule::index::Index;
-use crate::rule::site_replication::{Member, members};
-use crate::store::{ProvisionAnswer, ProvisionRequest};
+use isthmus_drill::is_canary;
+use isthmus_rule::PeerDoc;
+use isthmus_rule::index::Index;
+use isthmus_rule::site_replication::{Member, members};
+use isthmus_store::{ProvisionAnswer, ProvisionRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_engine::s3::provision::settings::{BucketSettings, Fingerprint, FingerprintKind};
+use storage_s3::provision::settings::{BucketSettings, Fingerprint, FingerprintKind};
 
 /// The minimum interval between comparisons. Each has one digest per key, so a peer can test only one guess of a secret
 /// key per second.
@@ -53,7 +53,7 @@ pub struct Gap {
 
 word_enum! {
     /// The values of [`Gap::kind`].
-    pub(crate) enum GapKind {
+    pub enum GapKind {
         Bucket = "bucket",
         BucketSetting = "bucket setting",
         User = "user",
@@ -144,12 +144,12 @@ impl Joining {
             Remote::Shared(side) => Ok(bucket_gaps(bucket, &own, side.bucket.as_ref())),
             Remote::Unshared => Err(Error::Denied(format!("{name} has no grant for bucket {there}"))),
             Remote::Older => Err(Error::Unsupported(format!("{name} runs an older version"))),
-            Remote::Unreachable(why) => Err(Error::Unreachable(crate::words::printable(&why))),
+            Remote::Unreachable(why) => Err(Error::Unreachable(isthmus_support::words::printable(&why))),
         }
     }
 
     async fn account_gaps(&self, peer: &PeerDoc) -> Result<Vec<Gap>, Error> {
-        let salt = storage_engine::entropy::id().to_string();
+        let salt = storage_drive::entropy::id().to_string();
         let mut own = self.fingerprints(&salt).await?;
         own.retain(|fingerprint| fingerprint.digest.is_some());
         let mut gaps = Vec::new();

@@ -6,16 +6,16 @@ use super::error::Error;
 use super::message::{Answer, is_site};
 use super::stored::RULE;
 use super::{Joining, is_unknown_question, read};
-use crate::report::Kind;
-use crate::rule::site_replication::{is_generated, members};
-use crate::rule::watch_directory::Snapshot;
-use crate::rule::{Grant, PeerDoc};
-use crate::store::audit::PendingEntry;
+use isthmus_report::Kind;
+use isthmus_rule::site_replication::{is_generated, members};
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::{Grant, PeerDoc};
+use isthmus_store::audit::PendingEntry;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use storage_engine::object::audit::AuditEntry;
+use storage_object::audit::AuditEntry;
 
 /// The most entries in a grant's `origins`.
 const ORIGINS_MAX: usize = 64;

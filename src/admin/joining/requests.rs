@@ -7,13 +7,13 @@ use super::rotation::Rotation;
 use super::settings::{PeerSettings, RuleSettings};
 use super::terms::{Terms, copyable};
 use super::{Joining, access};
-use crate::admin_error::RouteGroup;
-use crate::admin_routes::{self as api, Serve};
-use crate::report::resources::RuleRequest;
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::handler::Handler as _;
 use axum::response::Response;
 use axum::{Json, Router};
+use isthmus_report::resources::RuleRequest;
+use isthmus_routes::error::RouteGroup;
+use isthmus_routes::{self as api, Serve};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
@@ -22,11 +22,11 @@ use std::sync::Arc;
 /// The rows of the route table whose responses are types of this module.
 pub(crate) mod setup {
     use super::{Invited, Joined, LeaveReport, Replicated};
-    use crate::admin_routes::{Operation, operations};
     use crate::joining::finish::BucketReach;
     use crate::joining::group::{Detour, SiteOutcome, SiteStopped};
     use crate::joining::rotation::KeyRotated;
     use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
+    use isthmus_routes::{Operation, operations};
 
     operations! {
         GET_PEER_ACCESS: GET "/peer-access" => Vec<PeerAccess>;
@@ -158,7 +158,7 @@ pub fn routes(joining: Arc<Joining>) -> Router {
 }
 
 /// Returns the routes that also talk to the members of a SiteReplication.
-pub(crate) fn group_routes(introductions: Arc<Introductions>) -> Router {
+pub fn group_routes(introductions: Arc<Introductions>) -> Router {
     Router::new()
         .serve(setup::STOP_SITE_REPLICATION, stop_site)
         .serve(setup::LIST_DETOURS, detours)
@@ -166,7 +166,7 @@ pub(crate) fn group_routes(introductions: Arc<Introductions>) -> Router {
 }
 
 /// Returns the route that replaces the site's key.
-pub(crate) fn key_routes(rotation: Arc<Rotation>) -> Router {
+pub fn key_routes(rotation: Arc<Rotation>) -> Router {
     Router::new().serve(setup::ROTATE_PEER_KEY, rotate_key).with_state(rotation)
 }
 

@@ -5,10 +5,10 @@
 use super::error::Error;
 use super::message::{Answer, Question, certificates_in};
 use super::{Joining, bytes, host_of, is_unknown_question, read};
-use crate::peer::visit::settings_to_join;
-use crate::rule::PeerDoc;
-use crate::setup::{OWN_TLS, documents, peer_key};
 use futures::future::join_all;
+use isthmus_config::setup::{OWN_TLS, documents, peer_key};
+use isthmus_peer::visit::settings_to_join;
+use isthmus_rule::PeerDoc;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use schemars::JsonSchema;
@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::poll_interval;
-use storage_engine::identity::IdentityFiles;
-use storage_engine::worker::{self, Worker};
+use storage_core::clock::poll_interval;
+use storage_core::identity::IdentityFiles;
+use storage_core::worker::{self, Worker};
 
 /// The time between announcements to a peer that is down or has not accepted the CA.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub(crate) struct KeyRotated {
 }
 
 /// The service that replaces the site's key.
-pub(crate) struct Rotation {
+pub struct Rotation {
     pub joining: Arc<Joining>,
     /// Whether the site's Secrets are files that it may write.
     pub owns_secrets: bool,
@@ -165,7 +165,7 @@ impl Joining {
             let written = self.documents.put_file(&peer.ca, ca).await;
             line.changes.push(written.map_err(|error| Error::Resources(format!("{error:#}")))?);
             line.finish(200, "");
-            tracing::info!(peer = name, "A peer replaced its key and its CA.");
+            storage_core::info!(peer = name, "A peer replaced its key and its CA.");
         }
         self.identity.reload().await.map(drop).map_err(Error::unavailable)
     }

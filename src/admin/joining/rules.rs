@@ -9,9 +9,9 @@ use super::replicate::Command;
 use super::side::{Remote, Side};
 use super::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::terms::Terms;
-use crate::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
-use crate::rule::Rule;
-use crate::words::printable;
+use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
+use isthmus_rule::Rule;
+use isthmus_support::words::printable;
 
 impl Joining {
     pub(super) async fn inventory(&self) -> Result<Inventory, Error> {

@@ -2,11 +2,11 @@
 use super::error::Error;
 use super::stored::{RULE, StoredResource, merge};
 use super::{Joining, is_endpoint};
-use crate::report::Kind;
-use crate::rule::RuleSet;
-use crate::rule::check::{Checked, Source, Text, check};
-use crate::rule::resource::API_VERSION;
-use crate::rule::site_replication::{class_peers_of, members};
+use isthmus_report::Kind;
+use isthmus_rule::RuleSet;
+use isthmus_rule::check::{Checked, Source, Text, check};
+use isthmus_rule::resource::API_VERSION;
+use isthmus_rule::site_replication::{class_peers_of, members};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 

@@ -1,11 +1,11 @@
 //! The state of one bucket's replication with one peer, at one site: the bucket, the grant, the rules and their links. Pure.
 use super::terms::Terms;
-use crate::report::LinkReport;
-use crate::report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
-use crate::rule::{Destination, PeerDoc, Rule, RuleSet};
+use isthmus_report::LinkReport;
+use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
+use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use storage_engine::s3::provision::settings::BucketSettings;
+use storage_s3::provision::settings::BucketSettings;
 
 /// The state of a bucket's replication at one site. It is sent to the peer, so every field has a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -177,7 +177,7 @@ fn applying(subject: &str, limits: impl IntoIterator<Item = (bool, String)>) -> 
 
 fn link_state(link: &LinkReport) -> LinkState {
     // A link that leaves out the objects of a recreated bucket still sends, but it does not replicate the whole bucket.
-    let is_blocking = |reason: &str| reason == crate::report::link::BUCKET_RECREATED;
+    let is_blocking = |reason: &str| reason == isthmus_report::link::BUCKET_RECREATED;
     if link.parked_versions > 0 {
         LinkState::Parked
     } else if let Some(condition) = link.conditions.iter().find(|it| it.holds || is_blocking(&it.reason)) {
@@ -196,7 +196,7 @@ fn link_state(link: &LinkReport) -> LinkState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::setup::documents;
+    use isthmus_config::setup::documents;
 
     /// The limits of the rules for bucket `photos` that these edits make of a generated one.
     fn limits(edits: &[(&str, &str)]) -> Vec<String> {
@@ -208,7 +208,7 @@ mod tests {
             documents::rule(&format!("r{number}"), "fra", "photos", "ams", false).replace(from, to)
         }));
         std::fs::write(dir.path().join("all.yaml"), all.join("---\n")).unwrap();
-        let snapshot = crate::rule::watch_directory::read(dir.path(), None).snapshot;
+        let snapshot = isthmus_rule::watch_directory::read(dir.path(), None).snapshot;
         assert_eq!(snapshot.problems, []);
         let found = rules(&snapshot.rules, ("fra", "ams"), ("photos", true), &[]);
         found.into_iter().flat_map(|rule| rule.limits).collect()

@@ -1,9 +1,9 @@
 //! A site's resources as they are stored, with their managers, and their YAML without secrets. It performs no I/O.
-use crate::document::{Node, schema};
-use crate::report::resources::ResourceReport;
-use crate::rule::resource::{API_VERSION, spec_schema};
+use isthmus_report::resources::ResourceReport;
+use isthmus_rule::resource::{API_VERSION, spec_schema};
+use isthmus_support::document::{Node, schema};
 use serde_json::{Value as Json, json};
-use storage_engine::config::redact_url;
+use storage_services::config::redact_url;
 
 pub(super) const RULE: &str = "ReplicationRule";
 

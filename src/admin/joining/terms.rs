@@ -2,7 +2,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-pub use storage_engine::s3::provision::settings::Copyable;
+pub use storage_s3::provision::settings::Copyable;
 
 /// The options with which a site replicates a bucket with a peer: directions, permanent deletes and settings to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

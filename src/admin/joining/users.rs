@@ -10,17 +10,17 @@ mod namesakes;
 use super::error::Error;
 use super::message::{Answer, Question};
 use super::{Joining, is_unknown_question, read};
-use crate::peer::visit::Visitor;
-use crate::rule::PeerDoc;
-use crate::store::{AccountRequest, Administration};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use isthmus_peer::visit::Visitor;
+use isthmus_rule::PeerDoc;
+use isthmus_store::{AccountRequest, Administration};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_engine::account::sharing::{Poll, Request, Response, Update};
-use storage_engine::clock::poll_interval;
-use storage_engine::worker::{self, Worker};
+use storage_core::clock::poll_interval;
+use storage_core::worker::{self, Worker};
+use storage_services::account::sharing::{Poll, Request, Response, Update};
 
 /// The polling interval, and therefore how long a key that was removed at a peer still works here.
 const EVERY: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ impl Joining {
                     let before = errors.remove(&site);
                     if let Some(why) = error {
                         if before.as_ref() != Some(&why) {
-                            tracing::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
+                            storage_core::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
                         }
                         errors.insert(site, why);
                     }

@@ -4,7 +4,7 @@ use super::terms::{Copyable, Terms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use storage_engine::s3::provision::settings::BucketSettings;
+use storage_s3::provision::settings::BucketSettings;
 
 /// The state of a bucket's replication at both sites.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

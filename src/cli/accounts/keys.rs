@@ -1,20 +1,20 @@
 //! `isthmus key`. Names, policies and one's own keys go through the admin API, because the socket has no user.
 use super::{KeyArgs, KeyVerb, Named, print, print_answer, read};
-use crate::cli::RequestArgs;
-use crate::cli::client::{api, call};
-use crate::cli::explain_access::print_warnings;
-use crate::cli::remote::Remote;
-use crate::cli::socket::Error;
-use crate::exit;
+use crate::RequestArgs;
+use crate::client::{api, call};
+use crate::explain_access::print_warnings;
+use crate::remote::Remote;
+use crate::socket::Error;
 use anyhow::anyhow;
 use clap::{ArgGroup, Subcommand};
+use isthmus_support::exit;
 use std::path::PathBuf;
-use storage_engine::access::user_policy_warnings;
-use storage_engine::account::{AccountAnswer, AccountList, ListedUser};
+use storage_core::access::user_policy_warnings;
+use storage_services::account::{AccountAnswer, AccountList, ListedUser};
 
 // This repeats variants of `KeyVerb`, which is a released, exhaustive enum and so cannot get new variants or fields.
 #[derive(Subcommand, Debug)]
-pub(in crate::cli) enum KeyCommand {
+pub(crate) enum KeyCommand {
     /// Create another access key for yourself or a user, and print the secret key once.
     Add {
         /// Name of the user. Default: your own.
@@ -81,7 +81,7 @@ pub(in crate::cli) enum KeyCommand {
 }
 
 #[derive(clap::Args, Debug, Default, PartialEq)]
-pub(in crate::cli) struct Details {
+pub(crate) struct Details {
     /// Label the key with this name.
     #[arg(long)]
     name: Option<String>,

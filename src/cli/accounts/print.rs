@@ -1,9 +1,9 @@
 //! Prints users, groups, policies and keys as tables, JSON or YAML.
-use crate::cli::output::{self, Format, utc};
+use crate::output::{self, Format, utc};
 use serde::Serialize;
 use serde_json::json;
-use storage_engine::access::{canned_actions, canned_policies};
-use storage_engine::account::{AccountList, ListedKey, ListedUser};
+use storage_core::access::{canned_actions, canned_policies};
+use storage_services::account::{AccountList, ListedKey, ListedUser};
 
 /// Prints rows for people, or the values themselves for programs.
 fn rows<T: Serialize>(format: Format, values: &[T], head: &[&str], row: impl Fn(&T) -> Vec<String>) {
@@ -41,7 +41,7 @@ impl OwnedKey<'_> {
     fn row(&self) -> Vec<String> {
         let ends = self.key.ends_millis.map_or("never".into(), utc);
         let limit = self.key.policy.as_ref().map(|policy| format!(", limited by {policy}")).unwrap_or_default();
-        let name = self.key.name.as_deref().map_or("-".into(), crate::words::printable);
+        let name = self.key.name.as_deref().map_or("-".into(), isthmus_support::words::printable);
         vec![self.key.access_key.clone(), self.user.to_owned(), state(self.key.disabled) + &limit, ends, name]
     }
 }

@@ -1,11 +1,11 @@
 //! `isthmus bucket show` and `set`: read and write a bucket's S3 configuration.
 use super::{Bucket, NONE, limits, tag_pairs};
-use crate::cli::client::{api, call};
-use crate::cli::resource::Switch;
-use crate::cli::socket::{Error, Method};
-use crate::cli::{accounts, output};
-use crate::exit;
+use crate::client::{api, call};
+use crate::resource::Switch;
+use crate::socket::{Error, Method};
+use crate::{accounts, output};
 use anyhow::{Context, bail};
+use isthmus_support::exit;
 use quick_xml::escape::escape;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -16,7 +16,7 @@ type Document = Option<String>;
 
 #[derive(clap::Args, Debug)]
 #[group(required = true)]
-pub(in crate::cli) struct Settings {
+pub(crate) struct Settings {
     /// Enable or suspend versioning.
     #[arg(long, value_enum, value_name = "STATE")]
     versioning: Option<Switch>,

@@ -2,11 +2,11 @@
 use super::BUCKET;
 use super::sites::Site;
 use super::verdict::round;
-use crate::https::transport::Transport;
 use anyhow::{Context, bail, ensure};
 use aws_sdk_s3::config::retry::RetryConfig;
 use bytes::Bytes;
 use http_body_util::Full;
+use isthmus_support::https::transport::Transport;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 use tokio::process::Command;

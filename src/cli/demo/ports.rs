@@ -39,7 +39,7 @@ mod tests {
     async fn a_port_is_not_offered_to_others_while_its_server_is_down() {
         let reserved = ReservedPorts::new(50).unwrap();
         for port in &reserved.numbers {
-            drop(storage_engine::listen::bind("S3", (Ipv4Addr::LOCALHOST, *port).into()).await.unwrap());
+            drop(storage_core::listen::bind("S3", (Ipv4Addr::LOCALHOST, *port).into()).await.unwrap());
         }
         for _ in 0..2000 {
             let of_another_demo = ReservedPorts::new(1).unwrap().numbers[0];

@@ -2,17 +2,17 @@
 //! in a temporary directory.
 use super::BUCKET;
 use super::ports::ReservedPorts;
-use crate::certificate;
-use crate::cli::client::{api, call};
-use crate::report::SiteReport;
-use crate::setup::documents;
+use crate::client::{api, call};
 use anyhow::{Context, bail};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::{BehaviorVersion, Credentials, Region};
+use isthmus_config::setup::documents;
+use isthmus_report::SiteReport;
+use isthmus_support::certificate;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use storage_engine::durable;
+use storage_core::durable;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -70,7 +70,7 @@ impl Sites {
         let mut sites = Vec::new();
         for (i, name) in NAMES.iter().enumerate() {
             let port = |j: usize| ports.numbers[i * 3 + j];
-            let secret = storage_engine::entropy::id().as_simple().to_string();
+            let secret = storage_drive::entropy::id().as_simple().to_string();
             write_site(dir.path(), name, &ports.numbers, i, &secret)
                 .with_context(|| format!("cannot write the files of site {name}"))?;
             let endpoint = format!("http://127.0.0.1:{}", port(0));
@@ -136,7 +136,7 @@ impl Sites {
             for site in &self.sites {
                 match site.status().await {
                     Ok(report) if report.is_drained() && report.peers.iter().all(|p| p.is_up) => {}
-                    Ok(report) => waiting.push(crate::cli::status::text(&report)),
+                    Ok(report) => waiting.push(crate::status::text(&report)),
                     Err(e) => waiting.push(format!("{}: {e:#}", site.name)),
                 }
             }
@@ -167,7 +167,7 @@ impl Sites {
             }
         }
         for child in self.children.iter_mut().flatten() {
-            if tokio::time::timeout(crate::shutdown::DEADLINE, child.wait()).await.is_err() {
+            if tokio::time::timeout(isthmus_support::shutdown::DEADLINE, child.wait()).await.is_err() {
                 child.kill().await.context("cannot kill a site that did not stop")?;
             }
         }

@@ -1,11 +1,11 @@
 //! The S3 client of `drill run --through`. It runs in the command, so that it takes the way of the real clients.
-use crate::cli::target;
-use crate::drill::endpoint::ClientView;
-use crate::store::s3::connect;
+use crate::target;
 use anyhow::{Context, ensure};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
+use isthmus_drill::endpoint::ClientView;
+use isthmus_store::s3::connect;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,11 +1,11 @@
 //! `isthmus failover hand-over|take-over`: moves the role of the deciding site, and waits until the new site decides.
-use crate::cli::client::{api, call};
-use crate::cli::socket;
-use crate::cli::{RequestArgs, output};
-use crate::exit;
-use crate::report::SiteReport;
-use crate::report::guarantee::{GuaranteeReport, MovedRole, RoleMove};
-use crate::words::printable;
+use crate::client::{api, call};
+use crate::socket;
+use crate::{RequestArgs, output};
+use isthmus_report::SiteReport;
+use isthmus_report::guarantee::{GuaranteeReport, MovedRole, RoleMove};
+use isthmus_support::exit;
+use isthmus_support::words::printable;
 use serde::Serialize;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

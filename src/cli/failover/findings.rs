@@ -1,12 +1,12 @@
 //! What `isthmus failover plan` finds besides the backlog: data that no rule sends, settings that the peer lacks, and
 //! whether the peer's writes would come back. Pure.
-use crate::cli::output::{self, Format};
-use crate::cli::{gaps, long_list};
-use crate::joining::readiness::Readiness;
-use crate::report::contents::{ContentsReport, Outlook};
-use crate::report::protection::{ProtectionReport, Unchecked, Unprotected, Unsent};
-use crate::report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
-use crate::words::{some_of, utc};
+use crate::output::{self, Format};
+use crate::{gaps, long_list};
+use isthmus_admin::joining::readiness::Readiness;
+use isthmus_report::contents::{ContentsReport, Outlook};
+use isthmus_report::protection::{ProtectionReport, Unchecked, Unprotected, Unsent};
+use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
+use isthmus_support::words::{some_of, utc};
 use serde::Serialize;
 use std::collections::BTreeSet;
 

@@ -1,12 +1,12 @@
 //! The `isthmus failover` commands that show and move the active role.
-use crate::cli::client::{api, call};
-use crate::cli::drill::millis;
-use crate::cli::resource::OnePeer;
-use crate::cli::socket::Error;
-use crate::cli::{RequestArgs, output};
-use crate::exit;
-use crate::report::failover::{DEFAULT_GROUP, GroupReport, LateWrite, Role};
-use crate::words::{count, utc};
+use crate::client::{api, call};
+use crate::drill::millis;
+use crate::resource::OnePeer;
+use crate::socket::Error;
+use crate::{RequestArgs, output};
+use isthmus_report::failover::{DEFAULT_GROUP, GroupReport, LateWrite, Role};
+use isthmus_support::exit;
+use isthmus_support::words::{count, utc};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +17,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(clap::Subcommand, Debug)]
-pub(in crate::cli) enum RoleCommand {
+pub(crate) enum RoleCommand {
     /// Show which site is active, and the progress of a switch.
     Status {
         /// Show only the failover group with this name.
@@ -94,7 +94,7 @@ pub(in crate::cli) enum RoleCommand {
 }
 
 #[derive(clap::Args, Debug)]
-pub(in crate::cli) struct GroupName {
+pub(crate) struct GroupName {
     /// Use the failover group with this name.
     #[arg(long, value_name = "NAME", default_value = DEFAULT_GROUP)]
     group: String,
@@ -126,7 +126,8 @@ impl RoleCommand {
                 switch(&peer.request, &group, query, timeout).await
             }
             Self::ActiveActive { lost, group, request } if lost.is_empty() => {
-                switch(&request, &group.group, vec![("to", "*")], crate::report::failover::DEFAULT_TIMEOUT_MILLIS).await
+                switch(&request, &group.group, vec![("to", "*")], isthmus_report::failover::DEFAULT_TIMEOUT_MILLIS)
+                    .await
             }
             Self::ActiveActive { lost, group, request } => force(&request, &group.group, &lost.join(","), true).await,
             Self::Force { lost, group, request } => force(&request, &group.group, &lost.join(","), false).await,

@@ -2,13 +2,13 @@
 use anyhow::{anyhow, bail};
 use serde_json::{Map, Value, json};
 use std::path::Path;
-use storage_engine::lifecycle::Lifecycle;
-use storage_engine::object::DocumentKind;
-use storage_engine::s3::{check_document, unsupported_lifecycle_element};
+use storage_core::lifecycle::Lifecycle;
+use storage_object::DocumentKind;
+use storage_s3::{check_document, unsupported_lifecycle_element};
 
 /// Returns the rules in the file as XML, validated as the S3 API would validate them.
 pub fn read_rules(file: &Path) -> anyhow::Result<String> {
-    let text = crate::document::file::read(file).map_err(anyhow::Error::msg)?;
+    let text = isthmus_support::document::file::read(file).map_err(anyhow::Error::msg)?;
     let document = match text.trim_start().chars().next() {
         Some('{') => from_json(&text),
         Some('<') => Ok(text),
@@ -33,7 +33,7 @@ fn from_json(text: &str) -> anyhow::Result<String> {
             add_minio_defaults(number, rule);
         }
     }
-    let known = ["Rules", storage_engine::lifecycle::TransitionMinimum::ELEMENT];
+    let known = ["Rules", storage_core::lifecycle::TransitionMinimum::ELEMENT];
     if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| !known.contains(&name.as_str())) {
         bail!("unknown field {name:?}; only \"Rules\" is allowed at the top level");
     }

@@ -1,11 +1,11 @@
 //! Shows the progress of a migration until the selected buckets have reached their desired phase, or cannot.
 use super::text;
-use crate::cli::client::{api, call};
-use crate::cli::output;
-use crate::cli::socket;
-use crate::joining::migrate::Changed;
-use crate::report::migration::{MigrationReport, Phase};
+use crate::client::{api, call};
+use crate::output;
+use crate::socket;
 use anyhow::anyhow;
+use isthmus_admin::joining::migrate::Changed;
+use isthmus_report::migration::{MigrationReport, Phase};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::Path;

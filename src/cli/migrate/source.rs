@@ -1,15 +1,16 @@
 //! Connects to the old store with the credentials, region and CA of the user's AWS environment.
-use crate::cli::socket::Error;
-use crate::joining::migrate::CA;
-use crate::migration::{self, accounts::EXPORT_BYTES_MAX};
-use crate::rule::migration::IAM_EXPORT;
-use crate::rule::refs::CREDENTIALS;
-use crate::store::s3::Endpoint;
-use crate::store::s3::rest::Rest;
+use crate::socket::Error;
 use anyhow::anyhow;
 use aws_config::environment::EnvironmentVariableRegionProvider;
 use aws_config::meta::region::RegionProviderChain;
 use aws_config::profile::ProfileFileRegionProvider;
+use isthmus_admin::joining::migrate::CA;
+use isthmus_rule::migration::IAM_EXPORT;
+use isthmus_rule::refs::CREDENTIALS;
+use isthmus_store::migration;
+use isthmus_store::migration::accounts::EXPORT_BYTES_MAX;
+use isthmus_store::s3::Endpoint;
+use isthmus_store::s3::rest::Rest;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,10 @@
 //! Formats the reports of migrations as text.
-use crate::cli::output::{bytes, count, seconds, table};
-use crate::cli::unchecked::UncheckedSections;
-use crate::report::coverage::Coverage;
-use crate::report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem, Progress};
-use crate::report::requests::RequestRate;
-use crate::words::some_of;
+use crate::output::{bytes, count, seconds, table};
+use crate::unchecked::UncheckedSections;
+use isthmus_report::coverage::Coverage;
+use isthmus_report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem, Progress};
+use isthmus_report::requests::RequestRate;
+use isthmus_support::words::some_of;
 use serde::{Deserialize, Serialize};
 
 /// What the commands show about one migration.

@@ -1,18 +1,18 @@
 //! `isthmus object list` and `show`.
 use super::{OneVersion, about, connect, failed};
-use crate::cli::socket::Error;
-use crate::cli::{RequestArgs, output};
-use crate::exit;
+use crate::socket::Error;
+use crate::{RequestArgs, output};
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::EncodingType;
+use isthmus_support::exit;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use storage_engine::percent::decode_query;
+use storage_core::percent::decode_query;
 
 #[derive(clap::Args, Debug)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// Bucket, and the beginning of the keys.
     #[arg(value_name = "BUCKET[/PREFIX]")]
     path: String,

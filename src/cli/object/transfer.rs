@@ -1,20 +1,20 @@
 //! `isthmus object upload` and `download`. Neither leaves a partial result.
 use super::{OneVersion, about, bucket_and_key, connect, failed};
-use crate::cli::socket::Error;
-use crate::cli::{RequestArgs, output};
+use crate::socket::Error;
+use crate::{RequestArgs, output};
 use anyhow::Context;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use std::fs::{File, Permissions};
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use storage_engine::durable;
+use storage_core::durable;
 
 const PART_BYTES_MIN: u64 = 8 << 20;
 const PARTS_MAX: u64 = 10_000;
 
 #[derive(clap::Args, Debug)]
-pub(in crate::cli) struct UploadArgs {
+pub(crate) struct UploadArgs {
     /// File to upload.
     file: PathBuf,
     /// Bucket and key of the object. A bucket alone, or a key that ends in a slash, gets the file's name.

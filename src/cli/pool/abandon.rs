@@ -2,15 +2,15 @@
 use super::file::ConfigFile;
 use super::nodes::Node;
 use super::{StoreArgs, remove_entry};
-use crate::cli::output;
-use crate::cli::socket::Error;
-use crate::exit;
+use crate::output;
+use crate::socket::Error;
+use isthmus_support::exit;
 use std::sync::Arc;
 use storage_cluster::admin::PoolCommand;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::OpenError;
-use storage_engine::node::{StartError, abandon_pools, readable_pools};
-use storage_engine::object::pools::PoolId;
+use storage_core::clock::SystemClock;
+use storage_drive::OpenError;
+use storage_node::{StartError, abandon_pools, readable_pools};
+use storage_object::pools::PoolId;
 
 const CONSEQUENCES: [&str; 6] = [
     "Its versions and open uploads are lost. Replicated versions come back from peers.",

@@ -3,23 +3,23 @@
 //! No request names a directory, so only someone who may edit that file can make the store format one.
 use super::file::ConfigFile;
 use super::{NODES_PAGE, POLL_INTERVAL, StoreArgs, disks, find, list};
-use crate::cli::output;
-use crate::cli::site::{check_empty_drive, expand_drives};
-use crate::cli::socket::Error;
-use crate::config::edit;
-use crate::exit;
+use crate::output;
+use crate::site::{check_empty_drive, expand_drives};
+use crate::socket::Error;
 use anyhow::anyhow;
+use isthmus_config::edit;
+use isthmus_support::exit;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::api::PoolList;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::config::{PoolSettings, drives_per_set};
-use storage_engine::drive::OpenError;
-use storage_engine::drive::open::{self, check_new_directories};
-use storage_engine::node::{StartError, read_pool_map};
-use storage_engine::object::pools::{PoolId, PoolState};
+use storage_api::PoolList;
+use storage_core::clock::{Clock, SystemClock};
+use storage_drive::OpenError;
+use storage_drive::open::{self, check_new_directories};
+use storage_node::{StartError, read_pool_map};
+use storage_object::pools::{PoolId, PoolState};
+use storage_services::config::{PoolSettings, drives_per_set};
 use tokio::time::{Instant, sleep};
 
 /// How long the store may take to format the drives and activate the pool.

@@ -1,9 +1,9 @@
 //! Notices new drives that are not on separate disks, which usually means a mistyped path or a disk that is not mounted.
-use crate::cli::socket::Error;
+use crate::socket::Error;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use storage_engine::config::PoolSettings;
+use storage_services::config::PoolSettings;
 
 /// Refuses to create drives on one file system for a store that has a disk for each drive. Directories that exist get only a
 /// warning.

@@ -1,16 +1,16 @@
 //! Finds, reads and replaces the configuration file of the store that a command for pools addresses.
-use crate::cli::socket::{Error, SOCKET};
-use crate::cli::target::is_remote;
-use crate::config::{self, Problem, Role};
-use crate::setup::CONFIGURATION;
-use crate::setup::node::STORE;
+use crate::socket::{Error, SOCKET};
+use crate::target::is_remote;
 use anyhow::{Context, anyhow};
+use isthmus_config::setup::CONFIGURATION;
+use isthmus_config::setup::node::STORE;
+use isthmus_config::{self as config, Problem, Role};
 use std::fs;
 use std::path::{Path, PathBuf};
-use storage_engine::config::Settings;
+use storage_services::config::Settings;
 
 /// The valid configuration of a site or a standalone store.
-pub(in crate::cli) struct ConfigFile {
+pub(crate) struct ConfigFile {
     /// An absolute path, so that the drives in `settings` are absolute too.
     pub path: PathBuf,
     pub text: String,

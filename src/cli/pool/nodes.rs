@@ -1,21 +1,22 @@
 //! Adds and removes a pool of nodes. Each running node changes its own configuration, and applies it without a restart.
 use super::file::ConfigFile;
 use super::{POLL_INTERVAL, StoreArgs, list};
-use crate::cli::client::fresh_status;
-use crate::cli::output;
-use crate::cli::site::lines::quoted;
-use crate::cli::site::node::{TOKEN_VARIABLE, current_token};
-use crate::cli::socket::Error;
-use crate::setup::node::members;
-use crate::{config, exit, setup};
+use crate::client::fresh_status;
+use crate::output;
+use crate::site::lines::quoted;
+use crate::site::node::{TOKEN_VARIABLE, current_token};
+use crate::socket::Error;
 use anyhow::anyhow;
+use isthmus_config::setup::node::members;
+use isthmus_config::{self as config, setup};
+use isthmus_support::exit;
 use std::path::Path;
 use std::time::Duration;
 use storage_cluster::admin::{self, Command, CommandError, PoolCommand};
 use storage_cluster::{ClusterSettings, Member, PoolSettings};
-use storage_engine::identity::IdentityFiles;
-use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
-use storage_engine::object::pools::{PoolId, SetId};
+use storage_core::identity::IdentityFiles;
+use storage_object::cluster::{ClusterReport, NodeReport, NodeRole};
+use storage_object::pools::{PoolId, SetId};
 use tokio::time::{Instant, sleep};
 
 /// How long a pool may take to leave. The primary first waits for running uploads.
@@ -63,7 +64,7 @@ impl Node {
             let sent = admin::send_for_pools(&node.address, self.files.clone(), command.clone()).await;
             failures.extend(sent.err().map(|error| format!("{}: {error}", node.name)));
         }
-        anyhow::ensure!(failures.is_empty(), crate::words::some_of(&failures, "; "));
+        anyhow::ensure!(failures.is_empty(), isthmus_support::words::some_of(&failures, "; "));
         Ok(())
     }
 
@@ -126,7 +127,7 @@ pub(super) async fn add(
         ));
     };
     let members = members::parse(addresses).map_err(|error| Error::Refused(format!("--nodes: {error:#}")))?;
-    let drives_per_node = crate::cli::site::expand_drives(drives).map_err(Error::refused)?.len().max(1);
+    let drives_per_node = crate::site::expand_drives(drives).map_err(Error::refused)?.len().max(1);
     let used = list(site).await?.pools.iter().map(|pool| pool.id).max();
     let report = node.report().await?;
     let pool = define(&node.cluster, &report, used, PoolSettings { id: 0, members, drives_per_node, parity })?;

@@ -1,8 +1,8 @@
 //! Reads and writes the profile file, and takes keys from the environment. No message quotes a value, which may be a secret.
-use crate::config::address;
-use crate::document::{self, Node};
-use crate::https::signing::Keys;
 use anyhow::{anyhow, bail};
+use isthmus_config::address;
+use isthmus_support::document::{self, Node};
+use isthmus_support::https::signing::Keys;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use storage_engine::durable;
+use storage_core::durable;
 
 const FIELDS: [&str; 5] = ["endpoint", "access_key", "secret_key", "session_token", "ca_file"];
 

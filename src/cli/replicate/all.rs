@@ -1,14 +1,14 @@
 //! `isthmus replicate --all`: records this site's consent, and reads back from both directions whether replication works.
 use super::{BLOCKED_MAX, INTERVAL, State, TIMEOUT, confirm};
-use crate::cli::client::{api, call};
-use crate::cli::invite::say_files;
-use crate::cli::socket::Error;
-use crate::cli::{RequestArgs, output};
-use crate::exit;
-use crate::joining::group::{SiteOutcome, SiteRequest};
-use crate::report::site_replication::{MemberReport, MemberState};
-use crate::report::sites::{Flow, FlowState};
-use crate::rule::resource::site_replication::SitePeer;
+use crate::client::{api, call};
+use crate::invite::say_files;
+use crate::socket::Error;
+use crate::{RequestArgs, output};
+use isthmus_admin::joining::group::{SiteOutcome, SiteRequest};
+use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_report::sites::{Flow, FlowState};
+use isthmus_rule::resource::site_replication::SitePeer;
+use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ struct Printed<'a> {
 }
 
 /// Sends a request that changes the site's SiteReplication resources.
-pub(in crate::cli) async fn submit(args: &RequestArgs, request: &SiteRequest) -> Result<SiteOutcome, Error> {
+pub(crate) async fn submit(args: &RequestArgs, request: &SiteRequest) -> Result<SiteOutcome, Error> {
     call(&args.socket, api::SET_UP_SITE_REPLICATION)
         .json(request)
         .within(TIMEOUT)
@@ -47,24 +47,19 @@ pub(in crate::cli) async fn submit(args: &RequestArgs, request: &SiteRequest) ->
 }
 
 /// Returns the options with which a peer agrees to the same as this site.
-pub(in crate::cli) fn options_for<'a>(outcome: &'a SiteOutcome, peer: &str) -> &'a str {
+pub(crate) fn options_for<'a>(outcome: &'a SiteOutcome, peer: &str) -> &'a str {
     outcome.resources.iter().find_map(|resource| resource.options.get(peer)).map_or("", String::as_str)
 }
 
 /// Prints what this site has agreed to.
-pub(in crate::cli) fn say_notes(outcome: &SiteOutcome) {
+pub(crate) fn say_notes(outcome: &SiteOutcome) {
     for note in outcome.resources.iter().flat_map(|resource| &resource.notes) {
         say!("{note}");
     }
 }
 
 /// Sets up the replication. Exit code: 0 if it works with every peer or `waits` is false, and otherwise 1.
-pub(in crate::cli) async fn run(
-    args: &RequestArgs,
-    request: &SiteRequest,
-    waits: bool,
-    is_strict: bool,
-) -> Result<u8, Error> {
+pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, is_strict: bool) -> Result<u8, Error> {
     let outcome = submit(args, request).await?;
     let peers = if request.dry_run { Vec::new() } else { follow(args, &request.peers, &outcome, waits).await? };
     if args.output.is_data() {
@@ -194,18 +189,18 @@ fn judge(own: &str, member: &MemberReport, flows: &[Flow], waited: Duration) -> 
     let skipped = if skipped.is_empty() {
         String::new()
     } else {
-        format!("; left out: {}", crate::words::some_of(&skipped, ", "))
+        format!("; left out: {}", isthmus_support::words::some_of(&skipped, ", "))
     };
     (State::Replicated, format!("in sync ({}), and new buckets follow{skipped}", parts.join(", ")))
 }
 
 /// Returns the site's members, or none if it cannot tell.
-pub(in crate::cli) async fn members(args: &RequestArgs) -> Vec<MemberReport> {
+pub(crate) async fn members(args: &RequestArgs) -> Vec<MemberReport> {
     call(&args.socket, api::GET_SITE_REPLICATION).send().await.map(|report| report.members).unwrap_or_default()
 }
 
 /// Returns the two-way members that stay in the resource of `peer` without the `removed` ones.
-pub(in crate::cli) fn remaining(peer: &str, removed: &[String], members: &[MemberReport]) -> String {
+pub(crate) fn remaining(peer: &str, removed: &[String], members: &[MemberReport]) -> String {
     let resources = members.iter().find(|it| it.peer == peer).map(|it| &it.resources);
     let others = members.iter().filter(|it| Some(&it.resources) == resources && it.here.sends && it.here.receives);
     Vec::from_iter(others.filter(|it| !removed.contains(&it.peer)).map(|it| it.peer.as_str())).join(", ")

@@ -1,9 +1,9 @@
 //! Confirms that clients read the same at both sites, once the links have delivered everything.
 use super::State;
-use crate::cli::restore;
-use crate::cli::socket::Error;
-use crate::report::contents::{ContentsReport, Outlook};
-use crate::words::some_of;
+use crate::restore;
+use crate::socket::Error;
+use isthmus_report::contents::{ContentsReport, Outlook};
+use isthmus_support::words::some_of;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

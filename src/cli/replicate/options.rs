@@ -1,6 +1,6 @@
 //! The options that describe what a whole site shares. `replicate`, `peer invite` and `peer join` all take them.
-use crate::joining::group::SiteRequest;
-use crate::rule::resource::site_replication::SitePeer;
+use isthmus_admin::joining::group::SiteRequest;
+use isthmus_rule::resource::site_replication::SitePeer;
 use serde_json::{Map, Value as Json, json};
 
 /// The heading of these options in the help text.
@@ -8,7 +8,7 @@ const HEADING: &str = "Options for --all";
 
 // An option that is not given leaves the resource's field as it is.
 #[derive(clap::Args, Debug)]
-pub(in crate::cli) struct SiteOptions {
+pub(crate) struct SiteOptions {
     /// Replicate all present and future buckets. In both directions, also share their settings and all users.
     #[arg(long)]
     pub all: bool,
@@ -55,7 +55,7 @@ pub(in crate::cli) struct SiteOptions {
 
 /// The value of `--history-window`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Window {
+pub(crate) enum Window {
     Days(u32),
     Unlimited,
 }

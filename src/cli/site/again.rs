@@ -2,11 +2,11 @@
 //! silently ignored.
 use super::lines::{Typed, quoted};
 use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drives};
-use crate::config;
-use crate::rule::{SiteDoc, watch_directory};
 use anyhow::{anyhow, bail};
+use isthmus_config as config;
+use isthmus_rule::{SiteDoc, watch_directory};
 use std::path::{Path, PathBuf};
-use storage_engine::config::Settings;
+use storage_services::config::Settings;
 
 /// Compares the options with the site's configuration. An invalid configuration is reported later, at startup.
 ///

@@ -1,13 +1,13 @@
 //! `isthmus serve DIR --store URL`: creates or restarts a site on an external S3 store.
 use super::lines::{Typed, near, quoted};
 use super::{ADMIN_PORT, Args, PEER_PORT, PORTS_TRIED, Prepared, absolute_dir, advertised_host, again, name};
-use crate::config;
-use crate::rule::changes::EventsDoc;
-use crate::rule::check::{Source, Text, check};
-use crate::setup::external::{self, KEYS_DIR, NewExternalSite};
-use crate::setup::node::REPLICATOR;
-use crate::setup::{self, Found};
 use anyhow::{anyhow, bail};
+use isthmus_config as config;
+use isthmus_config::setup::external::{self, KEYS_DIR, NewExternalSite};
+use isthmus_config::setup::node::REPLICATOR;
+use isthmus_config::setup::{self, Found};
+use isthmus_rule::changes::EventsDoc;
+use isthmus_rule::check::{Source, Text, check};
 use serde_json::Value as Json;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;

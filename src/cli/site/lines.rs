@@ -1,10 +1,10 @@
 //! Builds commands that users can paste: client examples for a running site, and corrected versions of a rejected
 //! command.
-use crate::config;
-pub(super) use crate::config::address::near;
-use crate::setup::address;
-use crate::setup::node::token;
-pub use crate::words::shell_word as quoted;
+use isthmus_config as config;
+pub(super) use isthmus_config::address::near;
+use isthmus_config::setup::address;
+use isthmus_config::setup::node::token;
+pub use isthmus_support::words::shell_word as quoted;
 use serde_json::Value as Json;
 use std::net::SocketAddr;
 use std::path::Path;

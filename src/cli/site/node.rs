@@ -6,21 +6,21 @@ mod create;
 
 use super::lines::Typed;
 use super::{Args, Prepared, again, some};
-use crate::config::{self, NodeFile, Problem};
-use crate::document;
-use crate::setup::node::token::{NodeToken, PREFIX};
-use crate::setup::node::{self, STORE, members};
-use crate::setup::{self, Found};
-use crate::site_files::copies::record_in;
 use anyhow::{Context, Error, anyhow, bail, ensure};
+use isthmus_admin::site_files::copies::record_in;
+use isthmus_config::setup::node::token::{NodeToken, PREFIX};
+use isthmus_config::setup::node::{self, STORE, members};
+use isthmus_config::setup::{self, Found};
+use isthmus_config::{self as config, NodeFile, Problem};
+use isthmus_support::document;
 use serde_json::Value as Json;
 use std::io::{self, Read};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use storage_cluster::ClusterSettings;
-use storage_engine::drive::folder;
+use storage_drive::folder;
 
-pub(in crate::cli) const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
+pub(crate) const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
 /// How much is read of a token file or a configuration.
 const FILE_BYTES_MAX: u64 = document::TEXT_BYTES_MAX as u64;
 
@@ -155,7 +155,7 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
 }
 
 /// Returns a token with the current configuration of the node in `dir`.
-pub(in crate::cli) fn current_token(dir: &Path) -> anyhow::Result<String> {
+pub(crate) fn current_token(dir: &Path) -> anyhow::Result<String> {
     ensure!(node::exists(dir), "{} is not the directory of a node; create the first node with --nodes", dir.display());
     let (settings, cluster) = load(dir)?;
     let drives = &settings.store.drives;

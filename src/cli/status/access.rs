@@ -1,8 +1,8 @@
 //! Formats the `ACCESS` lines of `isthmus status`, which show what each peer may read and write at this site.
-use crate::cli::long_list;
-use crate::cli::output::{self, Format};
-use crate::joining::access::{PeerAccess, Writable};
-use crate::words::object;
+use crate::long_list;
+use crate::output::{self, Format};
+use isthmus_admin::joining::access::{PeerAccess, Writable};
+use isthmus_support::words::object;
 
 /// Formats the permissions of all peers as one block, which is empty if there are no peers.
 pub fn text(peers: &[PeerAccess], format: Format) -> String {

@@ -1,8 +1,8 @@
 //! The MEMBER section of `isthmus status`: what the site shares with each peer of a SiteReplication.
-use crate::cli::long_list;
-use crate::cli::output::{self, Format};
-use crate::report::site_replication::{MemberReport, SiteReplicationReport};
-use crate::words::printable;
+use crate::long_list;
+use crate::output::{self, Format};
+use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
+use isthmus_support::words::printable;
 
 /// Formats the section, which is empty without members.
 pub(super) fn text(report: &SiteReplicationReport, format: Format) -> String {

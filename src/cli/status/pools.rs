@@ -1,9 +1,9 @@
 //! The table of pools in `isthmus status` and `isthmus storage pool list`.
 use super::or_dash;
-use crate::cli::output;
-use crate::report::PoolReport;
-use crate::report::pools::{drain_progress, layout};
-use storage_engine::object::pools::PoolState;
+use crate::output;
+use isthmus_report::PoolReport;
+use isthmus_report::pools::{drain_progress, layout};
+use storage_object::pools::PoolState;
 
 /// Formats the pools, except those that were removed.
 pub fn table(pools: &[PoolReport]) -> String {
@@ -29,8 +29,8 @@ fn row(pool: &PoolReport) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::pools::tests::pooled;
     use PoolState::{Active, Drained, Draining, Removed};
+    use isthmus_report::fixture::pooled;
 
     #[test]
     fn each_pool_shows_its_state_space_and_drain() {

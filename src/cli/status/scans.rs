@@ -1,7 +1,7 @@
 //! The SCANS section of `isthmus status`: the scans and events of each external bucket.
-use crate::cli::long_list;
-use crate::cli::output::{self, Format};
-use crate::report::ScanReport;
+use crate::long_list;
+use crate::output::{self, Format};
+use isthmus_report::ScanReport;
 
 /// Formats the section, which is empty without external buckets.
 pub(super) fn text(scans: &[ScanReport], format: Format) -> String {

@@ -1,21 +1,21 @@
 //! `isthmus status --all`, and the lines of every status about roles, received data and the data that no link sends.
-use crate::cli::client::{api, call};
-use crate::cli::output::{self, Format};
-use crate::cli::{gaps, long_list};
-use crate::exit;
-use crate::report::failover::GroupReport;
-use crate::report::protection::{ProtectionReport, Unchecked, Unsent};
-use crate::report::sites::{Flow, Health, SiteView, SitesReport};
-use crate::words::{printable, some_of};
+use crate::client::{api, call};
+use crate::output::{self, Format};
+use crate::{gaps, long_list};
+use isthmus_report::failover::GroupReport;
+use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
+use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
+use isthmus_support::exit;
+use isthmus_support::words::{printable, some_of};
 use std::path::Path;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 /// The site waits for its store, its links and its peers.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Asks for a fresh view. Without an answer, the view has no sites, and its protection says why it is unknown.
-pub(in crate::cli) async fn ask(site: &Path, query: &[(&str, &str)]) -> SitesReport {
+pub(crate) async fn ask(site: &Path, query: &[(&str, &str)]) -> SitesReport {
     let query = [query, &[("fresh", "true")]].concat();
     call(site, api::GET_SITES).query(&query).within(TIMEOUT).send().await.unwrap_or_else(|error| {
         let protection = ProtectionReport { unknown: Some(gaps::why_unanswered(error)), ..ProtectionReport::default() };

@@ -1,8 +1,8 @@
 //! Keeps replicators on SQLite and on PostgreSQL from serving one site together. Link leases live in the journal, so both
 //! would own every link. The leader names its kind of journal on the Lease, and a replicator with the other kind waits.
 use super::Terms;
-use crate::controller::status::recorder;
-use crate::rule::watch_kube::cluster::{Cluster, chain};
+use crate::status::recorder;
+use isthmus_rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::events::{Event, EventType};
@@ -34,7 +34,7 @@ fn conflict(lease: &Lease, own: &str) -> Option<String> {
 }
 
 /// Waits until no running replicator with another kind of journal than `own` holds the Lease called `name`.
-pub(crate) async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms: Terms) {
+pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms: Terms) {
     let leases: Api<Lease> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
     // The resource version of the conflicting Lease, and when it was first seen.
     let mut seen: Option<(Option<String>, Instant)> = None;

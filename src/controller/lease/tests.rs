@@ -1,7 +1,7 @@
 //! Tests acquiring, renewing and losing the leader Lease against a mock API server.
 use super::*;
-use crate::rule::watch_kube::mock::Mock;
-use storage_engine::clock::SystemClock;
+use storage_core::clock::SystemClock;
+use test_servers::api_server::Mock;
 
 #[test]
 fn a_lease_is_taken_only_when_it_is_free_or_was_seen_unchanged_for_its_whole_term() {
@@ -35,7 +35,14 @@ const TERMS: Terms = Terms {
 fn candidate(mock: &Mock, me: &str) -> Candidate {
     let (tell, leads) = watch::channel(Leadership::default());
     let stop = CancellationToken::new();
-    let election = Election::new(&mock.cluster(), "isthmus-controller", me.into(), TERMS, Arc::new(SystemClock), tell);
+    let election = Election::new(
+        &Cluster::new(mock.client(), "default"),
+        "isthmus-controller",
+        me.into(),
+        TERMS,
+        Arc::new(SystemClock),
+        tell,
+    );
     Candidate { leads, task: tokio::spawn(election.announcing("SQLite").run(stop.clone())), stop }
 }
 
@@ -87,7 +94,14 @@ async fn a_lead_that_cannot_be_renewed_ends_before_others_may_take_it() {
         let mock = Mock::default();
         let (tell, mut leads) = watch::channel(Leadership::default());
         let (me, terms) = ("a".to_string(), Terms::default());
-        let election = Election::new(&mock.cluster(), "isthmus-controller", me, terms, Arc::new(SystemClock), tell);
+        let election = Election::new(
+            &Cluster::new(mock.client(), "default"),
+            "isthmus-controller",
+            me,
+            terms,
+            Arc::new(SystemClock),
+            tell,
+        );
         let task = tokio::spawn(election.run(CancellationToken::new()));
         leads.wait_for(|l| l.is_ours).await.expect("it takes part");
         let since = Instant::now();
@@ -106,7 +120,7 @@ async fn a_replicator_waits_until_the_leader_with_another_journal_has_stopped_or
     for dies in [false, true] {
         let mock = Mock::default();
         let may_start = async |own| {
-            let cluster = mock.cluster();
+            let cluster = Cluster::new(mock.client(), "default");
             let waiting = journal_kind::wait_for_other_kind(&cluster, "isthmus-controller", own, TERMS);
             timeout(TERMS.duration * 3, waiting).await.is_ok()
         };

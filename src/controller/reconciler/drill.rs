@@ -2,14 +2,14 @@
 //! processes never start the same drill. Losing leadership aborts the drill. If the process is killed, each site
 //! removes the injected fault when its own deadline expires.
 use super::{Pass, Reconciler};
-use crate::controller::status::drill::{self, Stage};
-use crate::replicator::drill::DrillRunner;
-use crate::report::Kind;
-use crate::rule::RuleSet;
-use crate::rule::request::drill as request;
-use crate::rule::resource::drill::FailoverDrillSpec;
-use crate::rule::watch_kube::Object;
+use crate::status::drill::{self, Stage};
 use async_trait::async_trait;
+use isthmus_replicator::drill::DrillRunner;
+use isthmus_report::Kind;
+use isthmus_rule::RuleSet;
+use isthmus_rule::request::drill as request;
+use isthmus_rule::resource::drill::FailoverDrillSpec;
+use isthmus_rule::watch_kube::Object;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -1,16 +1,16 @@
 //! Reconciles ReplicationJob resources: submits them to the site's replicators, and reports their progress.
 use super::{Pass, Reconciler};
-use crate::controller::status::job::{self, Stage};
-use crate::replicator::jobs::Jobs;
-use crate::report::Kind;
-use crate::report::job::JobRequest;
-use crate::rule::request::job as request;
-use crate::rule::resource::job::ReplicationJobSpec;
-use crate::rule::watch_kube::Object;
-use crate::rule::{RuleSet, accept};
+use crate::status::job::{self, Stage};
 use async_trait::async_trait;
+use isthmus_replicator::operations::jobs::Jobs;
+use isthmus_report::Kind;
+use isthmus_report::job::JobRequest;
+use isthmus_rule::request::job as request;
+use isthmus_rule::resource::job::ReplicationJobSpec;
+use isthmus_rule::watch_kube::Object;
+use isthmus_rule::{RuleSet, accept};
 use std::sync::Arc;
-use storage_engine::worker;
+use storage_core::worker;
 
 /// Jobs that run at once; each reads a bucket and asks a peer.
 const JOBS_AT_ONCE: usize = 2;

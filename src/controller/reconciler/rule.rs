@@ -2,10 +2,10 @@
 mod unsettled;
 
 use super::{Pass, Reconciler};
-use crate::controller::services::SiteState;
-use crate::report::Kind;
-use crate::rule::watch_kube::Object;
+use crate::services::SiteState;
 use async_trait::async_trait;
+use isthmus_report::Kind;
+use isthmus_rule::watch_kube::Object;
 use std::sync::Arc;
 use unsettled::Unsettled;
 

@@ -1,11 +1,11 @@
 //! Converts a drill report into the status of a FailoverDrill resource, without I/O.
 use super::kstatus::complete_task;
 use super::replication::{ConditionDraft, conditions, time, verdict};
-use crate::drill::machine::{Step, StepRun};
-use crate::drill::report::{Report, Verdict};
-use crate::rule::request::Obstacle;
-use crate::rule::resource::drill::{DrillReport, DrillStep, FailoverDrillStatus};
-use crate::rule::watch_kube::Object;
+use isthmus_drill::machine::{Step, StepRun};
+use isthmus_drill::report::{Report, Verdict};
+use isthmus_rule::request::Obstacle;
+use isthmus_rule::resource::drill::{DrillReport, DrillStep, FailoverDrillStatus};
+use isthmus_rule::watch_kube::Object;
 
 /// Most examples of lost writes in a status.
 const SAMPLES_MAX: usize = 20;
@@ -208,13 +208,13 @@ fn figures(report: &Report) -> DrillReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::status::events;
-    use crate::drill::Plan;
-    use crate::drill::cost::{Cost, OneWayCost};
-    use crate::drill::ledger::AtRisk;
-    use crate::drill::trend::Trend;
-    use crate::rule::request::drill as request;
-    use crate::rule::watch_kube::Packed;
+    use crate::status::events;
+    use isthmus_drill::Plan;
+    use isthmus_drill::cost::{Cost, OneWayCost};
+    use isthmus_drill::ledger::AtRisk;
+    use isthmus_drill::trend::Trend;
+    use isthmus_rule::request::drill as request;
+    use isthmus_rule::watch_kube::Packed;
     use serde_json::{Value as Json, json};
 
     const NOW: u64 = 1_800_000_000_000;

@@ -1,5 +1,5 @@
 //! Compares the old and new status of a resource and returns the Kubernetes Events to publish, without I/O.
-use crate::report::Kind;
+use isthmus_report::Kind;
 use serde_json::Value as Json;
 
 /// A Kubernetes Event to publish.

@@ -1,9 +1,9 @@
 //! Computes the status of a FailoverGroup resource, without I/O. No decision reads it back.
 use super::replication::{View, conditions, first_failing, verdict};
-use crate::report::failover::{GroupReport, Role};
-use crate::rule::failover_group::DeclaredGroup;
-use crate::rule::resource::failover_group::FailoverGroupStatus;
-use crate::rule::watch_kube::Object;
+use isthmus_report::failover::{GroupReport, Role};
+use isthmus_rule::failover_group::DeclaredGroup;
+use isthmus_rule::resource::failover_group::FailoverGroupStatus;
+use isthmus_rule::watch_kube::Object;
 
 /// Returns the status of a FailoverGroup. It is Ready while the roles are settled, and are those that the resource asks for.
 pub(crate) fn status(

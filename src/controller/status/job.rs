@@ -1,11 +1,11 @@
 //! Computes the status of a ReplicationJob resource, without I/O.
 use super::kstatus::complete_task;
 use super::replication::{conditions, time, verdict};
-use crate::report::verification::{DifferenceKind, Outcome};
-use crate::report::{LinkVerify, Sample, VerifyReport};
-use crate::rule::request::Obstacle;
-use crate::rule::resource::job::{JobType, ReplicationJobSpec, ReplicationJobStatus};
-use crate::rule::watch_kube::Object;
+use isthmus_report::verification::{DifferenceKind, Outcome};
+use isthmus_report::{LinkVerify, Sample, VerifyReport};
+use isthmus_rule::request::Obstacle;
+use isthmus_rule::resource::job::{JobType, ReplicationJobSpec, ReplicationJobStatus};
+use isthmus_rule::watch_kube::Object;
 use serde_json::Value as Json;
 
 word_enum! {

@@ -1,8 +1,8 @@
 //! Computes the status of a Migration resource, without I/O.
 use super::replication::{View, conditions, first_failing, verdict};
-use crate::report::migration::{BucketMigration, MigrationReport, Phase};
-use crate::rule::resource::migration::{MigratedBucketStatus, MigrationStatus};
-use crate::rule::watch_kube::Object;
+use isthmus_report::migration::{BucketMigration, MigrationReport, Phase};
+use isthmus_rule::resource::migration::{MigratedBucketStatus, MigrationStatus};
+use isthmus_rule::watch_kube::Object;
 
 /// The most warnings in a status, which the API server limits in size.
 const WARNINGS_MAX: usize = 20;

@@ -1,7 +1,7 @@
 //! Derives the reason code of a Kubernetes condition from the cause of an error and the values in a report.
-use crate::report::PeerReport;
-use crate::report::cause::{JournalCause, PeerCause};
-use crate::report::health::CLOCK_OFF_MAX_MS;
+use isthmus_report::PeerReport;
+use isthmus_report::cause::{JournalCause, PeerCause};
+use isthmus_report::health::CLOCK_OFF_MAX_MS;
 
 /// Returns the reason code for a failed connection to the local store. A store that rejects the client certificate
 /// closes the connection without a reason, which appears only in the store's log.
@@ -36,8 +36,8 @@ pub fn of_connection(cause: PeerCause, is_s3: bool) -> Option<&'static str> {
         PeerCause::SiteId => "SiteIDMismatch",
         PeerCause::Identity => "IdentityMismatch",
         PeerCause::Tls | PeerCause::CertificateFile | PeerCause::RevocationList => "TLSFailed",
-        PeerCause::Unreachable | PeerCause::Protocol | PeerCause::AccessDenied if is_s3 => "ProbeFailed",
-        PeerCause::Unreachable | PeerCause::Protocol | PeerCause::AccessDenied => "DialFailed",
+        _ if is_s3 => "ProbeFailed",
+        _ => "DialFailed",
     })
 }
 
@@ -69,9 +69,9 @@ pub fn of_incompatibility(peer: &PeerReport, cause: PeerCause) -> Option<(&'stat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal;
-    use crate::replicator::send::foreign::gate::cause_of;
-    use crate::store::s3::Error;
+    use isthmus_journal as journal;
+    use isthmus_replicator::outbound::send::foreign::gate::cause_of;
+    use isthmus_store::s3::Error;
 
     #[test]
     fn every_cause_leads_to_its_reason() {

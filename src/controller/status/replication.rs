@@ -5,17 +5,17 @@
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
-use crate::report::LinkState;
-use crate::report::cause::{Causes, PeerCause};
-use crate::report::link::BUCKET_RECREATED;
-use crate::report::{LinkReport, PeerReport, SiteReport, Validity};
-use crate::rule::resource::peer::PeerStatus;
-use crate::rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
-use crate::rule::resource::shared::Bytes;
-use crate::rule::resource::site::SiteStatus;
-use crate::rule::watch_kube::Object;
-use crate::rule::{Problem, Rule, RuleSet, SiteDoc};
-use crate::words::utc;
+use isthmus_report::LinkState;
+use isthmus_report::cause::{Causes, PeerCause};
+use isthmus_report::link::BUCKET_RECREATED;
+use isthmus_report::{LinkReport, PeerReport, SiteReport, Validity};
+use isthmus_rule::resource::peer::PeerStatus;
+use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
+use isthmus_rule::resource::shared::Bytes;
+use isthmus_rule::resource::site::SiteStatus;
+use isthmus_rule::watch_kube::Object;
+use isthmus_rule::{Problem, Rule, RuleSet, SiteDoc};
+use isthmus_support::words::utc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value as Json;
@@ -172,8 +172,8 @@ impl View<'_> {
             conditions: conditions(all, object, self.now),
             leader: Some(self.leader.into()),
             leader_epoch: Some(self.leader_epoch),
-            software_version: Some(storage_engine::release::name().into()),
-            identity: doc.map(|s| crate::certificate::spiffe_id(&s.trust_domain, &s.site_id)),
+            software_version: Some(storage_core::release::name().into()),
+            identity: doc.map(|s| isthmus_support::certificate::spiffe_id(&s.trust_domain, &s.site_id)),
             certificate_not_after: self.report.certificate.map(|c| time(c.expires_at)),
             store_features: features.iter().map(|feature| (*feature).into()).collect(),
             tolerated_drive_failures,
@@ -182,7 +182,7 @@ impl View<'_> {
 
     /// The message if the peer listener's certificate belongs to another site, since peers refuse it then.
     fn certificate_of_other_site(&self, site: &SiteDoc) -> Option<String> {
-        let own = crate::certificate::spiffe_id(&site.trust_domain, &site.site_id);
+        let own = isthmus_support::certificate::spiffe_id(&site.trust_domain, &site.site_id);
         let uri = self.report.certificate_uri.as_ref().filter(|uri| **uri != own)?;
         let secret = &site.tls_secret;
         Some(format!(

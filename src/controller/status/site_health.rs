@@ -1,9 +1,9 @@
 //! Computes the conditions of a Site that show what `isthmus status` reports, without I/O. They are not part of Ready,
 //! because a degraded site still serves and replicates.
 use super::replication::{ConditionDraft, verdict};
-use crate::report::cause::Causes;
-use crate::report::redundancy::Safety;
-use crate::report::{DriveReport, SiteReport};
+use isthmus_report::cause::Causes;
+use isthmus_report::redundancy::Safety;
+use isthmus_report::{DriveReport, SiteReport};
 
 /// The reasons that say only that something has not been measured.
 const UNKNOWN_REASONS: [&str; 2] = ["RedundancyUnknown", "LagUnknown"];

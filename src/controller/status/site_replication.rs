@@ -1,11 +1,11 @@
 //! Computes the status of a SiteReplication resource, without I/O.
 use super::replication::{ConditionDraft, View, conditions, first_failing, replicating, verdict};
 use super::stalled::stalled;
-use crate::report::cause::Causes;
-use crate::report::site_replication::{MemberReport, SiteReplicationReport};
-use crate::rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
-use crate::rule::site_replication::{SiteGroup, is_generated};
-use crate::rule::watch_kube::Object;
+use isthmus_report::cause::Causes;
+use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
+use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
+use isthmus_rule::site_replication::{SiteGroup, is_generated};
+use isthmus_rule::watch_kube::Object;
 
 /// The longest message in characters. It may name many links, and the API server limits its size.
 const MESSAGE_CHARS_MAX: usize = 2_000;

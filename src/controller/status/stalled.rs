@@ -1,10 +1,10 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
-use crate::report::LinkState;
-use crate::report::cause::Causes;
-use crate::report::link::PEER_LOST_DATA;
-use crate::report::{LinkReport, SiteReport};
-use crate::rule::site_replication::is_generated;
+use isthmus_report::LinkState;
+use isthmus_report::cause::Causes;
+use isthmus_report::link::PEER_LOST_DATA;
+use isthmus_report::{LinkReport, SiteReport};
+use isthmus_rule::site_replication::is_generated;
 
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
 const FAILING_AFTER_SECONDS: f64 = 60.0;

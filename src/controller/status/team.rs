@@ -1,8 +1,8 @@
 //! Computes the statuses of BucketClass, Bucket and BucketAccess resources, without I/O.
 use super::replication::{ConditionDraft, View, conditions, first_failing, verdict};
-use crate::report::teams::{ClaimReport, ClaimState, TeamAccess, TeamBucket};
-use crate::rule::watch_kube::Object;
-use crate::words;
+use isthmus_report::teams::{ClaimReport, ClaimState, TeamAccess, TeamBucket};
+use isthmus_rule::watch_kube::Object;
+use isthmus_support::words;
 use serde_json::{Value as Json, json};
 
 /// The longest message in characters, because the API server limits its size.

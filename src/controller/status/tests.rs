@@ -1,13 +1,13 @@
 //! Tests the content and timing of status updates against a mock API server.
 use super::replication::View;
 use super::*;
-use crate::report::cause::{Causes, PeerCause};
-use crate::report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
-use crate::rule::watch_directory::Snapshot;
-use crate::rule::watch_kube::Judge;
-use crate::rule::watch_kube::mock::{Mock, specs};
-use crate::rule::{Problem, RuleSet};
+use isthmus_report::cause::{Causes, PeerCause};
+use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::watch_kube::Judge;
+use isthmus_rule::{Problem, RuleSet};
 use std::sync::Arc;
+use test_servers::api_server::{Mock, specs};
 
 const NOW: u64 = 1_800_000_000_000;
 
@@ -76,7 +76,7 @@ fn ready_takes_the_reason_of_what_fails_first() {
     let blocked = LinkReport { state: "blocked".into(), blocked_reason: Some("BucketNotFound".into()), ..link("a") };
     let down = LinkReport { state: "peer_down".into(), ..link("a") };
     let braked = LinkReport { state: "braked".into(), braked_since: Some(NOW), ..link("a") };
-    let held = crate::report::answer::Suspended::default();
+    let held = isthmus_report::answer::Suspended::default();
     let suspended = LinkReport { state: "suspended".into(), suspended: Some(held), ..link("a") };
     let there = "bucket logs does not exist at ams; create it there with versioning enabled".to_string();
     let lacks = LinkReport { last_error: Some(there), ..blocked.clone() };
@@ -118,7 +118,7 @@ fn ready_takes_the_reason_of_what_fails_first() {
 
 #[test]
 fn an_option_that_does_not_work_has_its_own_condition_and_makes_the_rule_unready() {
-    use crate::report::guarantee::{GuaranteeReport, OptionState};
+    use isthmus_report::guarantee::{GuaranteeReport, OptionState};
     let objects = objects(&[(
         "a",
         serde_json::json!({"siteRef": {"name": "fra"}, "bucket": "logs", "destinations": [{"peer": "ams"}]}),
@@ -213,7 +213,7 @@ fn a_site_says_what_ails_its_certificate_its_store_and_its_journal() {
 
 #[test]
 fn a_site_says_how_many_drives_may_fail_and_stays_ready() {
-    use crate::report::redundancy::tests::{site, store, with_lost_versions};
+    use isthmus_report::fixture::{site, store, with_lost_versions};
     let objects = objects(&[]);
     let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
     let status = |store| json!(view(&rules, &problems, &site(store)).site(&objects[&("Site", "fra".to_string())]));
@@ -302,9 +302,9 @@ fn a_link_of_another_replicator_counts_by_what_is_known_of_it() {
 
 #[test]
 fn statuses_fit_their_definitions() {
-    use crate::document::{Node, schema};
+    use isthmus_support::document::{Node, schema};
     let (status, _) = shown(specs::rule("logs", "ams"), Some(link("a")));
-    let (_, crd) = crate::rule::resource::crd::crds().into_iter().find(|(f, _)| f == "replicationrules.yaml").unwrap();
+    let (_, crd) = isthmus_rule::resource::crd::crds().into_iter().find(|(f, _)| f == "replicationrules.yaml").unwrap();
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"];
     assert_eq!(schema::check(schema, &Node::from_json(&status), "status"), []);
 }
@@ -350,7 +350,7 @@ async fn a_round_ends_in_time_and_what_a_person_waits_for_goes_before_the_rest()
         };
         objects.values().map(one).collect()
     };
-    let mut writer = Writer::new(mock.cluster(), "me");
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
     mock.slow(ROUND / 2);
     let mut rounds = 0;
     while mock.writes("/status").len() < names.len() {
@@ -368,7 +368,7 @@ async fn a_round_ends_in_time_and_what_a_person_waits_for_goes_before_the_rest()
 async fn a_round_writes_however_long_it_takes_to_say_what_is_wanted() {
     let mock = Mock::default();
     let objects = at_the_server(&mock);
-    let mut writer = Writer::new(mock.cluster(), "me");
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
     let began = Instant::now();
     let slowly = wanted(&objects, true).into_iter().inspect(|_| while began.elapsed() < 2 * ROUND {});
     writer.write(&objects, slowly).await;
@@ -412,7 +412,7 @@ fn at_the_server(mock: &Mock) -> Objects {
 async fn status_and_events_are_written_once_and_again_when_something_changes() {
     let mock = Mock::default();
     let objects = at_the_server(&mock);
-    let mut writer = Writer::new(mock.cluster(), "me");
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
     writer.write(&objects, wanted(&objects, true)).await;
     writer.write(&objects, wanted(&objects, true)).await;
     assert_eq!(mock.writes("/status").len(), 3, "each object once");
@@ -434,7 +434,7 @@ async fn status_and_events_are_written_once_and_again_when_something_changes() {
 async fn what_the_server_does_not_take_comes_again() {
     let mock = Mock::default();
     let objects = at_the_server(&mock);
-    let mut writer = Writer::new(mock.cluster(), "me");
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
     mock.fail("ReplicationRule", Some(500));
     writer.write(&objects, wanted(&objects, true)).await;
     assert_eq!(mock.get("ReplicationRule", "a")["status"], Json::Null);
@@ -449,7 +449,7 @@ async fn a_finalizer_holds_an_object_until_it_is_let_go_and_never_makes_one_anew
     let mock = Mock::default();
     let objects = at_the_server(&mock);
     let rule = &objects[&("ReplicationRule", "a".to_string())];
-    let writer = Writer::new(mock.cluster(), "me");
+    let writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
     assert!(writer.set_finalizer(rule, true).await);
     mock.delete("ReplicationRule", "a");
     assert!(mock.get("ReplicationRule", "a")["metadata"]["deletionTimestamp"].is_string(), "it is held");
@@ -490,7 +490,7 @@ fn a_certificate_for_another_site_is_told_with_its_secret() {
     let objects = objects(&[]);
     let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
     let site = rules.sites.values().next().expect("there is a Site");
-    let own = crate::certificate::spiffe_id(&site.trust_domain, &site.site_id);
+    let own = isthmus_support::certificate::spiffe_id(&site.trust_domain, &site.site_id);
     let conditions = |uri: &str| {
         let report = SiteReport { certificate_uri: Some(uri.into()), ..SiteReport::default() };
         let status = view(&rules, &problems, &report).site(&objects[&("Site", site.name.clone())]);
@@ -532,8 +532,8 @@ fn a_certificate_of_any_listener_is_told_by_name() {
 #[test]
 fn a_job_says_what_it_found() {
     use super::job::{Stage, status};
-    use crate::report::{LinkVerify, VerifyReport};
-    use crate::rule::request::job::read_spec;
+    use isthmus_report::{LinkVerify, VerifyReport};
+    use isthmus_rule::request::job::read_spec;
     let job = |kind: &str| Object {
         kind: "ReplicationJob",
         spec: json!({"ruleRef": {"name": "a"}, "type": kind}),
@@ -574,7 +574,7 @@ fn a_job_says_what_it_found() {
 
 #[test]
 fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link_is_down() {
-    use crate::report::cause::{Failure, JournalCause};
+    use isthmus_report::cause::{Failure, JournalCause};
     let objects = objects(&[("a", specs::rule("logs", "ams"))]);
     let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
     let site = SiteReport { links: vec![LinkReport { state: "standby".into(), ..link("a") }], ..SiteReport::default() };
@@ -594,7 +594,7 @@ fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link
 
 #[test]
 fn an_offline_drive_shows_in_the_conditions_and_events_of_its_site() {
-    use crate::report::redundancy::tests::{site, store};
+    use isthmus_report::fixture::{site, store};
     let objects = objects(&[]);
     let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
     let status = |store| json!(view(&rules, &problems, &site(store)).site(&objects[&("Site", "fra".to_string())]));
@@ -611,7 +611,7 @@ fn an_offline_drive_shows_in_the_conditions_and_events_of_its_site() {
 async fn a_second_event_of_the_same_reason_keeps_its_own_message() {
     let mock = Mock::default();
     let objects = at_the_server(&mock);
-    let mut writer = Writer::new(mock.cluster(), "me");
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
     let site = wanted(&objects, true).into_iter().find(|wanted| wanted.id.0 == "Site").unwrap();
     for reason in ["DataLost", "PeerDown"] {
         let status =

@@ -1,9 +1,9 @@
 //! Computes the status of a StoreUser resource, without I/O.
 use super::replication::{View, conditions, first_failing, verdict};
-use crate::replicator::store_users::{UserState, UserStates};
-use crate::rule::resource::store_user::StoreUserStatus;
-use crate::rule::watch_kube::Object;
-use storage_engine::access::user_policy_warnings;
+use isthmus_replicator::state::store_users::{UserState, UserStates};
+use isthmus_rule::resource::store_user::StoreUserStatus;
+use isthmus_rule::watch_kube::Object;
+use storage_core::access::user_policy_warnings;
 
 /// Returns the status of a StoreUser. It is Ready once the store has accepted its current spec, and that condition's
 /// message then has the warnings about its policy.

@@ -4,13 +4,13 @@
 //! A Bucket goes to the site with the oldest class of its `className` that allows its namespace, and then stays with the
 //! site that its status names. A BucketAccess follows the first of its Buckets that has a site.
 use super::listing::{Resource, Resources};
-use crate::rule::claims::{Claim, ClaimId};
-use crate::rule::resource::bucket::BucketSpec;
-use crate::rule::resource::bucket_access::BucketAccessSpec;
+use isthmus_rule::claims::{Claim, ClaimId};
+use isthmus_rule::resource::bucket::BucketSpec;
+use isthmus_rule::resource::bucket_access::BucketAccessSpec;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::bucket_pattern::any_matches;
+use storage_core::bucket_pattern::any_matches;
 
 pub(super) type Bucket = Arc<Resource<Claim<BucketSpec>>>;
 pub(super) type Access = Arc<Resource<Claim<BucketAccessSpec>>>;

@@ -1,12 +1,12 @@
 //! Watches one kind of resource in all namespaces. After a failure, the last complete list stays until a new one has
 //! been read, because a missing resource would have its key revoked.
-use crate::controller::status::team::Watches;
-use crate::report::Kind;
-use crate::rule::claims::ClaimId;
-use crate::rule::resource::API_VERSION;
-use crate::rule::watch_kube::cluster::api_resource;
-use crate::rule::watch_kube::{Object, watcher_config};
+use crate::status::team::Watches;
 use futures::{StreamExt, TryStreamExt};
+use isthmus_report::Kind;
+use isthmus_rule::claims::ClaimId;
+use isthmus_rule::resource::API_VERSION;
+use isthmus_rule::watch_kube::cluster::api_resource;
+use isthmus_rule::watch_kube::{Object, watcher_config};
 use kube::Client;
 use kube::api::{Api, DynamicObject};
 use kube::runtime::watcher::{self, Event, watcher};

@@ -1,14 +1,15 @@
 //! Reads the keys that teams provide. A team grants `get` on that one Secret, which is polled.
 use super::assignment::{Access, Duty};
 use super::requests::{Failure, refresh_interval, send};
-use crate::controller::status::WRITES_AT_ONCE;
-use crate::rule::claims::{ClaimId, Invalid, OwnKey};
-use crate::rule::watch_kube::cluster::Cluster;
+use crate::status::WRITES_AT_ONCE;
 use futures::StreamExt;
+use isthmus_rule::claims::{ClaimId, Invalid, OwnKey};
+use isthmus_rule::watch_kube::cluster::Cluster;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use std::collections::BTreeMap;
-use storage_engine::{account, worker};
+use storage_core::worker;
+use storage_services::account;
 use tokio::time::Instant;
 
 struct Reading {

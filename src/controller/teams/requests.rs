@@ -1,5 +1,5 @@
 //! Bounds the duration and the rate of the requests about teams' resources.
-use crate::rule::watch_kube::cluster::chain;
+use isthmus_rule::watch_kube::cluster::chain;
 use std::time::Duration;
 
 /// How long a request to the API server may take.

@@ -5,11 +5,11 @@
 //! the Secret with its owner.
 use super::assignment::Access;
 use super::requests::{Failure, refresh_interval, send};
-use crate::controller::status::team::SecretError;
-use crate::controller::status::{MANAGER, WRITES_AT_ONCE, in_time};
-use crate::replicator::teams::Credentials;
-use crate::rule::resource::API_VERSION;
+use crate::status::team::SecretError;
+use crate::status::{MANAGER, WRITES_AT_ONCE, in_time};
 use futures::StreamExt;
+use isthmus_replicator::operations::teams::Credentials;
+use isthmus_rule::resource::API_VERSION;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -17,7 +17,7 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use storage_engine::worker;
+use storage_core::worker;
 use tokio::time::Instant;
 
 /// The admission policy in `manifests/components/teams` allows only types with this prefix.

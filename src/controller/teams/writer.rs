@@ -3,18 +3,18 @@
 use super::assignment::Duty;
 use super::listing::Resource;
 use super::requests::{Failure, send};
-use crate::controller::status::team::Draft;
-use crate::controller::status::{MANAGER, WRITES_AT_ONCE, in_time, verdicts};
-use crate::rule::claims::ClaimId;
-use crate::rule::resource::API_VERSION;
-use crate::rule::watch_kube::cluster::api_resource;
+use crate::status::team::Draft;
+use crate::status::{MANAGER, WRITES_AT_ONCE, in_time, verdicts};
 use futures::StreamExt;
+use isthmus_rule::claims::ClaimId;
+use isthmus_rule::resource::API_VERSION;
+use isthmus_rule::watch_kube::cluster::api_resource;
 use kube::Client;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use storage_engine::worker;
+use storage_core::worker;
 use tokio::time::Instant;
 
 /// The pause before a failed write is repeated.

@@ -1,15 +1,15 @@
 //! The listeners of a replicator that stands by. Peers and commands go to the active one, so that either can be addressed.
-use crate::admin_api::{self, ApiError};
-use crate::report::StoreReport;
-use crate::role::admin_listener::{serve_port, serve_socket};
-use crate::role::listener::{Client, Listeners};
-use crate::store::Store;
-use crate::store::bundled::network::NetworkStore;
-use crate::telemetry::metrics::CONTENT_TYPE;
+use crate::admin_listener::{serve_port, serve_socket};
+use crate::listener::{Client, Listeners};
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::routing::get;
 use axum::{Json, Router};
+use isthmus_admin::api::{self as admin_api, ApiError};
+use isthmus_report::StoreReport;
+use isthmus_store::Store;
+use isthmus_store::bundled::network::NetworkStore;
+use isthmus_telemetry::metrics::CONTENT_TYPE;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpStream;

@@ -1,21 +1,21 @@
 //! [`NodeHooks`]: what a replicator does differently on one of several nodes.
-use crate::admin_error::{AdminError, RouteGroup};
-use crate::joining::Joining;
-use crate::joining::message::Answer;
-use crate::peer::visit::{Reception, Visitor};
-use crate::setup::node::members;
-use crate::site_files::active::ActiveFiles;
 use async_trait::async_trait;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use isthmus_admin::joining::Joining;
+use isthmus_admin::joining::message::Answer;
+use isthmus_admin::site_files::active::ActiveFiles;
+use isthmus_config::setup::node::members;
+use isthmus_peer::visit::{Reception, Visitor};
+use isthmus_routes::error::{AdminError, RouteGroup};
 use std::sync::Arc;
 use storage_cluster::ClusterHandle;
 use storage_cluster::replicator::ReplicatorNode;
 
 #[derive(Clone, Default)]
-pub(in crate::role) struct NodeHooks {
+pub(crate) struct NodeHooks {
     pub(super) handle: Option<ClusterHandle>,
     /// The site's files, which must be in the store before a change to them is reported.
     pub files: Option<Arc<ActiveFiles>>,

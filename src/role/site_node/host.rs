@@ -1,18 +1,19 @@
 //! [`Host`]: one node as a place where the site's replicator can run.
 use super::hooks::NodeHooks;
 use super::message::Port;
-use crate::role::Failed;
-use crate::role::listener::{Client, Listener, Listeners};
-use crate::role::replication::Replication;
-use crate::role::replicator::RemoteStore;
-use crate::rule::watch_directory;
-use crate::site_files::active::ActiveFiles;
-use crate::site_files::{Files, copies};
-use crate::{config, journal};
+use crate::Failed;
+use crate::listener::{Client, Listener, Listeners};
+use crate::replication::Replication;
+use crate::replicator::RemoteStore;
+use isthmus_admin::site_files::active::ActiveFiles;
+use isthmus_admin::site_files::{Files, copies};
+use isthmus_config as config;
+use isthmus_journal as journal;
+use isthmus_rule::watch_directory;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_cluster::ClusterHandle;
-use storage_engine::identity::IdentityFiles;
+use storage_core::identity::IdentityFiles;
 use tempfile::NamedTempFile;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;

@@ -1,10 +1,10 @@
 //! The messages between the replicators' hosts: JSON, each after its length. Adjacent releases ignore unknown fields.
-use crate::site_files::{Change, Files};
+use isthmus_admin::site_files::{Change, Files};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
-use storage_engine::listen::Stream;
+use storage_core::listen::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The largest message. All files of a site must fit.

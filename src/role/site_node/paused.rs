@@ -1,11 +1,11 @@
 //! Answers commands and probes while no replicator runs: with the cause, and with what the store itself knows.
 use super::host::Host;
-use crate::report::StoreReport;
-use crate::report::health::why_paused;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
+use isthmus_report::StoreReport;
+use isthmus_report::health::why_paused;
 use std::sync::Arc;
 
 /// Returns the routes of the admin port, which is open to the network.

@@ -1,19 +1,19 @@
 //! Runs the site's replicator for each term in which this node is the primary, on the journal and the files in the store.
 use super::host::{Host, REPLICATOR_PROBLEM, Stored};
 use super::message::{Reply, Socket};
-use crate::journal::sqlite::SqliteJournal;
-use crate::journal::stored::{StoredJournal, temporary_beside};
-use crate::role::Failed;
-use crate::role::replication::Replication;
-use crate::rule::watch_directory::ACTIVE_DIR;
-use crate::site_files::active::{self, ActiveFiles};
-use crate::site_files::{Change, Files};
+use crate::Failed;
+use crate::replication::Replication;
 use anyhow::{Context, ensure};
+use isthmus_admin::site_files::active::{self, ActiveFiles};
+use isthmus_admin::site_files::{Change, Files};
+use isthmus_journal::sqlite::SqliteJournal;
+use isthmus_journal::stored::{StoredJournal, temporary_beside};
+use isthmus_rule::watch_directory::ACTIVE_DIR;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::replicator::ReplicatorNode;
-use storage_engine::entropy;
+use storage_drive::entropy;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -109,7 +109,7 @@ async fn wait_for_seed(host: &Host) -> Option<(Files, NamedTempFile)> {
 async fn serve_files(host: &Host, journal: &Arc<SqliteJournal>, seed: Option<Files>) -> anyhow::Result<()> {
     if let Some(files) = seed {
         ActiveFiles::seed(journal, &files).await?;
-        tracing::info!("The site's resources and journal are now kept in the store.");
+        storage_core::info!("The site's resources and journal are now kept in the store.");
     }
     let files = Arc::new(ActiveFiles::open(host.state_dir().join(ACTIVE_DIR), journal.clone()).await?);
     host.stored.send_replace(Stored::Active(files.clone()));
@@ -147,7 +147,7 @@ async fn replicate(host: &Host, files: &Arc<ActiveFiles>, ended: CancellationTok
         ["rules", "refs", "admin.sock"].map(|name| files.dir.join(name));
     let replication = Replication::with_journal(settings, files.journal.clone(), compact_metrics).await?;
     host.report(REPLICATOR_PROBLEM, None);
-    tracing::info!("This node runs the replicator.");
+    storage_core::info!("This node runs the replicator.");
     host.replicate(replication, Some(files.clone()), ended).await
 }
 

@@ -4,9 +4,9 @@
 use super::host::{Host, REPLICATOR_PROBLEM};
 use super::message::{self, Port, Request, Socket};
 use super::{paused, primary};
-use crate::role::admin_listener::{serve_port, serve_socket};
-use crate::role::listener::{Client, Listener, bind_ports};
-use crate::setup::node::members;
+use crate::admin_listener::{serve_port, serve_socket};
+use crate::listener::{Client, Listener, bind_ports};
+use isthmus_config::setup::node::members;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;

@@ -2,11 +2,12 @@
 use super::host::Host;
 use super::message::{self, Reply, Request, Socket};
 use super::primary::competitor;
-use crate::journal::stored;
-use crate::site_files::copies::Copies;
-use crate::site_files::{Change, File, Files, SETTINGS};
-use crate::{config, document};
 use anyhow::{Context, bail};
+use isthmus_admin::site_files::copies::Copies;
+use isthmus_admin::site_files::{Change, File, Files, SETTINGS};
+use isthmus_config as config;
+use isthmus_journal::stored;
+use isthmus_support::document;
 use parking_lot::Mutex;
 use std::io;
 use std::path::Path;

@@ -1,21 +1,21 @@
 //! The role `store` with a `cluster` section: one node of a store that spans several.
 use super::{AdminState, StartMarker, registry, serve_until_stopped};
-use crate::config;
-use crate::crash;
-use crate::role::Failed::{self, Configuration, Internal};
-use crate::role::private_files::PrivateFiles;
-use crate::role::{attach_services, bind, console, take_reserved, write_ports};
-use crate::shutdown;
-use crate::telemetry::store::StoreMetrics;
+use crate::Failed::{self, Configuration, Internal};
+use crate::private_files::PrivateFiles;
+use crate::{attach_services, bind, console, take_reserved, write_ports};
 use anyhow::Context;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use isthmus_config as config;
+use isthmus_support::crash;
+use isthmus_support::shutdown;
+use isthmus_telemetry::store::StoreMetrics;
 use std::path::Path;
 use std::sync::Arc;
 use storage_cluster::{ClusterHandle, ClusterNode, ClusterSettings};
-use storage_engine::clock::SystemClock;
-use storage_engine::node::{OpenOptions, Standby, StoreNode};
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_model::version::Origin;
+use storage_node::{OpenOptions, Standby, StoreNode};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -34,7 +34,7 @@ pub(super) async fn serve(
 
 /// Binds the node's listeners, or takes them from `reserved`. Returns their addresses, a handle, and a future that runs the
 /// node until `stop` is cancelled.
-pub(in crate::role) async fn start(
+pub(crate) async fn start(
     file: &Path,
     mut settings: config::Store,
     cluster: ClusterSettings,
@@ -51,7 +51,7 @@ pub(in crate::role) async fn start(
     let store = store.context("cannot start the node").map_err(Configuration)?;
     let node_file = config::NodeFile::new(file, cluster.clone());
     let mut store = store.reading_again(file, Arc::new(node_file.reloader()));
-    crate::role::apply_file(&store, file).await;
+    crate::apply_file(&store, file).await;
     attach_services(&mut store, &settings.store).await.map_err(Configuration)?;
     store.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
     if let Some(listener) = take_reserved(reserved, settings.store.s3_listen) {
@@ -78,7 +78,7 @@ pub(in crate::role) async fn start(
     let addresses =
         serde_json::json!({ "s3": s3, "api": api, "cluster": node.addr(), "admin": admin.local_addr().ok() });
     let addresses = console::with_address(addresses, console.as_ref());
-    tracing::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
+    storage_core::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
     tokio::spawn(report_crash(node.handle()));

@@ -9,7 +9,7 @@ use hyper_util::client::proxy::matcher::Matcher;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::LazyLock;
-use storage_engine::config::{redact_url, split_user};
+use storage_services::config::{redact_url, split_user};
 
 /// Top-level names that the public DNS does not resolve. `local` covers `cluster.local`.
 const INTERNAL_DOMAINS: [&str; 4] = ["localhost", "svc", "local", "internal"];
@@ -54,7 +54,11 @@ impl Proxies {
             let proxy = Proxy::parse(&variable, value.trim(), &exceptions);
             if proxy.is_none() {
                 let value = redact_url(&value);
-                tracing::warn!(variable, value, "Ignoring the proxy: expected http://HOST:PORT or https://HOST:PORT.");
+                storage_core::warn!(
+                    variable,
+                    value,
+                    "Ignoring the proxy: expected http://HOST:PORT or https://HOST:PORT."
+                );
             }
             proxy
         };

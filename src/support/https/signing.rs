@@ -8,8 +8,8 @@ use hyper::Request;
 use hyper::header::HeaderName;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, UNIX_EPOCH};
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::percent::encode_component;
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::percent::encode_component;
 
 /// A store accepts this region in addition to its own.
 pub const REGION: &str = "us-east-1";

@@ -6,16 +6,19 @@ use std::borrow::Cow;
 use std::fmt::Arguments;
 
 /// Formats like `format!`, and escapes the interpolated values. Line breaks in the template are kept.
+#[macro_export]
 macro_rules! format_escaped {
     ($template:literal $($values:tt)*) => {
         $crate::words::terminal::escape_values($template, format_args!($template $($values)*))
     };
 }
 
-/// Replaces the standard `eprintln!` in the whole crate with one that escapes the interpolated values.
+/// Replaces the standard `eprintln!` with one that escapes the interpolated values, in each crate that imports this
+/// one with `#[macro_use]`.
+#[macro_export]
 macro_rules! eprintln {
     ($template:literal $($values:tt)*) => {
-        ::std::eprintln!("{}", format_escaped!($template $($values)*))
+        ::std::eprintln!("{}", $crate::format_escaped!($template $($values)*))
     };
 }
 

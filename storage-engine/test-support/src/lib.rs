@@ -15,3 +15,4 @@ use uuid::Uuid;
 pub fn blob(id: Uuid, size_bytes: u64) -> Blob {
     Blob { id, size_bytes, k: 4, m: 4, first: 0, stripe_bytes: 1 << 20, seal: None, unknown: Fields::default() }
 }
+pub mod log;

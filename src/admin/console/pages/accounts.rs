@@ -1,14 +1,14 @@
 //! The pages for users, groups, access keys and policies, and the access check.
 use super::{Reply, Visit};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use hyper::StatusCode;
 use serde_json::json;
-use storage_engine::access::{action, canned_policies, user_policy_warnings};
-use storage_engine::account::{AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
-use storage_engine::config::check_access_key;
-use storage_engine::s3::admin::AccessQuestion;
+use storage_core::access::{action, canned_policies, user_policy_warnings};
+use storage_s3::admin::AccessQuestion;
+use storage_services::account::{AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
+use storage_services::config::check_access_key;
 
 /// The admin API leaves out the lists that the user may not see, and a page must not show those as empty.
 fn require(visit: &Visit<'_>, action: &str) -> Result<()> {

@@ -10,8 +10,6 @@ use super::{Reply, Visit, transfer};
 use crate::console::browser::header;
 use crate::console::client::{Client, object_path};
 use crate::console::error::{Error, Result};
-use crate::https::signing::Keys;
-use crate::words::printable;
 use anyhow::{Context, anyhow};
 use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
@@ -19,10 +17,12 @@ use encoder::{Encoder, entry_name};
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use hyper::{HeaderMap, Method, StatusCode};
+use isthmus_support::https::signing::Keys;
+use isthmus_support::words::printable;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
-use storage_engine::s3::LocalConnector;
+use storage_s3::LocalConnector;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -63,7 +63,7 @@ async fn download(visit: &Visit<'_>, selection: Selection) -> Result<Reply> {
     let chunks = futures::stream::try_unfold(archive, |mut archive| async move {
         let chunk = archive.next_chunk().await;
         if let Err(error) = &chunk {
-            tracing::warn!(bucket = archive.bucket, error = format!("{error:#}"), "Aborted a ZIP download.");
+            storage_core::warn!(bucket = archive.bucket, error = format!("{error:#}"), "Aborted a ZIP download.");
         }
         chunk.map(|chunk| chunk.map(|chunk| (chunk, archive)))
     });

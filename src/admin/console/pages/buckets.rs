@@ -1,7 +1,7 @@
 //! Listing, creating and deleting buckets.
 use super::listing::millis;
 use super::{Reply, Visit, section, settings, sites};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use hyper::{Method, StatusCode};

@@ -1,11 +1,11 @@
 //! The pages for failover drills. The console starts only canary drills, which affect no client.
 use super::{Reply, Visit};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use crate::console::wording::for_browser;
-use crate::drill::Load;
-use crate::drill::report::Verdict;
+use isthmus_drill::Load;
+use isthmus_drill::report::Verdict;
 use serde_json::json;
 
 /// The time that a drill gets to recover after its fault, as with `isthmus failover drill run`.

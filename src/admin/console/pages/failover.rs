@@ -1,6 +1,6 @@
 //! The page that shows which site is active, and starts switches and forced failovers.
 use super::{Reply, Visit};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::Result;
 use serde_json::json;
 

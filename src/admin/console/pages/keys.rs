@@ -1,12 +1,12 @@
 //! The page on which users manage their own access keys and secret, and the form for a new key of any user.
 use super::pager::Pager;
 use super::{Reply, Visit};
-use crate::admin_api::operations::{self as api, KeySettings};
+use crate::api::operations::{self as api, KeySettings};
 use crate::console::error::{Error, Result};
 use crate::console::session::is_same_token;
 use hyper::StatusCode;
 use serde_json::{Value as Json, json};
-use storage_engine::account::{AccountRequest, Secret};
+use storage_services::account::{AccountRequest, Secret};
 
 const PAGE_ROWS: usize = 50;
 /// Any user can send a policy, and parsing multiplies its size.

@@ -1,8 +1,8 @@
 //! Derives the picture of the sites and the lag charts from a status report. Pure.
-use crate::report::resources::LagHistory;
-use crate::report::sites::{Flow, FlowState};
-use crate::report::{LinkReport, PeerReport};
-use crate::words::seconds;
+use isthmus_report::resources::LagHistory;
+use isthmus_report::sites::{Flow, FlowState};
+use isthmus_report::{LinkReport, PeerReport};
+use isthmus_support::words::seconds;
 use serde::Serialize;
 
 /// How a link or a peer is shown, from best to worst.

@@ -7,7 +7,7 @@ use crate::console::params::url;
 use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use storage_engine::percent::{decode_query, encode_component};
+use storage_core::percent::{decode_query, encode_component};
 
 const PAGE_ROWS: usize = 100;
 const UPLOAD_ROWS: usize = 20;

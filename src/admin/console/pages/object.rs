@@ -2,7 +2,7 @@
 use super::listing::{self, folder_of};
 use super::tags::{self, Tagging};
 use super::{Reply, Visit, section, settings, transfer};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::browser::header;
 use crate::console::client::{self, element, object_path};
 use crate::console::error::{Error, Result};

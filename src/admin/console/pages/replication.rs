@@ -1,15 +1,15 @@
 //! The overview of replication, the list of what needs attention, and the commands for links.
 use super::pager::Pager;
 use super::{Reply, Visit, lag, refresh_seconds, section, sites, storage};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::Result;
 use crate::console::wording::for_browser;
-use crate::report::LinkState;
-use crate::report::labels::OTHERS;
-use crate::report::resources::LagHistory;
-use crate::report::{LinkReport, summary, verdict};
-use crate::words::{count, some_of};
 use hyper::StatusCode;
+use isthmus_report::LinkState;
+use isthmus_report::labels::OTHERS;
+use isthmus_report::resources::LagHistory;
+use isthmus_report::{LinkReport, summary, verdict};
+use isthmus_support::words::{count, some_of};
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeSet, HashMap};

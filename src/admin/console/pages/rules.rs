@@ -1,12 +1,12 @@
 //! The pages for replication rules and for connecting sites.
 use super::pager::Pager;
 use super::{Reply, Visit, refresh_seconds};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::Result;
 use crate::console::params::is_edited;
-use crate::report::resources::{ResourceReport, RuleRequest};
-use crate::report::transport::TransportReport;
-use crate::report::{LinkReport, SiteReport};
+use isthmus_report::resources::{ResourceReport, RuleRequest};
+use isthmus_report::transport::TransportReport;
+use isthmus_report::{LinkReport, SiteReport};
 use serde_json::{Value as Json, json};
 use std::collections::HashMap;
 

@@ -3,13 +3,13 @@ use super::{Reply, Visit, listing};
 use crate::console::client::object_path;
 use crate::console::error::{Error, Result};
 use crate::console::params::{Params, url};
-use crate::words::{count, printable};
 use axum::response::IntoResponse;
 use futures::future::join_all;
 use hyper::{Method, StatusCode};
+use isthmus_support::words::{count, printable};
 use serde_json::json;
 use std::collections::BTreeSet;
-use storage_engine::percent::decode_query;
+use storage_core::percent::decode_query;
 
 /// The number of keys that are listed at once, and that one request of the script deletes.
 pub const BATCH_KEYS: usize = 250;

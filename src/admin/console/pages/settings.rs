@@ -1,13 +1,13 @@
 //! The settings of a bucket. Each is read and written separately, so that a user can have rights to only some.
 use super::tags::{self, Tagging};
 use super::{Reply, Visit, lifecycle, section};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::browser::header;
 use crate::console::client::{bytes, element, parse_xml};
 use crate::console::error::{Error, Result};
 use crate::console::params::{Params, url};
-use crate::report::site_replication::SiteReplicationReport;
 use hyper::Method;
+use isthmus_report::site_replication::SiteReplicationReport;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 

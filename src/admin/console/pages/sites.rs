@@ -1,13 +1,13 @@
 //! What the overview, the list of buckets and the menu show of the view of all sites.
 use super::lag::{self, Tone};
 use super::{Reply, Visit};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::Result;
-use crate::report::LinkReport;
-use crate::report::protection::{Unchecked, Unsent};
-use crate::report::sites::{Flow, FlowState, SitesReport};
-use crate::words::some_of;
 use axum::response::IntoResponse;
+use isthmus_report::LinkReport;
+use isthmus_report::protection::{Unchecked, Unsent};
+use isthmus_report::sites::{Flow, FlowState, SitesReport};
+use isthmus_support::words::some_of;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, HashMap};

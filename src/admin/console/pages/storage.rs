@@ -1,11 +1,11 @@
 //! The page for pools, nodes, drives, healing and capacity. It works without the replicator, except for the list of lost versions.
 use super::{Reply, Visit};
-use crate::admin_api::operations as api;
+use crate::api::operations as api;
 use crate::console::error::{Error, Result};
-use crate::report::health::node_reasons;
-use crate::report::{DriveReport, PoolReport, StoreReport, forecast, locations, pools};
+use isthmus_report::health::node_reasons;
+use isthmus_report::{DriveReport, PoolReport, StoreReport, forecast, locations, pools};
 use serde_json::{Value as Json, json};
-use storage_engine::object::pools::PoolState;
+use storage_object::pools::PoolState;
 
 /// `replication_error` is set when this page takes the place of the overview.
 pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result<Reply> {

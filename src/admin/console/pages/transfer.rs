@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use std::time::Duration;
-use storage_engine::percent::encode_component;
+use storage_core::percent::encode_component;
 
 /// The longest lifetime of a presigned URL.
 const SHARE_SECONDS_MAX: u64 = 7 * 86_400;

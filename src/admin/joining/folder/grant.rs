@@ -1,7 +1,7 @@
 //! Lets a peer write to a bucket by adding an entry (a grant) to `inbound` in its Peer manifest. The manifest is edited
 //! as text, which preserves its comments and field order.
-use crate::document::{self, Node, Value, section};
-use crate::setup::documents::scalar;
+use isthmus_config::setup::documents::scalar;
+use isthmus_support::document::{self, Node, Value, section};
 use serde_json::Value as Json;
 
 /// The YAML list item that grants access to a bucket.

@@ -1,11 +1,11 @@
 //! Lists the resources in a directory, and finds out who manages their files.
 use super::managers::{self, Managers};
 use super::{Folder, Place, name_of};
-use crate::document::Node;
 use crate::joining::documents::RuleChange;
 use crate::joining::stored::{Inventory, RULE, StoredResource};
-use crate::rule::extension::is_declared;
-use crate::rule::watch_directory::{read_text, shown};
+use isthmus_rule::extension::is_declared;
+use isthmus_rule::watch_directory::{read_text, shown};
+use isthmus_support::document::Node;
 
 /// Reads all resources, or `only` those of one kind.
 pub(super) fn read(folder: &Folder, only: Option<&str>) -> anyhow::Result<Inventory> {

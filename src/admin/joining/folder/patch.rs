@@ -1,6 +1,6 @@
 //! Applies a merge patch to the text of a manifest, which preserves its comments and field order.
-use crate::document::{self, Node, Value};
 use crate::joining::stored::merge;
+use isthmus_support::document::{self, Node, Value};
 use serde_json::Value as Json;
 use std::ops::Range;
 

@@ -2,10 +2,10 @@
 use super::{Folder, PATCHED, Place, name_of, write};
 use crate::joining::documents::free_name;
 use crate::joining::stored::{manifest, to_yaml};
-use crate::rule::watch_directory::shown;
 use anyhow::{Context, Error, bail};
+use isthmus_rule::watch_directory::shown;
 use serde_json::Value as Json;
-use storage_engine::durable;
+use storage_core::durable;
 
 /// Creates a resource or replaces its spec, and returns its file.
 pub(super) fn put(folder: &Folder, kind: &str, name: &str, spec: &Json) -> anyhow::Result<String> {

@@ -15,10 +15,10 @@ fn other() -> Introduction {
 }
 
 /// The documents in force in a folder with a Site.
-fn in_force(folder: &Folder) -> crate::rule::watch_directory::Snapshot {
+fn in_force(folder: &Folder) -> isthmus_rule::watch_directory::Snapshot {
     let site = documents::site("fra", "fra.isthmus.internal", "https://10.0.0.4:8443");
     std::fs::write(folder.rules.join("site.yaml"), site).unwrap();
-    crate::rule::watch_directory::read(&folder.rules, None).snapshot
+    isthmus_rule::watch_directory::read(&folder.rules, None).snapshot
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn every_legal_name_is_accepted_and_none_collides() {
     }
     let site = documents::site("007", &documents::trust_domain("007"), "https://10.0.0.4:8443");
     std::fs::write(folder.rules.join("site.yaml"), site).unwrap();
-    let snapshot = crate::rule::watch_directory::read(&folder.rules, None).snapshot;
+    let snapshot = isthmus_rule::watch_directory::read(&folder.rules, None).snapshot;
     assert_eq!(snapshot.problems, []);
     let grants: usize = snapshot.rules.peers.values().map(|peer| peer.inbound.len()).sum();
     assert_eq!((snapshot.rules.peers.len(), snapshot.rules.rules.len(), grants), (sites.len(), count, count));

@@ -2,9 +2,9 @@
 //!
 //! Such a peer sends under its own rule, in the order of its own change feed, so only its operator can stop that.
 use crate::joining::Joining;
-use crate::peer::channel::{CallError, Caller, SiteChannel};
-use crate::rule::Filter;
 use futures::future::join_all;
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_rule::Filter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ const CALL_MAX: Duration = Duration::from_secs(1);
 
 /// A path on which objects reach a site although the direct link is suspended, filtered or missing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Detour {
+pub struct Detour {
     /// The ID of the site that gets the objects.
     pub site: String,
     /// The peer that relays them.

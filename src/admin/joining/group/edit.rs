@@ -6,8 +6,8 @@ use crate::joining::documents::free_name;
 use crate::joining::error::Error;
 use crate::joining::message::is_site;
 use crate::joining::stored::{Inventory, StoredResource, merge};
-use crate::rule::resource::shared::Switch;
-use crate::rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
+use isthmus_rule::resource::shared::Switch;
+use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 

@@ -9,19 +9,19 @@ use super::{KIND, SiteStopped, check_unmanaged, edit};
 use crate::joining::Joining;
 use crate::joining::error::Error;
 use crate::joining::message::Introduction;
-use crate::peer::channel::{CallError, Caller, SiteChannel};
-use crate::report::ProblemReport;
-use crate::rule::PeerDoc;
-use crate::rule::resource::site_replication::{PeerDirection, SitePeer};
-use crate::rule::site_replication::Member;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_report::ProblemReport;
+use isthmus_rule::PeerDoc;
+use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
+use isthmus_rule::site_replication::Member;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::worker::Worker;
+use storage_core::worker::Worker;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ struct Holds {
 }
 
 /// The service that exchanges rosters with the members.
-pub(crate) struct Introductions {
+pub struct Introductions {
     joining: Arc<Joining>,
     channel: Arc<SiteChannel>,
     heard: Mutex<Heard>,
@@ -284,7 +284,7 @@ impl Introductions {
         }
         line.changes.push(joining.write_group(&resource).await?);
         line.finish(200, "");
-        tracing::info!(site, peer = introducer, "A member introduced another site.");
+        storage_core::info!(site, peer = introducer, "A member introduced another site.");
         Ok(())
     }
 

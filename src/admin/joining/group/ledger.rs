@@ -2,7 +2,7 @@
 //!
 //! A removal is sent only to the sites that have been members since it was recorded. A site that joins another group
 //! therefore removes nobody there.
-use crate::rule::resource::site_replication::REMOVED_MAX;
+use isthmus_rule::resource::site_replication::REMOVED_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,10 +7,10 @@ use super::roster::{Roster, authority_digests};
 use super::{KIND, check_unmanaged, edit, writer_error};
 use crate::joining::Joining;
 use crate::joining::error::Error;
-use crate::report::ProblemReport;
-use crate::rule::FileRef;
-use crate::rule::site_replication::{Member, members_and_class_peers};
-use crate::rule::watch_kube::written::PEER_CAS;
+use isthmus_report::ProblemReport;
+use isthmus_rule::FileRef;
+use isthmus_rule::site_replication::{Member, members_and_class_peers};
+use isthmus_rule::watch_kube::written::PEER_CAS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The rosters of the members that answer, by the name of the Peer.
@@ -137,7 +137,7 @@ impl Joining {
             }
         }
         if let Err(error) = self.record_common_removals(heard).await {
-            tracing::debug!(%error, "Cannot record the sites that all members have removed.");
+            storage_core::debug!(%error, "Cannot record the sites that all members have removed.");
         }
         let disputed = self.missing_links(heard).into_iter().filter(|link| !link.is_agreed);
         conditions.extend(disputed.map(|link| condition(&link.via, link.message)));
@@ -167,7 +167,7 @@ impl Joining {
         }
         // The directory may be read-only. The change is then applied again, which has no effect.
         if let Err(error) = self.edit_ledger(|ledger| ledger.merge(site, dates, recipients)).await {
-            tracing::debug!(site, %error, "Cannot record a change of the members.");
+            storage_core::debug!(site, %error, "Cannot record a change of the members.");
         }
         Ok(())
     }
@@ -190,7 +190,7 @@ impl Joining {
             line.changes.extend(self.forget(&doc).await?);
         }
         line.finish(200, "");
-        tracing::info!(site = site_id, peer = sender.peer, "A member removed another site.");
+        storage_core::info!(site = site_id, peer = sender.peer, "A member removed another site.");
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! What members tell each other about their group, and what follows from it. Pure.
 use super::ledger::Dates;
 use crate::joining::message::{Introduction, is_site};
-use crate::rule::resource::site_replication::{PEERS_MAX, REMOVED_MAX};
+use isthmus_rule::resource::site_replication::{PEERS_MAX, REMOVED_MAX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

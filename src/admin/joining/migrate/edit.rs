@@ -1,11 +1,11 @@
 //! Decides which Migration a command means, and computes its new spec. Pure.
 use super::{CA, Change, Setup};
 use crate::joining::error::Error;
-use crate::report::coverage::NOT_MIGRATED;
-use crate::report::migration::{MigrationReport, Phase};
-use crate::rule::migration::{DesiredPhase, IAM_EXPORT};
-use crate::rule::resource::migration::{MigratedBucket, MigrationSpec};
-use crate::rule::resource::shared::{Bytes, CaKind, CaRef, NameRef, Switch};
+use isthmus_report::coverage::NOT_MIGRATED;
+use isthmus_report::migration::{MigrationReport, Phase};
+use isthmus_rule::migration::{DesiredPhase, IAM_EXPORT};
+use isthmus_rule::resource::migration::{MigratedBucket, MigrationSpec};
+use isthmus_rule::resource::shared::{Bytes, CaKind, CaRef, NameRef, Switch};
 use serde_json::{Value as Json, json};
 
 /// The longest name that is derived from a URL.

@@ -3,11 +3,11 @@ use crate::joining::Joining;
 use crate::joining::error::Error;
 use crate::joining::message::{Answer, Question};
 use crate::joining::verdict::Difference;
-use crate::peer::visit::CALL_MAX;
-use crate::rule::PeerDoc;
-use crate::store::AccountRequest;
-use storage_engine::account::sharing::{Poll, Request, Response, Update};
-use storage_engine::s3::provision::settings::{Fingerprint, FingerprintKind};
+use isthmus_peer::visit::CALL_MAX;
+use isthmus_rule::PeerDoc;
+use isthmus_store::AccountRequest;
+use storage_s3::provision::settings::{Fingerprint, FingerprintKind};
+use storage_services::account::sharing::{Poll, Request, Response, Update};
 
 impl Joining {
     /// Answers a peer's poll. Returns `None` if the local store is too old for polls.

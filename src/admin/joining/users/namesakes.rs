@@ -7,8 +7,8 @@ use crate::joining::half::Half;
 use crate::joining::{Joining, is_unknown_question, read};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use storage_engine::account::sharing::{Namesakes, Request, Response, UserDigests, grantees_of_policy};
-use storage_engine::s3::provision::settings::{BucketSettings, Copyable};
+use storage_s3::provision::settings::{BucketSettings, Copyable};
+use storage_services::account::sharing::{Namesakes, Request, Response, UserDigests, grantees_of_policy};
 
 /// Asks a peer which of these users have namesakes there.
 #[derive(Serialize, Deserialize)]

@@ -1,16 +1,16 @@
 //! Starts and stops the nodes of the demo's store. Each is a real process with its files in a temporary directory.
-use crate::certificate;
-use crate::cli::demo::BUCKET;
-use crate::cli::demo::ports::ReservedPorts;
-use crate::cli::demo::sites::{ACCESS_KEY, TRUST_DOMAIN, client, tail};
+use crate::demo::BUCKET;
+use crate::demo::ports::ReservedPorts;
+use crate::demo::sites::{ACCESS_KEY, TRUST_DOMAIN, client, tail};
 use anyhow::{Context, bail};
 use aws_sdk_s3::Client;
+use isthmus_support::certificate;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use storage_cluster::admin;
-use storage_engine::durable;
-use storage_engine::identity::IdentityFiles;
+use storage_core::durable;
+use storage_core::identity::IdentityFiles;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -51,7 +51,7 @@ impl Nodes {
         let dir = tempfile::Builder::new().prefix("isthmus-demo-").tempdir();
         let dir = dir.context("cannot create a temporary directory")?;
         certificate::make(dir.path(), TRUST_DOMAIN, &[(SITE, &["127.0.0.1"])])?;
-        let secret_key = storage_engine::entropy::id().as_simple().to_string();
+        let secret_key = storage_drive::entropy::id().as_simple().to_string();
         durable::write(&dir.path().join("secret-key"), &secret_key, durable::SECRET)?;
         let ports = ReservedPorts::new(count * 4)?;
         let addresses =

@@ -1,6 +1,6 @@
 //! Uploads files through all nodes, remembers each acknowledged version, and checks later that it can be read.
-use crate::cli::demo::BUCKET;
-use crate::cli::demo::load::Input;
+use crate::demo::BUCKET;
+use crate::demo::load::Input;
 use anyhow::Context;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;

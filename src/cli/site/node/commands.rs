@@ -1,9 +1,9 @@
 //! Builds the commands that the first node prints for the others.
 use super::TOKEN_VARIABLE;
-use crate::cli::site::lines::quoted;
-use crate::cli::site::{Args, S3_PORT};
-use crate::config;
-use crate::setup::node::{NewNode, members};
+use crate::site::lines::quoted;
+use crate::site::{Args, S3_PORT};
+use isthmus_config as config;
+use isthmus_config::setup::node::{NewNode, members};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 

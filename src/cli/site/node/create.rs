@@ -1,18 +1,19 @@
 //! Validates the options for a new node, and only then has its directory written.
 use super::{commands, invalid, read_yaml, sharing_marker};
-use crate::cli::site::lines::Typed;
-use crate::cli::site::{self, ACCESS_KEY_VARIABLE, Args, PORTS_TRIED, SECRET_KEY_VARIABLE, again};
-use crate::rule::watch_directory;
-use crate::setup::node::token::NodeToken;
-use crate::setup::node::{NewNode, NewReplicator, NodeOptions, STORE, members};
-use crate::setup::{self, CONFIGURATION, KEYS_FILE};
-use crate::{certificate, config};
+use crate::site::lines::Typed;
+use crate::site::{self, ACCESS_KEY_VARIABLE, Args, PORTS_TRIED, SECRET_KEY_VARIABLE, again};
 use anyhow::{Context, anyhow, bail, ensure};
+use isthmus_config as config;
+use isthmus_config::setup::node::token::NodeToken;
+use isthmus_config::setup::node::{NewNode, NewReplicator, NodeOptions, STORE, members};
+use isthmus_config::setup::{self, CONFIGURATION, KEYS_FILE};
+use isthmus_rule::watch_directory;
+use isthmus_support::certificate;
 use serde_json::json;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use storage_cluster::Member;
-use storage_engine::drive::{folder, mounts};
+use storage_drive::{folder, mounts};
 
 /// The first port that is tried for a node's probes and metrics. The one below it is for the replicator.
 const PROBES_PORT: u16 = 9091;
@@ -76,7 +77,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     again::check(args, dir, &file, typed)?;
     let members = members_from_here(args)?;
     let all = &settings.store.drives;
-    let is_one_set = settings.store.pools.is_empty() && all.len() <= storage_engine::drive::open::DRIVES_MAX;
+    let is_one_set = settings.store.pools.is_empty() && all.len() <= storage_drive::open::DRIVES_MAX;
     ensure!(
         is_one_set,
         "cannot convert a site that has store.pools or several erasure sets; replicate it to a new site"
@@ -90,7 +91,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     let own = resources.snapshot.rules.own_site(settings.replicator.site_name.as_deref());
     let site = own.map_err(|why| anyhow!("{}: {why}", settings.replicator.rules_dir.display()))?.site_id.clone();
 
-    let is_shareable = matches!(settings.replicator.journal, crate::journal::Settings::Sqlite(_));
+    let is_shareable = matches!(settings.replicator.journal, isthmus_journal::Settings::Sqlite(_));
     let mut replicator = read_yaml(&file)?;
     let store = replicator.as_object_mut().and_then(|keys| keys.remove("store")).unwrap_or_default();
     let token = NodeToken {
@@ -231,6 +232,6 @@ fn bind_probes(args: &Args, admin: SocketAddr, all: &[Member]) -> anyhow::Result
     let ports = if commands::picks_free_ports(args) { 0..1 } else { PROBES_PORT..PROBES_PORT + PORTS_TRIED };
     let bound = ports
         .filter(|port| *port == 0 || is_spare(port))
-        .find_map(|port| crate::setup::ports::bind(admin.ip(), port).ok());
+        .find_map(|port| isthmus_config::setup::ports::bind(admin.ip(), port).ok());
     bound.with_context(|| format!("no free port at or just above {PROBES_PORT} on {}", admin.ip()))
 }

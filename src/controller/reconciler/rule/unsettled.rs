@@ -1,10 +1,10 @@
 //! Selects the rules whose status must be computed, so that an idle rule costs the controller only a hash of its inputs.
 //! This module uses no I/O.
-use crate::controller::status::replication::View;
-use crate::report::Kind;
-use crate::report::LinkReport;
-use crate::report::cause::Causes;
-use crate::rule::watch_kube::{Object, ObjectId, Objects};
+use crate::status::replication::View;
+use isthmus_report::Kind;
+use isthmus_report::LinkReport;
+use isthmus_report::cause::Causes;
+use isthmus_rule::watch_kube::{Object, ObjectId, Objects};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -1,0 +1,113 @@
+//! Tells callers their own name and permissions, so that the console offers only what they may do.
+//!
+//! This is not a route of the admin API. It changes nothing, and reveals only what callers could learn by trying.
+use bytes::Bytes;
+use hyper::Response;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use serde::Deserialize;
+use storage_core::access::{User, action};
+use storage_s3::admin::{AccessQuestion, AdminCall, Caller};
+
+/// The most folders that are offered to a user.
+const FOLDERS_MAX: usize = 100;
+const CREATE_BUCKET: &str = "s3:CreateBucket";
+const OF_BUCKETS: &[&str] = &[
+    "s3:DeleteBucket",
+    "s3:DeleteBucketPolicy",
+    "s3:GetBucketObjectLockConfiguration",
+    "s3:GetBucketPolicy",
+    "s3:GetBucketTagging",
+    "s3:GetBucketVersioning",
+    "s3:GetEncryptionConfiguration",
+    "s3:GetLifecycleConfiguration",
+    "s3:ListBucketMultipartUploads",
+    "s3:ListBucketVersions",
+    "s3:PutBucketObjectLockConfiguration",
+    "s3:PutBucketPolicy",
+    "s3:PutBucketTagging",
+    "s3:PutBucketVersioning",
+    "s3:PutEncryptionConfiguration",
+    "s3:PutLifecycleConfiguration",
+];
+const OF_OBJECTS: &[&str] = &[
+    action::BYPASS,
+    "s3:AbortMultipartUpload",
+    "s3:DeleteObject",
+    "s3:DeleteObjectVersion",
+    "s3:GetObject",
+    "s3:GetObjectVersion",
+    "s3:PutObject",
+    "s3:PutObjectLegalHold",
+    "s3:PutObjectRetention",
+    "s3:PutObjectTagging",
+    "s3:PutObjectVersionTagging",
+];
+
+/// The bucket, and the key or prefix, that a page is about.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Subject {
+    bucket: String,
+    key: String,
+    /// Whether to list the caller's folders.
+    folders: bool,
+}
+
+/// Answers with the caller's name and allowed actions.
+pub async fn answer(call: &AdminCall) -> Response<Bytes> {
+    let caller = &call.caller;
+    caller.name_operation("GetOwnPermissions");
+    let Subject { bucket, key, folders } =
+        serde_urlencoded::from_str(call.uri.query().unwrap_or_default()).unwrap_or_default();
+    let mut actions: Vec<&str> = action::ADMIN.iter().copied().filter(|action| caller.may(action)).collect();
+    actions.extend(may_create_some_bucket(&caller.user).then_some(CREATE_BUCKET));
+    let of_bucket = OF_BUCKETS.iter().map(|action| (*action, bucket.clone()));
+    let of_object = OF_OBJECTS.iter().map(|action| (*action, format!("{bucket}/{key}")));
+    let questions: Vec<_> = of_bucket.chain(of_object).filter(|_| !bucket.is_empty()).collect();
+    for (action, resource) in questions {
+        let mut question = AccessQuestion { action: action.into(), resource, ..AccessQuestion::default() };
+        if action == "s3:ListBucketVersions" {
+            question.conditions = [("s3:prefix".into(), key.clone()), ("s3:delimiter".into(), "/".into())].into();
+        }
+        // The page's own requests report a bucket that is missing or cannot be read.
+        let Ok(decision) = caller.check_own(&question).await else { break };
+        actions.extend(decision.allowed.then_some(action));
+    }
+    let mut body = serde_json::json!({ "user": caller.user.name, "actions": actions });
+    if folders {
+        let folders = own_folders(caller).await;
+        body["folders"] = folders.into();
+    }
+    let mut response = Response::new(body.to_string().into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// Returns the folders that the caller's policies name, if their bucket exists and the caller may use them.
+async fn own_folders(caller: &Caller) -> Vec<serde_json::Value> {
+    let mut folders = Vec::new();
+    for (bucket, prefix) in caller.named_folders(FOLDERS_MAX) {
+        let mut actions = Vec::new();
+        for action in ["s3:ListBucket", "s3:GetObject", "s3:PutObject"] {
+            let resource = format!("{bucket}/{prefix}");
+            let mut question = AccessQuestion { action: action.into(), resource, ..AccessQuestion::default() };
+            if action == "s3:ListBucket" {
+                question.resource.clone_from(&bucket);
+                question.conditions =
+                    [("s3:prefix".into(), prefix.clone()), ("s3:delimiter".into(), "/".into())].into();
+            }
+            let Ok(decision) = caller.check_own(&question).await else { break };
+            actions.extend(decision.allowed.then_some(action));
+        }
+        if !actions.is_empty() {
+            folders.push(serde_json::json!({ "bucket": bucket, "prefix": prefix, "actions": actions }));
+        }
+    }
+    folders
+}
+
+/// A policy can allow only some names, and the name is not known until the form is sent.
+fn may_create_some_bucket(user: &User) -> bool {
+    user.session.iter().all(|named| named.policy.allows_somewhere(CREATE_BUCKET))
+        && (user.is_unrestricted || user.policies.iter().any(|named| named.policy.allows_somewhere(CREATE_BUCKET)))
+}

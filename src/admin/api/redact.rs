@@ -1,0 +1,148 @@
+//! Removes object keys from status reports, for callers who may see the state of a site but not what it stores.
+//!
+//! Error messages can quote a key, so they are hidden as on the status page. The site's verdict stays the same.
+use super::{ApiError, ErrorCode};
+use bytes::Bytes;
+use isthmus_report::coverage::Coverage;
+use isthmus_report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
+use isthmus_report::migration::MigrationReport;
+use isthmus_report::{LinkReport, PoolReport, SiteReport, StoreReport, VerifyReport};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use storage_api::PoolList;
+
+/// The action that permits seeing the object keys of all buckets.
+pub const INSPECT_OBJECTS: &str = "admin:InspectObjects";
+const HIDDEN: &str = "the details need admin:InspectObjects";
+
+/// A report that can mention object keys.
+pub trait HideKeys {
+    /// Removes the keys, and the messages that may quote one.
+    fn hide_keys(&mut self);
+}
+
+/// Hides the keys in the JSON of a `T`. Fields of a newer replicator are dropped too, because they might hold keys.
+pub fn rewrite<T: HideKeys + Serialize + DeserializeOwned>(json: &[u8]) -> Result<Bytes, ApiError> {
+    let failed = |_| ApiError::new(ErrorCode::InternalError, "cannot read the replicator's report; upgrade the store");
+    let mut report: T = serde_json::from_slice(json).map_err(failed)?;
+    report.hide_keys();
+    serde_json::to_vec(&report).map(Bytes::from).map_err(failed)
+}
+
+fn hide(message: &mut Option<String>) {
+    if let Some(message) = message {
+        *message = HIDDEN.into();
+    }
+}
+
+impl<T: HideKeys> HideKeys for Vec<T> {
+    fn hide_keys(&mut self) {
+        self.iter_mut().for_each(T::hide_keys);
+    }
+}
+
+impl HideKeys for SiteReport {
+    fn hide_keys(&mut self) {
+        self.links.hide_keys();
+        self.migrations.hide_keys();
+        self.store.iter_mut().for_each(StoreReport::hide_keys);
+        self.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
+        for scan in &mut self.scans {
+            hide(&mut scan.error);
+            hide(&mut scan.events_error);
+        }
+    }
+}
+
+impl HideKeys for StoreReport {
+    fn hide_keys(&mut self) {
+        self.pools.hide_keys();
+    }
+}
+
+impl HideKeys for PoolList {
+    fn hide_keys(&mut self) {
+        self.pools.hide_keys();
+    }
+}
+
+impl HideKeys for PoolReport {
+    fn hide_keys(&mut self) {
+        if let Some(drain) = &mut self.drain {
+            hide(&mut drain.waiting_for);
+        }
+    }
+}
+
+impl HideKeys for LinkReport {
+    fn hide_keys(&mut self) {
+        // Clients derive the verdict from these two phrases.
+        if self.waits_for_room() {
+            self.last_error = Some("the destination's drives are full".into());
+        } else if self.waits_for_encryption() {
+            self.last_error = Some("the destination cannot encrypt".into());
+        } else {
+            hide(&mut self.last_error);
+        }
+        for condition in &mut self.conditions {
+            if ![BUCKET_RECREATED, PEER_LOST_DATA].contains(&condition.reason.as_str()) {
+                condition.message = HIDDEN.into();
+            }
+        }
+        if let Some(proof) = &mut self.proof {
+            proof.behind_key = None;
+            hide(&mut proof.last_error);
+        }
+    }
+}
+
+impl HideKeys for MigrationReport {
+    fn hide_keys(&mut self) {
+        self.buckets
+            .iter_mut()
+            .filter_map(|bucket| bucket.problem.as_mut())
+            .for_each(|problem| problem.examples.clear());
+    }
+}
+
+impl HideKeys for Coverage {
+    fn hide_keys(&mut self) {
+        self.unchecked.iter_mut().for_each(|problem| problem.examples.clear());
+    }
+}
+
+impl HideKeys for VerifyReport {
+    fn hide_keys(&mut self) {
+        for link in &mut self.links {
+            link.samples.clear();
+            hide(&mut link.error);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use isthmus_report::ProofReport;
+    use isthmus_report::migration::{BucketMigration, Problem};
+
+    #[test]
+    fn a_report_loses_its_keys_and_keeps_the_causes_of_its_verdict() {
+        let link = |error: &str| LinkReport {
+            retry_versions: 1,
+            last_error: Some(format!("salaries.csv: {error}")),
+            proof: Some(ProofReport { behind_key: Some("salaries.csv".into()), ..ProofReport::default() }),
+            ..LinkReport::default()
+        };
+        let problem = Some(Problem { examples: vec!["salaries.csv".into()], ..Problem::default() });
+        let buckets = vec![BucketMigration { problem, ..BucketMigration::default() }];
+        let mut report = SiteReport {
+            links: ["HTTP 507 Full", "cannot encrypt", "refused"].map(link).into(),
+            migrations: vec![MigrationReport { buckets, ..MigrationReport::default() }],
+            ..SiteReport::default()
+        };
+        report.hide_keys();
+        assert!(!format!("{report:?}").contains("salaries"));
+        assert!(report.links[0].waits_for_room() && report.links[1].waits_for_encryption());
+    }
+}

@@ -1,0 +1,396 @@
+//! The permissions and parameters of each operation. An operation is reachable over the network only if it is listed here.
+use super::accounts;
+use super::input::JoinRequest;
+use super::operations::{self as api, BucketQuota, KeySettings, Operation};
+use super::redact::INSPECT_OBJECTS;
+use super::route::{Handler, Route};
+use super::warnings::AnswerWithWarnings;
+use crate::joining::group::SiteRequest;
+use crate::joining::migrate::Change;
+use isthmus_drill::{Direction, Type};
+use isthmus_report::coverage::Coverage;
+use isthmus_report::guarantee::RoleMove;
+use isthmus_report::migration::MigrationReport;
+use isthmus_report::resources::RuleRequest;
+use isthmus_report::{LinkReport, SiteReport, StoreReport, VerifyReport};
+use std::sync::LazyLock;
+use storage_api::{PoolList, PoolRequest};
+use storage_object::LifecycleQuestion;
+use storage_s3::admin::AccessQuestion;
+use storage_services::account::AccountRequest;
+
+const INFO: &[&str] = &["admin:ServerInfo"];
+const INSPECT: &[&str] = &[INSPECT_OBJECTS];
+const DECOMMISSION: &[&str] = &["admin:Decommission"];
+const CONTROL: &[&str] = &["admin:ControlReplication"];
+const CONFIGURE: &[&str] = &["admin:ConfigureReplication"];
+
+/// All routes.
+pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    [store(), pools(), status(), inspection(), control(), setup(), failover()].into_iter().flatten().collect()
+});
+
+/// The routes that the store answers without a replicator.
+fn store() -> Vec<Route> {
+    vec![
+        Route::new(api::GET_OPEN_API, "GetOpenApi", INFO).about("Get this document.").handler(Handler::OpenApi),
+        Route::new(api::GET_STORE, "GetStore", INFO)
+            .about("Get the state of the drives, nodes and buckets.")
+            .hiding_keys::<StoreReport>()
+            .handler(Handler::Store),
+        Route::new(api::GET_LOCATIONS, "GetLocations", INFO)
+            .about("Get the node, directory and zone of each drive, and which drives share a file system.")
+            .handler(Handler::Locations),
+        Route::new(api::LIST_ACCOUNTS, "ListAccounts", accounts::LIST)
+            .about("List the users, groups, policies and keys that the caller may list.")
+            .handler(Handler::ListAccounts),
+        Route::new(api::CHANGE_ACCOUNTS, "ChangeAccounts", accounts::ALL)
+            .about("Change, export or import users, groups, policies and keys.")
+            .answering::<AnswerWithWarnings>()
+            .body::<AccountRequest>(Handler::ChangeAccounts),
+        Route::new(api::LIST_KEYS, "ListKeys", &[accounts::LIST_KEYS])
+            .about("List the access keys of one user.")
+            .optional::<String>("user", "The user. Default: the caller.")
+            .handler(Handler::ListKeys),
+        Route::new(api::ADD_KEY, "AddKey", &[accounts::CREATE_KEY])
+            .about("Create an access key, and return its secret key.")
+            .optional::<String>("user", "The user. Default: the caller.")
+            .optional::<String>("access_key", "The access key. Default: a random one.")
+            .body::<KeySettings>(Handler::AddKey),
+        Route::new(api::CHANGE_KEY, "ChangeKey", &[accounts::UPDATE_KEY])
+            .about("Change the secret, name, policy or expiry time of an access key.")
+            .required::<String>("access_key", "The access key.")
+            .body::<KeySettings>(Handler::ChangeKey),
+        Route::new(api::CHECK_ACCESS, "CheckAccess", &["admin:CheckAccess"])
+            .about("Check whether a user may perform an action.")
+            .optional::<String>("user", "The user. Default: an anonymous client.")
+            .body::<AccessQuestion>(Handler::CheckAccess),
+        Route::new(api::GET_QUOTA, "GetQuota", &["admin:GetBucketQuota"])
+            .about("Get a bucket's quota.")
+            .required::<String>("bucket", "The bucket.")
+            .handler(Handler::GetQuota),
+        Route::new(api::SET_QUOTA, "SetQuota", &["admin:SetBucketQuota"])
+            .about("Replace a bucket's quota.")
+            .required::<String>("bucket", "The bucket.")
+            .body::<BucketQuota>(Handler::SetQuota),
+        Route::new(api::RESOLVE_BUCKET, "ResolveBucket", CONFIGURE)
+            .about("Resolve a bucket's conflict with another site. Merging also needs s3:PutBucketPolicy.")
+            .required::<String>("bucket", "The bucket.")
+            .optional::<String>("merge_with", "The peer to merge with. Default: undo the bucket's deletion elsewhere.")
+            .handler(Handler::ResolveBucket),
+        Route::new(api::ASSIGN_BUCKET, "AssignBucket", CONFIGURE)
+            .about("Give an existing bucket to a team's namespace. This also needs s3:PutBucketPolicy.")
+            .required::<String>("bucket", "The bucket.")
+            .required::<String>("class", "The name of the BucketClass.")
+            .required::<String>("namespace", "The team's namespace.")
+            .handler(Handler::AssignBucket),
+        Route::new(api::UNASSIGN_BUCKET, "UnassignBucket", CONFIGURE)
+            .about("Make a team's bucket an ordinary one. This also needs s3:PutBucketPolicy.")
+            .required::<String>("bucket", "The bucket.")
+            .handler(Handler::AssignBucket),
+    ]
+}
+
+/// The routes for pools, which the store answers too.
+fn pools() -> Vec<Route> {
+    let change = |operation: Operation<PoolList>, name, request: fn(u8) -> PoolRequest| {
+        Route::new(operation, name, DECOMMISSION)
+            .required::<u8>("id", "The pool.")
+            .hiding_keys::<PoolList>()
+            .handler(Handler::ChangePool(request))
+    };
+    vec![
+        Route::new(api::LIST_POOLS, "ListPools", DECOMMISSION)
+            .about("List the pools, with the progress of drains.")
+            .hiding_keys::<PoolList>()
+            .handler(Handler::ListPools),
+        change(api::DRAIN_POOL, "DrainPool", PoolRequest::Drain)
+            .about("Start moving a pool's data to the other pools."),
+        change(api::CANCEL_DRAIN, "CancelDrain", PoolRequest::Cancel).about("Stop the drain of a pool."),
+        change(api::REMOVE_POOL, "RemovePool", PoolRequest::Remove).about("Remove a drained pool."),
+    ]
+}
+
+fn status() -> Vec<Route> {
+    vec![
+        Route::new(api::GET_STATUS, "GetStatus", INFO)
+            .about("Get the state of the site, its peers and its links.")
+            .optional::<bool>("fresh", "Ask the store and the other replicators first.")
+            .optional::<bool>("measure", "Wait for new measurements of all links.")
+            .hiding_keys::<SiteReport>(),
+        Route::new(api::GET_SOFTWARE, "GetSoftware", INFO)
+            .about("Get the version and commit that the site and each of its peers run."),
+        Route::new(api::LIST_DETOURS, "ListDetours", INFO)
+            .about("List the peers that relay objects around a suspended, filtered or missing link."),
+        Route::new(api::GET_SITE_REPLICATION, "GetSiteReplication", INFO)
+            .about("Get what the site shares with each peer of its SiteReplications.")
+            .optional::<bool>("fresh", "Compare the buckets with each peer first."),
+        Route::new(api::GET_TEAMS, "GetTeams", INFO)
+            .about("Get the state of the teams' Buckets and BucketAccesses, with their size and lag.")
+            .optional::<bool>("fresh", "Ask the store first."),
+        Route::new(api::GET_TRANSPORT, "GetTransport", INFO)
+            .about("Get the rate, round trip and limit of the network path to each connected peer."),
+        Route::new(api::GET_SITES, "GetSites", INFO)
+            .about("Get the health of all sites, the replication in each direction, and the data that no rule sends.")
+            .optional::<bool>("local", "Report only on this site, and ask no peer for its status.")
+            .optional::<bool>("fresh", "Measure the links and search the buckets first.")
+            .optional::<String>("peer", "Ask only this peer, and report what no rule sends to it."),
+        Route::new(api::GET_LAG_HISTORY, "GetLagHistory", INFO)
+            .about("Get the recent lag of each link.")
+            .optional::<String>(
+                "rules",
+                "Only these rules, separated by commas. An entry `*` then has the worst lag of all links.",
+            ),
+        Route::new(api::LIST_RESOURCES, "ListResources", INFO)
+            .about("List the site's resources, and who manages them."),
+        Route::new(api::GET_PEER_ACCESS, "GetPeerAccess", INFO).about("List what each peer may read and write."),
+        Route::new(api::LIST_MIGRATIONS, "ListMigrations", INFO)
+            .about("List the migrations from other stores.")
+            .hiding_keys::<Vec<MigrationReport>>(),
+        Route::new(api::GET_MIGRATION_COVERAGE, "GetMigrationCoverage", INFO)
+            .about("List the buckets that only one store of a migration serves, and what a cutover cannot check.")
+            .hiding_keys::<Vec<Coverage>>(),
+        Route::new(api::LIST_EXTERNAL_REQUESTS, "ListExternalRequests", INFO)
+            .about("Count the replicator's recent requests to each external store and queue."),
+        Route::new(api::LIST_CONSUMERS, "ListConsumers", INFO).about("List the consumers of the change feeds."),
+        Route::new(api::GET_REPLICATION_SETUP, "GetReplicationSetup", INFO)
+            .about("Get the state of a bucket's replication at both sites.")
+            .required::<String>("bucket", "The bucket.")
+            .required::<String>("peer", "The peer."),
+    ]
+}
+
+fn inspection() -> Vec<Route> {
+    vec![
+        Route::new(api::EXPLAIN_OBJECT, "ExplainObject", INSPECT)
+            .about("Show which sites have the versions of an object.")
+            .required::<String>("bucket", "The bucket.")
+            .required::<String>("key", "The object key.")
+            .optional::<String>("version", "Only this version ID.")
+            .optional::<bool>("deleted", "List instead the versions that were deleted here, and that a peer may keep."),
+        Route::new(api::LIST_FAILED_VERSIONS, "ListFailedVersions", INSPECT)
+            .about("List the versions that failed to replicate.")
+            .optional::<usize>("limit", "The most entries to return."),
+        Route::new(api::LIST_HELD_DELETES, "ListHeldDeletes", INSPECT)
+            .about("List the deletes that the mass-delete brake holds.")
+            .optional::<usize>("limit", "The most entries to return."),
+        Route::new(api::LIST_CONFLICTS, "ListConflicts", INSPECT)
+            .about("List concurrent writes to the same key at different sites.")
+            .optional::<usize>("limit", "The most entries to return."),
+        Route::new(api::LIST_VERSION_STATES, "ListVersionStates", INSPECT)
+            .about("List a page of a bucket's versions, each with a hash of its state.")
+            .required::<String>("bucket", "The bucket.")
+            .optional::<String>("after_key", "The last key of the previous page.")
+            .optional::<String>("after_id", "The last version ID of the previous page."),
+        Route::new(api::LIST_LOST_VERSIONS, "ListLostVersions", INSPECT)
+            .about("List a page of the versions whose data is lost.")
+            .optional::<String>("after", "The position that the previous page returned."),
+        Route::new(api::LIST_LOCKS, "ListLocks", INSPECT)
+            .about("List a page of versions with their retention and legal hold.")
+            .required::<String>("bucket", "The bucket.")
+            .optional::<String>("prefix", "Only keys with this prefix.")
+            .optional::<String>("after", "The position that the previous page returned."),
+        Route::new(api::PREVIEW_LIFECYCLE, "PreviewLifecycle", INSPECT)
+            .about("Preview lifecycle rules. Applying them with `sets` also needs s3:PutLifecycleConfiguration.")
+            .body::<LifecycleQuestion>(Handler::Lifecycle),
+        Route::new(api::GET_VERIFICATION, "GetVerification", INSPECT)
+            .about("Get the progress or result of a rule's comparison.")
+            .required::<String>("rule", "The rule."),
+        Route::new(api::LIST_WORKERS, "ListWorkers", INSPECT)
+            .about("List the background workers, with their last errors."),
+    ]
+}
+
+fn control() -> Vec<Route> {
+    vec![
+        Route::new(api::SUSPEND_REPLICATION, "SuspendReplication", CONTROL)
+            .about("Pause a rule or a peer.")
+            .optional::<String>("rule", "The rule.")
+            .optional::<String>("peer", "The peer.")
+            .hiding_keys::<Vec<LinkReport>>(),
+        Route::new(api::RESUME_REPLICATION, "ResumeReplication", CONTROL)
+            .about("Resume a rule or a peer.")
+            .optional::<String>("rule", "The rule.")
+            .optional::<String>("peer", "The peer.")
+            .hiding_keys::<Vec<LinkReport>>(),
+        Route::new(api::RETRY_VERSIONS, "RetryVersions", CONTROL)
+            .about("Retry failed versions now.")
+            .optional::<String>("rule", "Only this rule.")
+            .optional::<String>("key", "Only this object key.")
+            .optional::<String>("version", "Only this version ID.")
+            .optional::<bool>("parked", "Only parked versions."),
+        Route::new(api::MEASURE_TRANSPORT, "MeasureTransport", CONTROL)
+            .about("Measure the network path to a peer by filling it with test data.")
+            .required::<String>("peer", "The peer.")
+            .required::<u64>("seconds", "How long to send, from 2 to 90. With 0, only stop a running measurement."),
+        Route::new(api::START_VERIFICATION, "StartVerification", CONTROL)
+            .about("Start comparing a rule's bucket with its peers.")
+            .required::<String>("rule", "The rule.")
+            .optional::<bool>("repair", "Send again what the peers lack.")
+            .optional::<bool>("existing", "Include the older versions that the rule skips.")
+            .optional::<bool>("content", "Read and compare the object data too.")
+            .hiding_keys::<VerifyReport>(),
+        Route::new(api::START_RECOVERY, "StartRecovery", CONFIGURE)
+            .about("Start fetching what this site has lost from a peer, and comparing the current objects.")
+            .required::<String>("peer", "The peer.")
+            .optional::<String>("bucket", "Only this bucket.")
+            .optional::<bool>(
+                "restore",
+                "Create the buckets that only the peer has, and fetch the versions of all sites.",
+            ),
+        Route::new(api::GET_RECOVERY, "GetRecovery", CONFIGURE)
+            .about("Get the progress or result of the recovery with these parameters.")
+            .required::<String>("peer", "The peer.")
+            .optional::<String>("bucket", "Only this bucket.")
+            .optional::<bool>(
+                "restore",
+                "Create the buckets that only the peer has, and fetch the versions of all sites.",
+            ),
+        Route::new(api::RELEASE_DELETES, "ReleaseDeletes", &["admin:ReleaseDeletes"])
+            .about("Replicate the deletes that the mass-delete brake holds.")
+            .required::<String>("rule", "The rule."),
+        Route::new(api::DROP_CONSUMER, "DropConsumer", &["admin:DropConsumer"])
+            .about("Remove an unused consumer of a change feed.")
+            .required::<String>("bucket", "The bucket.")
+            .required::<String>("consumer", "The consumer.")
+            .optional::<String>("confirm", "The bucket's name again, to confirm the removal."),
+    ]
+}
+
+fn setup() -> Vec<Route> {
+    vec![
+        Route::new(api::INVITE_SITE, "InviteSite", CONFIGURE)
+            .about("Create a join token.")
+            .required::<String>("site", "The ID of the site that may join.")
+            .optional::<String>("address", "The host and port at which it reaches this site."),
+        Route::new(api::JOIN_SITE, "JoinSite", CONFIGURE)
+            .about("Become a peer of the site that issued a token.")
+            .body::<JoinRequest>(Handler::Join),
+        Route::new(api::LEAVE_PEER, "LeavePeer", CONFIGURE)
+            .about("Remove a peer and its rules at both sites.")
+            .required::<String>("peer", "The peer."),
+        Route::new(api::ROTATE_PEER_KEY, "RotatePeerKey", CONFIGURE)
+            .about("Replace the key with which this site authenticates to its peers."),
+        Route::new(api::SET_UP_REPLICATION, "SetUpReplication", CONFIGURE)
+            .about("Set up the replication of a bucket. With history_days, it needs admin:*.")
+            .handler(Handler::ReplicateBucket)
+            .required::<String>("bucket", "The bucket.")
+            .optional::<String>("peer", "The peer to send to.")
+            .optional::<String>("from", "The peer to receive from, instead of `peer`.")
+            .optional::<bool>("both", "Replicate in both directions.")
+            .optional::<bool>("version_deletes", "Replicate permanent deletes.")
+            .optional::<u32>("history_days", "Expire noncurrent versions here, and in a bucket that the peer creates.")
+            .optional::<String>("copy_settings", "Any of policy, lifecycle, cors and tags, separated by commas."),
+        Route::new(api::FINISH_REPLICATION_SETUP, "FinishReplicationSetup", CONFIGURE)
+            .about("Relay a bucket between the peers that need it, and report on that and on its history.")
+            .required::<String>("bucket", "The bucket."),
+        Route::new(api::SET_UP_SITE_REPLICATION, "SetUpSiteReplication", CONFIGURE)
+            .about("Replicate the whole site. Unless it is a dry run, it needs admin:*.")
+            .body::<SiteRequest>(Handler::ReplicateSite),
+        Route::new(api::STOP_SITE_REPLICATION, "StopSiteReplication", CONFIGURE)
+            .about("Stop replicating the whole site. No data is deleted.")
+            .optional::<String>("peers", "Only with these peers, separated by commas."),
+        Route::new(api::CREATE_RULE, "CreateRule", CONFIGURE)
+            .about("Create a rule, or only return its YAML.")
+            .body::<RuleRequest>(Handler::CreateRule),
+        Route::new(api::DELETE_RULE, "DeleteRule", CONFIGURE)
+            .about("Remove a rule that isthmus wrote.")
+            .required::<String>("name", "The rule."),
+        Route::new(api::CHANGE_RULE, "ChangeRule", CONFIGURE)
+            .about("Change a rule that isthmus wrote. An empty text removes a setting.")
+            .required::<String>("name", "The rule.")
+            .optional::<String>("rpo", "The recovery point objective, such as 5m.")
+            .optional::<String>("bandwidth_limit", "The most bytes per second, such as 10Mi.")
+            .optional::<String>("prefix", "Replicate only the keys with this prefix.")
+            .optional::<bool>("delete_markers", "Replicate delete markers."),
+        Route::new(api::CHANGE_PEER, "ChangePeer", CONFIGURE)
+            .about("Change a Peer resource that isthmus wrote.")
+            .required::<String>("name", "The peer.")
+            .optional::<String>("address", "The host and port at which this site reaches the peer.")
+            .optional::<bool>("drills", "Let the peer run drills with this site.")
+            .optional::<bool>("offers", "Let the peer create buckets here.")
+            .optional::<bool>("give_users", "Let the peer fetch this site's users. Enabling it needs admin:ExportIAM.")
+            .optional::<bool>("take_users", "Accept the peer's users. Enabling it needs admin:ImportIAM.")
+            .optional::<String>("revoke", "Remove the peer's grant for this bucket or pattern.")
+            .handler(Handler::ChangePeer),
+        Route::new(api::CHANGE_MIGRATION, "ChangeMigration", &["admin:Migrate"])
+            .about("Start a migration or change its phase. Importing accounts also needs admin:ImportIAM.")
+            .body::<Change>(Handler::Migrate),
+    ]
+}
+
+fn failover() -> Vec<Route> {
+    const GROUP: &str = "The failover group. Default: site.";
+    const CONSENT: &[&str] = &["admin:Failover", "admin:ConfigureReplication"];
+    vec![
+        Route::new(api::GET_FAILOVER_READINESS, "GetFailoverReadiness", &["admin:ServerInfo", "admin:ListUsers"])
+            .about("List the buckets, settings and accounts that a peer lacks for a failover.")
+            .required::<String>("peer", "The peer."),
+        Route::new(api::MOVE_DECIDING_SITE, "MoveDecidingSite", &["admin:Failover"])
+            .about("Move the role of the deciding site.")
+            .required::<String>("peer", "The peer.")
+            .required::<RoleMove>("how", "How the role moves.")
+            .optional::<String>("rule", "Only this rule."),
+        Route::new(api::LIST_FAILOVER_GROUPS, "ListFailoverGroups", INFO)
+            .about("List the failover groups, with their roles and switches."),
+        Route::new(api::ALLOW_FAILOVER, "AllowFailover", CONSENT)
+            .about("Create or change a FailoverGroup. Lists are separated by commas.")
+            .optional::<String>("group", GROUP)
+            .optional::<String>("peers", "The other members. Default: the peers that replicate in both directions.")
+            .optional::<String>("include", "The names and patterns of the buckets.")
+            .optional::<String>("exclude", "The names and patterns to leave out."),
+        Route::new(api::DENY_FAILOVER, "DenyFailover", CONSENT)
+            .about("Remove a FailoverGroup whose sites are all active.")
+            .optional::<String>("group", GROUP),
+        Route::new(api::START_SWITCH, "StartSwitch", &["admin:Failover"])
+            .about("Start a planned switch, and return its ID.")
+            .required::<String>("to", "The next active site, or * for all sites.")
+            .optional::<String>("group", GROUP)
+            .optional::<u64>("timeout_millis", "The time after which it is undone. Default: 30000.")
+            .optional::<String>("without", "The standbys not to wait for, separated by commas.")
+            .optional::<bool>("maintenance", "Let synchronous rules continue without the old active site.")
+            .optional::<u64>("from_term", "Refuse the request in any other term."),
+        Route::new(api::FORCE_FAILOVER, "ForceFailover", &["admin:Failover"])
+            .about("Make this site active without the lost sites, whose last writes may be missing.")
+            .required::<String>("lost", "All unreachable members, separated by commas.")
+            .optional::<String>("group", GROUP)
+            .optional::<bool>("active_active", "Make all sites active."),
+        Route::new(api::LIST_LATE_WRITES, "ListLateWrites", INSPECT)
+            .about("List a page of the writes that a lost site delivered after a forced failover.")
+            .required::<String>("site", "The lost site.")
+            .optional::<String>("group", GROUP)
+            .optional::<String>("after", "The position that the previous page returned."),
+        Route::new(api::LIST_DRILLS, "ListDrills", INFO).about("List the reports of drills, newest first."),
+        Route::new(api::GET_DRILL, "GetDrill", INFO)
+            .about("Get the report of a drill.")
+            .optional::<String>("id", "The drill. Default: the latest."),
+        with_drill_plan(Route::new(api::START_DRILL, "StartDrill", &["admin:RunDrill"]))
+            .about("Start a failover drill.")
+            .optional::<String>("rules", "The rules of a live drill, separated by commas.")
+            .optional::<String>("confirm", "The same rules again."),
+        with_drill_plan(Route::new(api::START_SITE_DRILL, "StartSiteDrill", &["admin:RunDrill", "admin:Failover"]))
+            .about("Start a drill that switches the whole site to a peer and back.")
+            .required::<String>("confirm", "The peer again.")
+            .optional::<bool>("has_client", "Wait for ReportDrillClient in the step `heal`."),
+        Route::new(api::REPORT_DRILL_CLIENT, "ReportDrillClient", &["admin:RunDrill"])
+            .about("Add what a client saw to the running drill.")
+            .required::<String>("id", "The drill.")
+            .required::<u64>("calls", "The number of the client's calls.")
+            .required::<u64>("failed", "The calls that failed.")
+            .required::<u64>("lost", "The acknowledged writes that were missing afterwards.")
+            .required::<u64>("longest_pause_millis", "The longest time without a successful write."),
+        Route::new(api::ABORT_DRILL, "AbortDrill", &["admin:RunDrill"]).about("Abort the running drill."),
+    ]
+}
+
+fn with_drill_plan(route: Route) -> Route {
+    route
+        .required::<String>("peer", "The peer.")
+        .required::<Type>("type", "The failure to rehearse.")
+        .required::<Direction>("direction", "The direction of the failure.")
+        .required::<u64>("duration_millis", "How long the failure lasts.")
+        .required::<u64>("deadline_millis", "The time limit of the whole drill.")
+        .required::<u32>("writes_per_second", "The rate of test writes.")
+        .required::<u32>("object_bytes", "The size of a test object.")
+        .required::<u32>("delete_percent", "The share of deletes among the writes.")
+}

@@ -1,0 +1,368 @@
+//! Connects two sites as peers (`invite`, `join`, `leave`), sets up bucket replication between them (`replicate`), and
+//! copies users from a peer.
+//!
+//! It writes ordinary resources to a directory or an API server (`joining/documents.rs`), which the replicator then
+//! loads like any others. Commands arrive on the admin socket (`joining/requests.rs`), and requests to the other site
+//! go through `peer/visit.rs`.
+pub mod access;
+mod audit;
+mod batch;
+pub mod bucket_replication;
+mod by_file;
+mod cluster;
+mod consent;
+mod decide;
+mod documents;
+mod endpoint;
+mod error;
+mod failover_group;
+pub mod finish;
+mod folder;
+pub mod group;
+mod half;
+mod invite;
+mod leave;
+pub mod message;
+pub mod migrate;
+mod offer;
+pub mod readiness;
+mod relay;
+mod replicate;
+pub mod requests;
+pub mod rotation;
+mod rules;
+mod settings;
+pub mod side;
+mod stored;
+pub mod terms;
+pub mod token;
+mod users;
+pub mod verdict;
+
+use async_trait::async_trait;
+pub use cluster::Objects;
+pub use documents::{Documents, Mode, RuleChange};
+use error::Error;
+pub use folder::Folder;
+pub(crate) use folder::managers;
+use isthmus_config::setup::documents::trust_domain;
+use isthmus_peer::visit::{self, Channel, Host, Reception, Visitor};
+use isthmus_report::SiteReport;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::{PeerDoc, SiteDoc};
+use isthmus_store::audit::PendingEntry;
+use isthmus_store::{Administration, Provisioning, Store};
+use isthmus_support::words::printable;
+use message::{Answer, Introduction, Question};
+pub use message::{is_endpoint, is_site};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_object::audit::AuditEntry;
+use storage_object::cluster::{NodeReport, NodeRole};
+pub use stored::{Inventory, StoredResource};
+use token::Secret;
+use tokio::sync::watch;
+
+/// How long to wait for a written resource to become active. It usually takes a second, but longer on a slow drive.
+const IN_FORCE_MAX: Duration = Duration::from_secs(10);
+
+/// The error for a request that this version does not know. Later versions recognize an older peer by this exact text.
+const UNKNOWN_QUESTION: &str = "this site does not know that question; upgrade it";
+
+/// The service that handles joining, leaving and replication setup at this site, for both local commands and peers.
+pub struct Joining {
+    /// The name of the Site resource.
+    pub site: String,
+    /// Where new and changed resources are written.
+    pub documents: Arc<dyn Documents>,
+    /// The directory of pending invitations.
+    pub invitations: PathBuf,
+    pub rules: watch::Receiver<Snapshot>,
+    pub refs: Refs,
+    /// The certificate of the peer listener.
+    pub identity: Arc<Identity>,
+    pub store: Arc<dyn Store>,
+    /// Manages the local store's users.
+    pub accounts: Option<Arc<dyn Administration>>,
+    /// Reads the settings of the local store's buckets and creates buckets.
+    pub provisioning: Option<Arc<dyn Provisioning>>,
+    /// Returns the current status of the site's peers and links.
+    pub report: Box<dyn Fn() -> SiteReport + Send + Sync>,
+    /// The earliest time at which a peer's next request to compare users may be answered, or `None` for immediately.
+    pub comparing: tokio::sync::Mutex<Option<tokio::time::Instant>>,
+    pub clock: Arc<dyn Clock>,
+    /// The secret of the token that this site is currently joining with. The inviting site must prove that it knows
+    /// this secret when it connects back.
+    pub expected: Mutex<Option<Secret>>,
+    /// A lock that serializes joining and changes to this site's rules, peer write permissions (grants) and pending
+    /// `isthmus replicate` approvals (consents).
+    pub turn: tokio::sync::Mutex<()>,
+}
+
+/// Returns the same port on the primary's machine, if the endpoint is on that of a node that is gone.
+fn on_running_node(endpoint: &str, nodes: &[NodeReport]) -> Option<String> {
+    let (host, port) = endpoint.rsplit_once(':')?;
+    let hosts = || nodes.iter().filter_map(|node| Some((node.address.rsplit_once(':')?.0, node.role)));
+    hosts().find(|(own, role)| *own == host && matches!(role, NodeRole::Down | NodeRole::Removed))?;
+    hosts().find(|(_, role)| *role == NodeRole::Primary).map(|(host, _)| format!("{host}:{port}"))
+}
+
+impl Joining {
+    fn own(&self) -> Result<SiteDoc, Error> {
+        self.rules
+            .borrow()
+            .rules
+            .sites
+            .get(&self.site)
+            .cloned()
+            .ok_or_else(|| Error::NotFound("the Site resource no longer exists".into()))
+    }
+
+    fn peer(&self, name: &str) -> Result<PeerDoc, Error> {
+        let snapshot = self.rules.borrow();
+        let known = || snapshot.rules.peer_names().cloned().collect::<Vec<_>>().join(", ");
+        snapshot.rules.peers.get(name).cloned().ok_or_else(|| match known() {
+            all if all.is_empty() => Error::NotFound(format!(
+                "peer {name} not found: this site has no peers; to add it, run: isthmus peer invite {name}"
+            )),
+            all => Error::NotFound(format!("peer {name} not found, or it is not an isthmus site; known peers: {all}")),
+        })
+    }
+
+    /// Returns the details that another site needs for a Peer resource of this one.
+    async fn me(&self) -> Result<Introduction, Error> {
+        let own = self.own()?;
+        let ca = self.refs.tls(&own.tls_secret).map_err(Error::unavailable)?.ca;
+        let ca = tokio::fs::read_to_string(&ca)
+            .await
+            .map_err(|e| Error::Unavailable(format!("cannot read {}: {e}", ca.display())))?;
+        // A certificate from `isthmus serve` is valid for the trust domain, whatever the site's address is.
+        let has_own_name = own.trust_domain == trust_domain(&own.site_id);
+        let server_name = if has_own_name { own.trust_domain } else { host_of(&own.advertised_endpoint) };
+        let identity =
+            self.identity.uri().ok_or_else(|| Error::Unavailable("this site's certificate has no URI SAN".into()))?;
+        let nodes = (self.report)().store.and_then(|store| store.cluster).map(|it| it.nodes).unwrap_or_default();
+        let endpoint = on_running_node(&own.advertised_endpoint, &nodes).unwrap_or(own.advertised_endpoint);
+        Ok(Introduction { site: own.site_id, endpoint, server_name, identity, ca })
+    }
+
+    /// Returns how this site reaches and recognizes a peer.
+    async fn introduction_of(&self, name: &str) -> Option<Introduction> {
+        let peer = self.rules.borrow().rules.peers.get(name)?.without_grants();
+        let bundle = tokio::fs::read_to_string(self.refs.file(&peer.ca).ok()?).await.ok()?;
+        Some(Introduction {
+            site: peer.site_id,
+            endpoint: peer.endpoint,
+            server_name: peer.server_name,
+            identity: peer.identities.first()?.clone(),
+            ca: message::certificates_in(&bundle),
+        })
+    }
+
+    /// Returns who manages a Peer, or `None` if isthmus may change it.
+    async fn manager_of_peer(&self, name: &str) -> Result<Option<String>, Error> {
+        let peers = self.documents.resources_of("Peer").await.map_err(|e| Error::Resources(format!("{e:#}")))?;
+        let peer = peers.find("Peer", name).ok_or_else(|| Error::NotFound(format!("cannot read Peer {name}")))?;
+        Ok(peer.managed_by.clone())
+    }
+
+    /// Begins the audit entry for a change that a peer causes, and that concerns `site`.
+    fn audit_for(&self, peer: &str, operation: &'static str, site: &str) -> PendingEntry {
+        let entry = AuditEntry::new(&format!("peer {peer}"), operation, self.clock.now_millis());
+        PendingEntry::begin(self.store.clone(), entry, &format!("site={site}"))
+    }
+
+    /// Sends a peer a request that every version supports.
+    async fn ask(&self, peer: &PeerDoc, question: &Question) -> Result<Answer, Error> {
+        self.ask_if_known(peer, question)
+            .await?
+            .ok_or_else(|| Error::Unsupported(format!("{} does not support this request; upgrade it", peer.name)))
+    }
+
+    /// Sends a request to a peer over mutual TLS. Returns `None` if the peer's version does not support it.
+    async fn ask_if_known(&self, peer: &PeerDoc, question: &Question) -> Result<Option<Answer>, Error> {
+        let answer = self.exchange(peer, bytes(question)).await?;
+        if is_unknown_question(&answer) { Ok(None) } else { read(&answer, &peer.name).map(Some) }
+    }
+
+    /// Sends an encoded request to a peer, and returns the encoded response.
+    async fn exchange(&self, peer: &PeerDoc, question: Vec<u8>) -> Result<Vec<u8>, Error> {
+        let site = self.own()?;
+        let files = self.refs.towards(&site, peer).map_err(Error::unavailable)?;
+        self.exchange_as(files, peer, question).await
+    }
+
+    /// Sends an encoded request with the certificate in these files.
+    async fn exchange_as(&self, files: IdentityFiles, peer: &PeerDoc, question: Vec<u8>) -> Result<Vec<u8>, Error> {
+        let identity = Identity::load(files).await.map_err(Error::unavailable)?;
+        let mut settings = (*identity.configs().client).clone();
+        settings.alpn_protocols = vec![visit::ASK.into()];
+        self.visit(peer, settings, question).await
+    }
+
+    /// Sends an encoded request with these TLS settings, and checks the identity of the server.
+    async fn visit(&self, peer: &PeerDoc, settings: rustls::ClientConfig, question: Vec<u8>) -> Result<Vec<u8>, Error> {
+        // The replicator may be connected to another node of the peer.
+        let connected =
+            || (self.report)().peers.into_iter().find(|it| it.peer == peer.name && it.endpoint != peer.endpoint);
+        let others = std::iter::once_with(connected).filter_map(|report| Some(report?.endpoint));
+        let answer = visit::ask_any(&peer.endpoint, others, &peer.server_name, settings, |_| question).await;
+        let (answer, host) = answer
+            .map_err(|e| Error::Unreachable(format!("cannot reach peer {} at {}: {e}", peer.name, peer.endpoint)))?;
+        let named =
+            storage_core::identity::subject_of(Some(&host.certificates)).map_err(|e| Error::Denied(e.to_string()))?;
+        if !peer.identities.contains(&named.uri) {
+            return Err(Error::Denied(format!(
+                "the server at {} has the identity {}, which does not match peer {}; check the Peer's endpoint",
+                peer.endpoint, named.uri, peer.name
+            )));
+        }
+        Ok(answer)
+    }
+
+    /// Waits until the active resources satisfy `is_so`.
+    ///
+    /// # Errors
+    /// The wait timed out, usually because a written resource was rejected.
+    async fn in_force(&self, is_so: impl Fn(&Snapshot) -> bool) -> Result<(), Error> {
+        let mut rules = self.rules.clone();
+        let waiting = rules.wait_for(|snapshot| is_so(snapshot));
+        match tokio::time::timeout(IN_FORCE_MAX, waiting).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Error::Conflict(
+                "the resources were written but did not become active; run `isthmus status` to see why".into(),
+            )),
+        }
+    }
+}
+
+#[async_trait]
+impl Reception for Joining {
+    async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
+        if let Some(answer) = self.answer_about_users(&visitor, &question).await {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_buckets(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_relays(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_endpoint(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        if let Some(peer) = &visitor.peer
+            && let Some(answer) = self.answer_about_ca(&peer.peer, &question).await
+        {
+            return answer;
+        }
+        let request = question;
+        let question = serde_json::from_slice(&request);
+        let line = question.as_ref().ok().and_then(|question| audit::begin(self, &visitor, question));
+        let answer = match (question, &visitor.peer) {
+            (Ok(Question::Join { proof, me, clock_millis }), None) => {
+                self.welcome(&visitor, &proof, me, clock_millis).await
+            }
+            (Ok(Question::Ring { proof }), None) => self.here(&visitor.channel, &proof),
+            (Ok(Question::Offer { bucket, object_lock, proposal }), Some(peer)) => {
+                self.take(&peer.peer, &bucket, object_lock, proposal).await
+            }
+            (Ok(Question::SendBack { bucket, proposal }), Some(peer)) => {
+                self.send_back(&peer.peer, &bucket, proposal).await
+            }
+            (Ok(Question::Describe { bucket }), Some(peer)) => self.describe(&peer.peer, &bucket).await,
+            (Ok(Question::Compare { salt, fingerprints }), Some(peer)) => {
+                self.compare(&peer.peer, &salt, &fingerprints).await
+            }
+            (Ok(Question::Manager { bucket, terms }), Some(peer)) => {
+                self.name_manager(&peer.peer, &bucket, &terms).await
+            }
+            (Ok(Question::Users), Some(peer)) => self.give_users(&peer.peer).await,
+            (Ok(Question::Leave), Some(peer)) => self.let_go(&peer.peer).await,
+            _ => Err(Error::Unsupported(UNKNOWN_QUESTION.into())),
+        };
+        let mut answer = answer.unwrap_or_else(|error| {
+            let why = error.to_string();
+            storage_core::info!(from = %visitor.from, why, "Refused a request from another site.");
+            Answer::Refused(why)
+        });
+        if let Answer::Done { files } = &mut answer
+            && !files.is_empty()
+        {
+            self.finish_for_peer(&request, files).await;
+        }
+        if let Some(line) = line {
+            audit::finish(line, &answer);
+        }
+        serde_json::to_vec(&answer).expect("an answer has plain fields")
+    }
+}
+
+/// Whether a response says that the peer is too old to know the request. Released versions say so only with this text.
+fn is_unknown_question(answer: &[u8]) -> bool {
+    matches!(serde_json::from_slice(answer), Ok(Answer::Refused(why)) if why == UNKNOWN_QUESTION)
+}
+
+/// Parses another site's response. A refusal becomes an error.
+fn read(answer: &[u8], from: &str) -> Result<Answer, Error> {
+    match serde_json::from_slice(answer) {
+        Ok(Answer::Refused(why)) => Err(Error::RefusedByPeer { site: from.into(), message: printable(&why) }),
+        Ok(Answer::Done { files }) => Ok(Answer::Done { files: files.iter().map(|file| printable(file)).collect() }),
+        Ok(answer) => Ok(answer),
+        Err(_) => Err(Error::Unsupported(format!(
+            "{from} sent a response that this version cannot parse; upgrade the older site"
+        ))),
+    }
+}
+
+/// The host of `host:port`.
+fn host_of(endpoint: &str) -> String {
+    let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']').into()
+}
+
+/// Verifies a server's certificate against the details that its site sent, as replication connections later will.
+fn check_host(host: &Host, introduced: &Introduction, now_millis: u64) -> Result<(), Error> {
+    let wrong = |why: String| Error::Denied(format!("cannot verify the certificate of {}: {why}", introduced.site));
+    visit::check(&host.certificates, introduced.authorities(), &introduced.server_name, now_millis).map_err(wrong)?;
+    let subject = storage_core::identity::subject_of(Some(&host.certificates)).map_err(|e| wrong(e.to_string()))?;
+    if subject.uri != introduced.identity {
+        return Err(wrong(format!("it has the unexpected identity {}", subject.uri)));
+    }
+    Ok(())
+}
+
+/// Serializes a request.
+fn bytes(question: &Question) -> Vec<u8> {
+    serde_json::to_vec(question).expect("a question has plain fields")
+}
+
+/// Computes the proof that this site knows the secret; see [`token::prove`].
+fn proof(secret: &Secret, role: &str, channel: &Channel) -> Vec<u8> {
+    token::prove(secret, role, channel)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_peer_is_distinguished_from_one_that_refuses() {
+        assert!(is_unknown_question(br#"{"refused":"this site does not know that question; upgrade it"}"#));
+        let refusal = br#"{"refused":"fra is suspended at ams"}"#;
+        assert!(!is_unknown_question(refusal));
+        let error = read(refusal, "ams").unwrap_err();
+        assert!(matches!(error, Error::RefusedByPeer { .. }), "{error:?}");
+        assert_eq!(error.to_string(), "ams says: fra is suspended at ams");
+    }
+}

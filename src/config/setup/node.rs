@@ -1,0 +1,205 @@
+//! Creates the directory of one node of a site that spans several machines.
+//!
+//! Every node has the configurations of a standalone store and replicator, and issues its own certificates from a CA key that all
+//! nodes share. The certificate that peers trust comes from another CA, and reaches the other nodes through the store.
+pub mod members;
+pub mod token;
+
+use super::{CONFIGURATION, GITIGNORE, OWN_TLS, UNFINISHED, documents};
+use anyhow::Context;
+use isthmus_support::certificate::{self, Authority, write};
+use serde_json::{Value as Json, json};
+use std::net::SocketAddr;
+use std::path::Path;
+use storage_core::durable;
+use token::NodeToken;
+
+/// The node's configuration file. It is written last, so its presence means that the directory is complete.
+pub const STORE: &str = "store.yaml";
+/// The replicator's configuration file.
+pub const REPLICATOR: &str = "replicator.yaml";
+/// The name that a converted site's `site.yaml` gets.
+const CONVERTED: &str = "site.yaml.converted";
+/// The directory of the certificate with which nodes authenticate each other.
+const TLS_DIR: &str = "node-tls";
+const CA_KEY: &str = "node-tls/ca.key";
+
+/// Whether `isthmus serve` has set up a node in this directory. A conversion is not complete while `site.yaml` exists.
+pub fn exists(dir: &Path) -> bool {
+    dir.join(STORE).is_file() && dir.join(CA_KEY).is_file() && !dir.join(CONFIGURATION).exists()
+}
+
+/// Reads the key of the nodes' CA, in the form that a token has.
+///
+/// # Errors
+/// The file is missing or holds no key.
+pub fn ca_key(dir: &Path) -> anyhow::Result<Vec<u8>> {
+    let path = dir.join(CA_KEY);
+    let context = || format!("cannot read {}", path.display());
+    Ok(rcgen::KeyPair::from_pem(&std::fs::read_to_string(&path).with_context(context)?)
+        .with_context(context)?
+        .serialize_der())
+}
+
+/// The parameters of a node to create.
+pub struct NewNode<'a> {
+    pub dir: &'a Path,
+    pub token: &'a NodeToken,
+    /// The node's position among the members of all pools.
+    pub position: usize,
+    /// The paths of the drives, absolute or relative to `dir`.
+    pub drives: Vec<String>,
+    pub s3_listen: SocketAddr,
+    /// The console's address on this node, if the site has a console.
+    pub console_listen: Option<SocketAddr>,
+    pub admin_listen: SocketAddr,
+    /// The host name or IP address at which clients and other sites reach this machine.
+    pub host: String,
+}
+
+/// The listen addresses of a new site's replicator.
+pub struct NewReplicator {
+    pub peer_listen: SocketAddr,
+    pub admin_listen: SocketAddr,
+}
+
+/// What a new node gets apart from its store.
+pub struct NodeOptions<'a> {
+    pub replicator: Option<NewReplicator>,
+    /// Whether the node creates the Site resource and its certificate, instead of getting them from the store.
+    pub creates_site: bool,
+    pub zone: Option<&'a str>,
+}
+
+impl NewNode<'_> {
+    /// Returns the text of `store.yaml`.
+    ///
+    /// # Errors
+    /// The settings cannot be written as YAML.
+    pub fn configuration(&self) -> anyhow::Result<String> {
+        self.configuration_in(None)
+    }
+
+    #[doc(hidden)]
+    pub fn configuration_in(&self, zone: Option<&str>) -> anyhow::Result<String> {
+        let NodeToken { site, members, drives_per_node, pools, settings, .. } = self.token;
+        let own = &self.token.all_members()[self.position];
+        let mut cluster = json!({ "node": own.name, "listen": members::listen_address(own) });
+        if let Some(zone) = zone {
+            cluster["zone"] = json!(zone);
+        }
+        if !members.is_empty() {
+            cluster["members"] = json!(members);
+        }
+        if !members.is_empty() && !pools.is_empty() {
+            cluster["drives_per_node"] = json!(drives_per_node);
+        }
+        if !pools.is_empty() {
+            cluster["pools"] = json!(pools);
+        }
+        let mut store = settings.clone();
+        store.insert("drives".into(), json!(self.drives));
+        store.insert("s3_listen".into(), json!(self.s3_listen));
+        if let Some(Json::Object(console)) = store.get_mut("console") {
+            console.insert("listen".into(), json!(self.console_listen));
+        }
+        let file = json!({
+            "origin": site,
+            "store": store,
+            // Only a replicator in the same process uses the private API, and it presents the node's certificate.
+            "api": { "listen": "127.0.0.1:0", "tls_dir": TLS_DIR, "clients": [self.identity()] },
+            "cluster": cluster,
+            "admin_listen": self.admin_listen,
+        });
+        yaml(STORE, &file)
+    }
+
+    /// Writes the node's directory and creates its drive directories. After an interruption, it can be called again.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn write(&self, replicator: Option<NewReplicator>) -> anyhow::Result<()> {
+        self.write_with(NodeOptions { creates_site: replicator.is_some(), replicator, zone: None })
+    }
+
+    #[doc(hidden)]
+    pub fn write_with(&self, NodeOptions { replicator, creates_site, zone }: NodeOptions<'_>) -> anyhow::Result<()> {
+        let at = |path: &str| self.dir.join(path);
+        let (site, ca) = (&self.token.site, self.authority()?);
+        write(&at(UNFINISHED), &self.configuration_in(zone)?, 0o600)?;
+        self.write_identity(&ca)?;
+        let domain = documents::trust_domain(site);
+        let all = self.token.all_members();
+        let mut hosts = vec![domain.as_str(), "localhost", "127.0.0.1", "::1", &self.host];
+        hosts.extend(all.iter().map(members::host));
+        hosts.sort_unstable();
+        hosts.dedup();
+        certificate::write_holder(&ca, &at("s3-tls"), site, &hosts, None)?;
+        let mut ignored = GITIGNORE.to_owned();
+        for (path, text) in &self.token.files {
+            write(&at(path), text, 0o600)?;
+            let line = format!("/{}\n", path.trim_start_matches("./"));
+            if !ignored.contains(&line) {
+                ignored.push_str(&line);
+            }
+        }
+        write(&at(".gitignore"), &ignored, 0o644)?;
+        if let Some(NewReplicator { peer_listen, .. }) = replicator.as_ref().filter(|_| creates_site) {
+            let peers_ca = certificate::authority(&format!("isthmus {site}"))?;
+            let id = certificate::spiffe_id(&domain, site);
+            certificate::write_holder(&peers_ca, &at("refs/secrets").join(OWN_TLS), site, &hosts, Some(&id))?;
+            let endpoint = documents::endpoint(&self.host, peer_listen.port());
+            write(&at("rules/site.yaml"), &documents::site(site, &domain, &endpoint), 0o644)?;
+        }
+        if let Some(NewReplicator { peer_listen, admin_listen }) = replicator {
+            durable::create_dir_all(&at("rules")).context("cannot create directory rules")?;
+            let file = json!({ "peer_listen": peer_listen, "admin_listen": admin_listen });
+            write(&at(REPLICATOR), &yaml(REPLICATOR, &file)?, 0o644)?;
+        }
+        for drive in &self.drives {
+            durable::create_dir_all(&at(drive)).with_context(|| format!("cannot create directory {drive}"))?;
+        }
+        durable::rename(&at(UNFINISHED), &at(STORE)).context("cannot create store.yaml")
+    }
+
+    /// Turns the directory of a site on one machine into that of its first node. `replicator` is the content of `site.yaml`
+    /// without the `store` section. Resources, certificates, the journal and the drives are not touched.
+    ///
+    /// # Errors
+    /// A file cannot be written, or an operator's file would be overwritten.
+    pub fn convert(&self, replicator: &Json) -> anyhow::Result<()> {
+        let at = |path: &str| self.dir.join(path);
+        // With a CA key, these files are the remains of an earlier conversion.
+        if !at(CA_KEY).exists()
+            && let Some(path) = [STORE, REPLICATOR, TLS_DIR, CONVERTED].map(at).iter().find(|path| path.exists())
+        {
+            anyhow::bail!("the conversion would overwrite {}; move it elsewhere", path.display());
+        }
+        self.write_identity(&self.authority()?)?;
+        write(&at(REPLICATOR), &yaml(REPLICATOR, replicator)?, 0o644)?;
+        write(&at(STORE), &self.configuration()?, 0o600)?;
+        durable::rename(&at(CONFIGURATION), &at(CONVERTED)).context("cannot rename site.yaml")
+    }
+
+    fn identity(&self) -> String {
+        certificate::store_id(&documents::trust_domain(&self.token.site), &self.token.site)
+    }
+
+    fn authority(&self) -> anyhow::Result<Authority> {
+        let key =
+            rcgen::KeyPair::try_from(self.token.ca_key.as_slice()).context("the node token has an invalid key")?;
+        certificate::authority_with_key(&format!("isthmus {} nodes", self.token.site), key)
+    }
+
+    fn write_identity(&self, ca: &Authority) -> anyhow::Result<()> {
+        let dir = self.dir.join(TLS_DIR);
+        write(&self.dir.join(CA_KEY), &ca.key().serialize_pem(), 0o600)?;
+        write(&dir.join(".gitignore"), "*.key\n", 0o644)?;
+        certificate::write_holder(ca, &dir, &self.token.site, &["localhost"], Some(&self.identity()))
+    }
+}
+
+fn yaml(name: &str, file: &Json) -> anyhow::Result<String> {
+    let text = serde_saphyr::to_string(file)?;
+    Ok(format!("# After editing this file, validate it with `isthmus check --config {name}`.\n{text}"))
+}

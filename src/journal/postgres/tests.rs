@@ -1,0 +1,147 @@
+//! Tests the PostgreSQL journal against a real server: the conformance suite, crash recovery and error messages.
+use super::*;
+use std::sync::Arc;
+use tempfile::TempDir;
+use test_servers::postgres::Server;
+
+async fn server(more: &[&str]) -> Server {
+    Server::start(more).await.expect("start PostgreSQL")
+}
+
+fn settings(url_file: PathBuf) -> Settings {
+    Settings { url_file, tls: Tls::VerifyFull, ca_file: None, connections_max: 2 }
+}
+
+fn link() -> LinkId {
+    LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() }
+}
+
+const TERMS: ClaimTerms = ClaimTerms { at_least: 0, lease: Duration::from_secs(600), patience: Duration::ZERO };
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn postgres_journal_conforms() {
+    // The server's default is unsafe on purpose: the journal must ask for what it needs.
+    let server = server(&["synchronous_commit=off"]).await;
+    let settings = settings(server.url_file());
+    let open = async || Arc::new(PostgresJournal::open(settings.clone()).await.unwrap()) as Arc<dyn Journal>;
+    crate::conformance::run(open).await;
+    crate::conformance::run_shared(open).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn what_was_answered_outlives_the_server_and_the_pool_finds_it_again() {
+    let mut server = server(&["synchronous_commit=off"]).await;
+    let journal = PostgresJournal::open(settings(server.url_file())).await.unwrap();
+    let Claim::Owned { epoch } = journal.claim(&link(), "me", TERMS).await.unwrap() else { panic!("it is free") };
+    for at in 1..=20 {
+        let checkpoint = Checkpoint { committed_through: at, ..Checkpoint::default() };
+        journal.record(&link(), epoch, &Record { checkpoint, ..Record::default() }).await.unwrap();
+    }
+    server.crash_and_restart().await;
+    let again = async {
+        loop {
+            match journal.load(&link(), 1).await {
+                Ok((checkpoint, _)) => return checkpoint.unwrap().committed_through,
+                Err(e) => assert!(e.is_retryable(), "{e}"),
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), again).await.expect("it answers again"), 20);
+    server.stop();
+    let refused = journal.record(&link(), epoch, &Record::default()).await.unwrap_err();
+    assert!(refused.is_retryable(), "{refused}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn what_a_person_must_mend_is_told_with_the_place_and_without_the_password() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("url");
+    let open_error_text = async || match PostgresJournal::open(settings(file.clone())).await {
+        Err(Error::Unusable(message)) => message,
+        Err(other) => panic!("{other:?}"),
+        Ok(_) => panic!("opened"),
+    };
+    assert!(open_error_text().await.contains("must contain the PostgreSQL URL"));
+    std::fs::write(&file, "mysql://u:hush@h/d").unwrap();
+    let message = open_error_text().await;
+    assert!(message.contains("postgres://") && !message.contains("hush"), "{message}");
+    let server = server(&[]).await;
+    std::fs::write(&file, server.url().replace("/postgres?", "/nowhere?")).unwrap();
+    let message = open_error_text().await;
+    assert!(message.contains("nowhere") && message.contains("create the database"), "{message}");
+    std::fs::write(&file, server.url().replace("user=isthmus", "user=nobody")).unwrap();
+    assert!(open_error_text().await.contains("check the user"), "{}", open_error_text().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn an_emptied_database_gets_new_tables_once_the_old_leases_have_expired() {
+    let server = server(&[]).await;
+    let journal = PostgresJournal::open(settings(server.url_file())).await.unwrap();
+    let Claim::Owned { epoch } = journal.claim(&link(), "me", TERMS).await.unwrap() else { panic!("it is free") };
+    sqlx::raw_sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public").execute(&journal.pool).await.unwrap();
+    for _ in 0..3 {
+        assert!(matches!(journal.verb_states().await, Err(Error::Unusable(why)) if why.contains("new tables")));
+    }
+    *journal.missing_since() = Some(Instant::now() - RECREATE_AFTER);
+    journal.verb_states().await.unwrap_err();
+    assert_eq!(journal.verb_states().await.unwrap(), []);
+    assert!(matches!(journal.record(&link(), epoch, &Record::default()).await, Err(Error::Fenced { .. })));
+    assert!(matches!(journal.claim(&link(), "other", TERMS).await, Ok(Claim::Owned { .. })));
+}
+
+async fn execute(journal: Arc<PostgresJournal>, sql: &'static str) -> Result<(), Error> {
+    journal.attempt(|| async { Ok(sqlx::raw_sql(sql).execute(&journal.pool).await.map(drop)?) }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn lost_connections_are_replaced_while_calls_time_out() {
+    overload_until_a_call_succeeds(|journal| execute(journal, "SELECT 1")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn lost_connections_are_replaced_while_calls_of_the_catalogs_time_out() {
+    overload_until_a_call_succeeds(|journal| async move { journal.catalogs().list().await.map(drop) }).await;
+}
+
+/// Blocks and then ends all connections while new calls keep arriving.
+async fn overload_until_a_call_succeeds<F>(call: fn(Arc<PostgresJournal>) -> F)
+where
+    F: Future<Output = Result<(), Error>> + Send + 'static,
+{
+    // A login takes much longer than the interval between two calls.
+    let server = server(&["pre_auth_delay=1"]).await;
+    let journal = Arc::new(PostgresJournal::open(settings(server.url_file())).await.unwrap());
+    let mut calls = tokio::task::JoinSet::new();
+    for _ in 0..2 {
+        calls.spawn(execute(journal.clone(), "SELECT pg_sleep(5); SELECT pg_terminate_backend(pg_backend_pid())"));
+    }
+    while journal.pool.size() < 2 {
+        tokio::task::yield_now().await;
+    }
+    for _ in 0..1500 {
+        calls.spawn(call(journal.clone()));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        if std::iter::from_fn(|| calls.try_join_next()).any(|result| result.unwrap().is_ok()) {
+            return;
+        }
+    }
+    panic!("no call succeeded");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_renewal_overtakes_waiting_calls() {
+    let server = server(&[]).await;
+    let journal = Arc::new(PostgresJournal::open(settings(server.url_file())).await.unwrap());
+    let calls = Vec::from_iter((0..100).map(|_| tokio::spawn(execute(journal.clone(), "SELECT pg_sleep(0.2)"))));
+    // This task starts after the others, because the runtime has one thread.
+    tokio::spawn(async move { journal.renew("me", 0, &[], TERMS.lease).await }).await.unwrap().unwrap();
+    let finished = calls.iter().filter(|call| call.is_finished()).count();
+    assert!(finished < 40, "the renewal waited for {finished} calls");
+}

@@ -1,0 +1,376 @@
+//! The mass-delete brake: a circuit breaker that holds back a burst of deletes until an operator releases them.
+//!
+//! Delete markers and permanent deletes are counted by commit time, so a backlog of several days does not look like a
+//! burst. Held deletes use neither retry rows nor memory. Instead, the checkpoint stays before the first held delete,
+//! and a release rereads the change feed from there. Other changes continue to replicate.
+use super::lag::earliest;
+use super::retry::RowId;
+use super::{Change, Millis};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use storage_model::version::{Origin, Version, VersionKind};
+
+/// A window is counted in this many slots: it slides in steps of 1/64 of its length.
+const SLOTS: u64 = 64;
+/// Current objects are counted until this many times the present delete markers would be no mass delete.
+const COUNT_AHEAD: u64 = 4;
+
+/// The thresholds at which the mass-delete brake engages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Terms {
+    /// The threshold as a percentage of the bucket's versions, from 1 to 100. For delete markers, it also applies to the
+    /// current objects.
+    pub percent: u32,
+    pub window_millis: u64,
+    /// Fewer deletes than this within the window never engage the brake.
+    pub versions_min: u64,
+}
+
+impl Terms {
+    /// Whether this many deletes, of which this many are markers, are a mass delete in a bucket of this size.
+    fn is_mass(&self, (deletes, markers): (u64, u64), total: &Total) -> bool {
+        let reaches = |part: u64, whole: u64| {
+            part >= self.versions_min && u128::from(part) * 100 >= u128::from(self.percent) * u128::from(whole)
+        };
+        // The markers themselves are versions in the bucket too. One marker hides an object with all its versions.
+        reaches(deletes, total.versions.saturating_sub(markers))
+            || total.objects.is_some_and(|objects| reaches(markers, objects))
+    }
+}
+
+/// The state of the mass-delete brake, as saved in the journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrakeState {
+    /// When the brake engaged, in Unix milliseconds, or `None` if it is not engaged.
+    pub engaged_at: Option<Millis>,
+    /// The commit time up to which deletes bypass the brake, because an operator released them or they predate the link.
+    pub released_through: Millis,
+    /// The value of the rule's `brakeRelease` that was last acted on.
+    pub release: u64,
+}
+
+/// Whether the mass-delete brake allows a delete to be sent or holds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Goes,
+    Held,
+}
+
+/// The reader that has found a change. Each has its own position in the change feed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reader {
+    Live,
+    Backfill,
+}
+
+/// The action that the mass-delete brake requires for a link's queued deletes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// No action is needed, and the deletes may be sent.
+    Nothing,
+    /// The bucket's version count is unknown. `ask` says whether to request it now, and `wait` whether deletes must
+    /// wait for it.
+    Count { ask: bool, wait: bool },
+    /// The brake has just engaged, so the link must discard and reread its queued changes.
+    Engaged,
+}
+
+/// The number of deletes in each time slot (by commit time), and how many of those are delete markers.
+#[derive(Clone, Debug, Default)]
+struct Slots(BTreeMap<u64, (u64, u64)>);
+
+/// Deletes taken in and not yet sent, each counted once however often the feed yields it. Bounded by the link's
+/// intake.
+#[derive(Debug, Default)]
+struct Waiting {
+    slots: Slots,
+    /// The slot in which it was first seen, and how many times it is waiting.
+    sightings: BTreeMap<RowId, (u64, u32)>,
+}
+
+/// The mass-delete brake of one link, which holds back a burst of deletes until an operator releases them.
+#[derive(Debug)]
+pub(super) struct Brake {
+    state: Option<BrakeState>,
+    /// If set, only the deletes made at this site count.
+    pub(super) only_from: Option<Origin>,
+    /// Deletes that the peer took.
+    sent: Slots,
+    waiting: Waiting,
+    /// The most (deletes, markers) within any window since the last decision.
+    peak: (u64, u64),
+    total: Option<Total>,
+    /// The current objects that the outstanding count has found.
+    objects: Option<u64>,
+    /// The peak when the outstanding count was asked for; `None`: no count is outstanding.
+    count_asked_at: Option<(u64, u64)>,
+    held_versions: u64,
+    held_oldest: Option<Millis>,
+    /// Whether each [`Reader`] has found a held delete.
+    is_holding: [bool; 2],
+}
+
+/// Whether this version is a delete, which an engaged brake holds.
+pub fn is_delete(version: &Version) -> bool {
+    version.purged().is_some() || is_marker(version)
+}
+
+/// Returns when a delete was made. While any link has yet to pass a version, as during a backfill, its permanent delete
+/// is pending since the version was written.
+fn deleted_at(change: &Change) -> Millis {
+    change.pending_since.max(change.version.purged().map_or(0, |purge| purge.hlc.millis()))
+}
+
+fn is_marker(version: &Version) -> bool {
+    version.purged().is_none() && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker)
+}
+
+/// Whether a delete is a marker that hid no object, or its removal. It is not counted. An engaged brake still holds it,
+/// because at the peer it would take the place of an earlier marker that is held.
+fn hides_nothing(version: &Version) -> bool {
+    version.birth.as_ref().is_some_and(|birth| birth.hides_nothing())
+}
+
+/// The last count of the bucket's versions.
+#[derive(Clone, Copy, Debug)]
+struct Total {
+    versions: u64,
+    /// The current objects before the counted markers hid some, if known. It may be a lower bound.
+    objects: Option<u64>,
+    at: Millis,
+    /// The peak when the count was asked for: the bucket may have grown since.
+    count_asked_at: (u64, u64),
+}
+
+impl Slots {
+    fn add(&mut self, slot: u64, marker: bool) {
+        let (deletes, markers) = self.0.entry(slot).or_default();
+        (*deletes, *markers) = (*deletes + 1, *markers + u64::from(marker));
+    }
+    fn remove(&mut self, slot: u64, marker: bool) {
+        if let Some((deletes, markers)) = self.0.get_mut(&slot) {
+            (*deletes, *markers) = (deletes.saturating_sub(1), markers.saturating_sub(u64::from(marker)));
+            if *deletes == 0 {
+                self.0.remove(&slot);
+            }
+        }
+    }
+    /// Deletes and markers in the window that ends with `slot`.
+    fn within(&self, slot: u64) -> (u64, u64) {
+        let window = self.0.range(slot.saturating_sub(SLOTS - 1)..=slot);
+        window.fold((0, 0), |(deletes, markers), (_, (d, m))| (deletes + d, markers + m))
+    }
+}
+
+impl Waiting {
+    fn add(&mut self, slot: u64, version: &Version) {
+        let (_, sightings) = self.sightings.entry(row_id(version)).or_insert_with(|| {
+            self.slots.add(slot, is_marker(version));
+            (slot, 0)
+        });
+        *sightings += 1;
+    }
+    fn remove(&mut self, version: &Version) {
+        let row_id = row_id(version);
+        let Some((slot, sightings)) = self.sightings.get_mut(&row_id) else { return };
+        *sightings -= 1;
+        if *sightings == 0 {
+            self.slots.remove(*slot, is_marker(version));
+            self.sightings.remove(&row_id);
+        }
+    }
+}
+
+fn row_id(version: &Version) -> RowId {
+    (version.key.clone(), version.id)
+}
+
+impl Brake {
+    /// Restores the brake from its saved state, which is `None` for a new link.
+    pub(super) fn load(state: Option<BrakeState>) -> Self {
+        Brake {
+            state,
+            only_from: None,
+            sent: Slots::default(),
+            waiting: Waiting::default(),
+            peak: (0, 0),
+            total: None,
+            objects: None,
+            count_asked_at: None,
+            held_versions: 0,
+            held_oldest: None,
+            is_holding: [false; 2],
+        }
+    }
+
+    /// Returns the brake state to save in the journal, or `None` if the link has not started yet.
+    pub(super) fn state(&self) -> Option<BrakeState> {
+        self.state
+    }
+    /// Returns when the brake engaged, or `None` if it is not engaged.
+    pub(super) fn engaged_at(&self) -> Option<Millis> {
+        self.state.and_then(|k| k.engaged_at)
+    }
+    /// Returns the number of deletes held since the change feed was last rewound, and the commit time of the oldest.
+    pub(super) fn held(&self) -> (u64, Option<Millis>) {
+        (self.held_versions, self.held_oldest)
+    }
+
+    /// Returns the number of sent or queued deletes that were committed within the brake's time window ending at `now`.
+    pub(super) fn recent(&self, now: Millis, terms: &Terms) -> u64 {
+        let slot = slot(terms, now);
+        self.sent.within(slot).0 + self.waiting.slots.within(slot).0
+    }
+
+    /// Initializes the brake of a new link, or releases the held deletes if the rule's `brakeRelease` was increased.
+    /// Returns whether an engaged brake was released.
+    pub(super) fn begin(&mut self, now: Millis, release: u64) -> bool {
+        match &mut self.state {
+            None => {
+                // Deletes from before the rule do not count.
+                self.state = Some(BrakeState { engaged_at: None, released_through: now, release });
+                false
+            }
+            Some(state) if release > state.release => {
+                state.release = release;
+                self.release(now)
+            }
+            Some(_) => false,
+        }
+    }
+
+    /// Releases all deletes committed up to `now`, at an operator's request. Returns whether the brake was engaged.
+    pub(super) fn release(&mut self, now: Millis) -> bool {
+        let Some(state) = &mut self.state else { return false };
+        state.released_through = state.released_through.max(now);
+        (self.sent, self.peak, self.total) = (Slots::default(), (0, 0), None);
+        state.engaged_at.take().is_some()
+    }
+
+    /// Judges the deletes of a batch, and removes the held ones. Returns whether they are the reader's first. That batch
+    /// must stay unfinished until a release, so that the reader's cursor does not pass it.
+    pub(super) fn filter(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
+        let before = changes.len();
+        changes.retain(|change| !is_delete(&change.version) || self.judge(terms, change) == Verdict::Goes);
+        changes.len() < before && !std::mem::replace(&mut self.is_holding[reader as usize], true)
+    }
+
+    /// Counts a delete that the link has read, and decides whether it may be sent or must be held.
+    fn judge(&mut self, terms: &Terms, change: &Change) -> Verdict {
+        let since = deleted_at(change);
+        if self.is_released(since) || self.is_exempt(&change.version) {
+            return Verdict::Goes;
+        }
+        if self.engaged_at().is_some() {
+            self.held_versions += 1;
+            self.held_oldest = earliest(self.held_oldest, Some(change.pending_since));
+            return Verdict::Held;
+        }
+        if hides_nothing(&change.version) {
+            return Verdict::Goes;
+        }
+        let slot = slot(terms, since);
+        self.waiting.add(slot, &change.version);
+        let (sent, waiting) = (self.sent.within(slot), self.waiting.slots.within(slot));
+        self.peak = (self.peak.0.max(sent.0 + waiting.0), self.peak.1.max(sent.1 + waiting.1));
+        Verdict::Goes
+    }
+
+    /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.
+    pub(super) fn land(&mut self, terms: &Terms, change: &Change, counts: bool) {
+        if self.is_released(deleted_at(change)) || self.is_exempt(&change.version) {
+            return;
+        }
+        self.waiting.remove(&change.version);
+        if counts && !hides_nothing(&change.version) {
+            self.sent.add(slot(terms, deleted_at(change)), is_marker(&change.version));
+            // Slots older than two windows are dropped. Only a reader that far behind would still need them.
+            let newest = self.sent.0.last_key_value().map_or(0, |(newest, _)| *newest);
+            self.sent.0 = self.sent.0.split_off(&newest.saturating_sub(2 * SLOTS));
+        }
+    }
+
+    /// Resets the counts of queued and held deletes, because the link will reread them from the change feed.
+    pub(super) fn forget_waiting(&mut self) {
+        (self.waiting, self.peak) = (Waiting::default(), (0, 0));
+        (self.held_versions, self.held_oldest) = (0, None);
+        self.is_holding = [false; 2];
+    }
+
+    /// Resets all delete counts after the brake's thresholds changed, because the old counts are no longer comparable.
+    pub(super) fn forget(&mut self) {
+        self.forget_waiting();
+        (self.sent, self.total) = (Slots::default(), None);
+        self.count_asked_at = self.count_asked_at.map(|_| (0, 0));
+    }
+
+    /// Returns the number of current objects at which the outstanding count may stop. A count that stops there cannot engage
+    /// the brake, and is repeated with a higher limit if the markers keep coming.
+    pub(super) fn objects_wanted(&self, terms: &Terms) -> u64 {
+        let (_, markers) = self.count_asked_at.unwrap_or_default();
+        markers.saturating_mul(100 * COUNT_AHEAD) / u64::from(terms.percent.max(1))
+    }
+
+    /// Records the number of current objects, for the next call of [`Brake::counted`].
+    pub(super) fn objects_counted(&mut self, objects: Option<u64>) {
+        self.objects = objects;
+    }
+
+    /// Records the number of versions in the bucket, to which the percentage threshold applies.
+    pub(super) fn counted(&mut self, now: Millis, versions: u64) {
+        let count_asked_at = self.count_asked_at.take().unwrap_or_default();
+        let objects = self.objects.take().map(|left| left.saturating_add(count_asked_at.1));
+        self.total = Some(Total { versions, objects, at: now, count_asked_at });
+    }
+
+    /// Decides whether the queued deletes may be sent, need a count of the bucket's versions first, or engage the brake.
+    ///
+    /// The count is requested once the deletes reach half of `versions_min`, so that they rarely have to wait for it. A
+    /// count is valid for one time window. Only a count requested after the deletes reached the threshold can engage
+    /// the brake, because the bucket may have grown since an earlier count.
+    pub(super) fn decide(&mut self, now: Millis, terms: &Terms) -> Decision {
+        let peak = self.peak;
+        if self.engaged_at().is_some() || peak.0 < terms.versions_min.div_ceil(2) {
+            return Decision::Nothing;
+        }
+        let must_wait = peak.0 >= terms.versions_min;
+        match self.total.filter(|total| now.saturating_sub(total.at) < terms.window_millis) {
+            Some(total) if terms.is_mass(peak, &total) => {
+                if !terms.is_mass(total.count_asked_at, &total) {
+                    return self.ask(true);
+                }
+                self.state.get_or_insert_default().engaged_at = Some(now);
+                Decision::Engaged
+            }
+            Some(_) => {
+                // This peak has been evaluated. If it were kept, the bucket would be counted again in every window.
+                self.peak = (0, 0);
+                Decision::Nothing
+            }
+            None => self.ask(must_wait),
+        }
+    }
+
+    fn ask(&mut self, wait: bool) -> Decision {
+        let ask = self.count_asked_at.is_none();
+        self.count_asked_at.get_or_insert(self.peak);
+        Decision::Count { ask, wait }
+    }
+
+    fn is_exempt(&self, delete: &Version) -> bool {
+        let marker = delete.birth.as_ref().map(|birth| &birth.order.origin);
+        let origin = delete.purged().map(|purge| &purge.origin).or(marker);
+        self.only_from.is_some() && self.only_from.as_ref() != origin
+    }
+
+    fn is_released(&self, since: Millis) -> bool {
+        self.state.is_some_and(|state| since <= state.released_through)
+    }
+}
+
+fn slot(terms: &Terms, since: Millis) -> u64 {
+    since / (terms.window_millis / SLOTS).max(1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! Moves a link's checkpoint back, so that it sends the backlog of keys that it takes over from another rule's link.
+//!
+//! `replicator/handovers.rs` saves that backlog before the other link gives up the keys.
+use super::{BrakeState, Checkpoint, ExistingPass, Millis, Reach, Scope, Settings, Since};
+use serde::{Deserialize, Serialize};
+use storage_core::feed::Cursor;
+
+/// What a link had not replicated when another one took over some of its keys.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Unfinished {
+    pub scope: Scope,
+    floor: Option<Cursor>,
+    committed_through: Millis,
+    /// Versions last changed before this time were not to be replicated. It is 0 if all were.
+    since: Millis,
+    /// Whether only a comparison with the peer can find the backlog.
+    compares: bool,
+    brake: Option<BrakeState>,
+}
+
+impl Unfinished {
+    /// Returns the backlog of a link at this checkpoint, or `None` if the checkpoint does not have the link's scope.
+    pub fn at(checkpoint: &Checkpoint) -> Option<Unfinished> {
+        let Reach { covered, since, existing } = checkpoint.reach.as_ref()?;
+        let is_comparing = existing.as_ref().is_some_and(|pass| pass.compares);
+        Some(Unfinished {
+            scope: since.as_ref().map(|since| &since.scope).or(covered.as_ref())?.clone(),
+            floor: checkpoint.floor.clone(),
+            committed_through: checkpoint.committed_through,
+            since: since.as_ref().map_or(0, |since| since.at),
+            // Reading the feed from its beginning would also send what is older than the rule.
+            compares: is_comparing || since.is_some() && checkpoint.floor.is_none(),
+            brake: checkpoint.brake,
+        })
+    }
+
+    /// Adds this backlog to the checkpoint of the link that takes over, which has these settings.
+    pub fn add_to(&self, checkpoint: &mut Checkpoint, settings: &Settings) {
+        if let Some(brake) = self.brake.filter(|_| settings.brake.is_some()) {
+            // Deletes that were waiting do not pass for ones from before the rule.
+            let sent_through = if brake.engaged_at.is_some() { 0 } else { self.committed_through };
+            let released_through = brake.released_through.max(sent_through);
+            let own = checkpoint.brake.get_or_insert(BrakeState {
+                engaged_at: None,
+                released_through,
+                release: settings.brake_release,
+            });
+            own.engaged_at = own.engaged_at.or(brake.engaged_at);
+            own.released_through = own.released_through.min(released_through);
+        }
+        if settings.existing_objects {
+            // The link finds the backlog among the existing objects.
+            checkpoint.reach.get_or_insert_with(|| Reach { covered: Some(settings.scope()), ..Reach::default() });
+        } else {
+            self.rewind(checkpoint, settings.scope());
+        }
+    }
+
+    fn rewind(&self, checkpoint: &mut Checkpoint, scope: Scope) {
+        let own_start = Unfinished::at(checkpoint).map_or(Millis::MAX, |own| own.start_of(&scope));
+        let at = self.start_of(&scope).min(own_start);
+        let Reach { since, existing, .. } = checkpoint.reach.take().unwrap_or_default();
+        let cursor = earlier(&checkpoint.cursor, &self.floor).filter(|_| !self.compares);
+        let compares = cursor.is_none() || existing.is_some_and(|pass| pass.compares);
+        let until = checkpoint.cursor.clone().filter(|_| compares);
+        checkpoint.floor = earlier(&checkpoint.floor, &self.floor).flatten().filter(|_| !compares);
+        checkpoint.cursor = cursor.unwrap_or(checkpoint.cursor.take());
+        checkpoint.committed_through = checkpoint.committed_through.min(self.committed_through);
+        checkpoint.reach = Some(Reach {
+            covered: (at == 0).then(|| scope.clone()),
+            since: (at > 0).then(|| Since { at, scope, remade: since.and_then(|since| since.remade) }),
+            existing: until.map(|until| ExistingPass { cursor: None, until, except: None, compares }),
+        });
+    }
+
+    /// Returns the time since which every change in `scope` is replicated, once a link with that scope has sent this backlog.
+    fn start_of(&self, scope: &Scope) -> Millis {
+        if self.floor.is_none() || scope.is_within(&self.scope) {
+            self.since
+        } else {
+            self.since.max(self.committed_through.saturating_add(1))
+        }
+    }
+}
+
+/// Returns the earlier of two feed positions, if they can be ordered. The position `None` is the beginning of the feed.
+fn earlier(one: &Option<Cursor>, other: &Option<Cursor>) -> Option<Option<Cursor>> {
+    match (one, other) {
+        (Some(a), Some(b)) if a == b || a.has_passed(b) => Some(other.clone()),
+        (Some(a), Some(b)) => b.has_passed(a).then(|| one.clone()),
+        _ => Some(None),
+    }
+}

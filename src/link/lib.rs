@@ -1,0 +1,470 @@
+//! A link replicates one rule to one peer. It is a pure (sans-I/O) state machine: `step(now, Event) -> Vec<Action>`.
+//!
+//! The link decides which versions may be in flight together, when to retry or park a version, how far its checkpoint
+//! may advance, and what lag to report. It uses no runtime, database, network, clock or randomness, so production
+//! (`replicator/run.rs`) and the deterministic simulation (`e2e/src/sim`) run the same code.
+//!
+//! This file defines the events, actions and journal records. `link/machine.rs` implements the state machine, and each
+//! other file holds one part of its state.
+//!
+//! An unreachable peer causes no retry rows, because its changes stay in the change feed.
+//!
+//! Terms used in this module:
+//! - A *retry row* is the journal's record of a version that failed while the peer was reachable.
+//! - The *cursor* is the change feed position before which every change is replicated or has a retry row.
+//! - The *floor* is the change feed position before which every change is replicated (a low-water mark).
+//! - A *backfill* sends versions that existed before the rule covered them.
+//!
+//! This crate is internal. The supported API is what `isthmus` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+#[macro_use]
+extern crate isthmus_support;
+
+mod brake;
+pub mod current;
+mod delivery;
+mod existing;
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixture;
+pub mod handover;
+pub mod hiding;
+mod lag;
+mod machine;
+pub mod memory;
+mod op;
+pub mod part;
+pub mod planted;
+mod progress;
+pub mod project;
+mod reason;
+pub mod reconcile;
+mod recorder;
+mod retry;
+mod scope;
+#[cfg(test)]
+mod tests;
+pub mod token_bucket;
+mod version_status;
+mod window;
+
+pub use brake::{BrakeState, Terms as BrakeTerms, is_delete};
+pub use op::Op;
+pub use part::to_send;
+pub use reason::{Reason, Why};
+pub use retry::ROWS_MAX;
+pub use scope::why_not;
+pub use scope::{Filter, Scope, includes, weight_of};
+pub use version_status::VersionStatus;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage_core::feed::Cursor;
+use storage_model::version::{Version, VersionId};
+
+/// The former name of [`VersionStatus`].
+#[deprecated(note = "use `VersionStatus`")]
+pub type Standing = VersionStatus;
+/// The former name of [`BackfillScan`].
+#[deprecated(note = "use `BackfillScan`")]
+pub type Survey = BackfillScan;
+
+/// Unix time in milliseconds, passed in with every event.
+pub type Millis = u64;
+
+/// One change of one version, to be made durable at the peer.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Change {
+    /// The version's complete current metadata, without object data.
+    pub version: Arc<Version>,
+    /// The local commit time of the version's oldest unreplicated change.
+    pub pending_since: Millis,
+    /// The W3C traceparent of the request that made the change.
+    pub traceparent: Option<String>,
+}
+
+/// The ID of one in-flight transfer. IDs are not reused during the lifetime of a [`Link`].
+pub type PushId = u64;
+
+/// An input to the link's state machine.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// Changes were read from the change feed, or found by comparing with the peer. `cursor` is the position after the last one.
+    Changed { changes: Vec<Change>, cursor: Cursor },
+    /// The change feed has been read to its end.
+    CaughtUp,
+    /// The link's cursor has expired, so missed changes must be found by comparing with the peer. Reading continues
+    /// from `head`.
+    Expired { head: Cursor },
+    /// The backfill (the scan for versions that predate the rule) read these changes. `is_last` means that it has
+    /// finished reading.
+    Existing { changes: Vec<Change>, cursor: Cursor, is_last: bool },
+    /// The peer acknowledged that the version is durable there.
+    Pushed { id: PushId, outcome: Outcome },
+    /// The push did not succeed.
+    PushFailed { id: PushId, failure: Failure },
+    /// Journal write number `seq` is durable.
+    Recorded { seq: u64 },
+    /// Journal write number `seq` failed. The link will request the same write again.
+    RecordFailed { seq: u64 },
+    /// A timer fired.
+    Tick,
+    /// The number of versions in the bucket, in response to [`Action::Count`].
+    Counted { versions: u64 },
+    /// An operator released the deletes held by the mass-delete brake.
+    Release,
+    /// A full comparison, including versions older than the rule, confirmed that the peer has everything in this scope.
+    Covered { scope: Scope },
+    /// The rule was changed, suspended or resumed, and these settings now apply.
+    RuleAltered(Settings),
+    /// An operator asked to retry failed versions now.
+    Retry(RetryRequest),
+    /// A connection to the peer was established. It replaces any earlier connection and has nothing in flight.
+    PeerUp,
+    /// The peer is unreachable. Reading stops, and in-flight changes will be reread from the change feed.
+    PeerDown,
+    /// Finish the in-flight transfers, write a checkpoint and stop.
+    Drain,
+}
+
+/// Selects the failed versions to retry immediately. A field that is `None` matches every version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RetryRequest {
+    pub key: Option<String>,
+    pub version_id: Option<VersionId>,
+    /// Whether to retry only parked versions, which are never retried automatically.
+    pub parked_only: bool,
+}
+
+impl RetryRequest {
+    /// Whether this request selects the retry row `row`.
+    pub fn matches(&self, row: &Row) -> bool {
+        self.key.as_ref().is_none_or(|key| *key == row.key)
+            && self.version_id.is_none_or(|id| id == row.version_id)
+            && (!self.parked_only || row.state == RowState::Parked)
+    }
+}
+
+/// The result of a successful transfer of a version to the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Applied,
+    AlreadyPresent,
+    Superseded,
+}
+
+impl Outcome {
+    /// The outcome's name in metrics and traces.
+    pub fn word(self) -> &'static str {
+        match self {
+            Outcome::Applied => "applied",
+            Outcome::AlreadyPresent => "already_present",
+            Outcome::Superseded => "superseded",
+        }
+    }
+}
+
+/// Why a push did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// A temporary failure. The version is recorded in the journal and retried after a backoff.
+    Retryable(Why),
+    /// The peer rejected the version. After a few attempts it is parked, and then waits for an operator to retry it.
+    Refused(Why),
+    /// Permission was denied, which may last only a few minutes. The version gets more attempts than a rejected one
+    /// before it is parked for an operator.
+    Denied(Why),
+    /// The version's timestamp is too far ahead of the peer's clock. It is retried after `after_ms`.
+    ClockAhead { after_ms: u64 },
+    /// The connection was lost, which [`Event::PeerDown`] also reports. The version is not recorded as failed, and the
+    /// attempt is not counted.
+    PeerGone,
+}
+
+/// The settings of a replication rule that apply to one link.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Settings {
+    /// The rule's key prefix. Changes to other keys are skipped.
+    pub prefix: String,
+    /// The tags that a version must have to be replicated. Empty means no tag filter.
+    pub tags: std::collections::BTreeMap<String, String>,
+    /// This site's ID, as recorded in the versions written here. Unless `forward_all` is set, only versions created or
+    /// changed at this site are sent.
+    pub own_origin: storage_model::version::Origin,
+    /// Whether the link relays other sites' changes too, except those made only at the peer.
+    pub forward_all: bool,
+    /// The peer's site ID, as recorded in the versions written there.
+    pub peer_origin: storage_model::version::Origin,
+    /// Whether delete markers are replicated.
+    pub delete_markers: bool,
+    /// Whether permanent deletes of data are replicated. The removal of a delete marker follows `delete_markers`.
+    pub version_deletes: bool,
+    /// Whether object tags are replicated.
+    pub object_tags: bool,
+    /// Whether retention and legal hold are replicated.
+    pub object_lock: bool,
+    /// The filters of higher-priority rules for the same peer. This link skips versions that match them.
+    pub yields_to: Vec<Filter>,
+    /// Whether to also replicate versions that existed before the rule was created or its scope was widened.
+    pub existing_objects: bool,
+    /// Whether versions must reach the peer in commit order, which limits the link to one version in flight.
+    pub commit_order: bool,
+    /// Whether the destination orders a key's versions by arrival. If so, they are sent oldest first, and a failed
+    /// version blocks newer ones.
+    pub by_arrival: bool,
+    /// The bandwidth limit in bytes per second, or `None` for no limit.
+    pub bandwidth: Option<u64>,
+    /// The maximum number of versions in flight.
+    pub window_versions: usize,
+    /// The maximum number of bytes in flight. A single version may exceed it.
+    pub window_bytes: u64,
+    /// The thresholds of the mass-delete brake, or `None` to disable it.
+    pub brake: Option<BrakeTerms>,
+    /// The rule's `brakeRelease` counter. Increasing it releases the deletes held by the mass-delete brake.
+    pub brake_release: u64,
+    /// Whether the link is paused. It keeps its position in the change feed.
+    pub suspend: bool,
+}
+
+/// An output of the link's state machine, which the caller must perform.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// Send this version now.
+    Push { id: PushId, change: Change },
+    /// Retry a failed version now, after reading its current record from the store. The link may no longer replicate
+    /// that record ([`Link::includes`]), for example because another site's change replaced this site's. In that case,
+    /// send nothing and report `Pushed` with [`Outcome::Superseded`].
+    PushRow { id: PushId, key: String, version_id: VersionId, pending_since: Millis, traceparent: Option<String> },
+    /// Record in the metrics that a version is durable at the peer. `pending_since` is its local commit time.
+    Done { outcome: Outcome, pending_since: Millis, bytes: u64 },
+    /// Write the checkpoint and retry rows to the journal in one transaction, then send `Recorded { seq }`.
+    Record { seq: u64, record: Record },
+    /// Send a `Tick` at this time at the latest.
+    WakeAt(Millis),
+    /// Resume (`true`) or pause (`false`) reading the change feed. A batch that was already read may still be
+    /// delivered.
+    Intake(bool),
+    /// Reread the change feed from this cursor, because the link has discarded everything after it. Batches read before
+    /// this action must be dropped, or changes would be skipped.
+    Rewind(Option<Cursor>),
+    /// Start a backfill scan, or stop it with `None`. Backfill batches read before this action must be dropped.
+    Existing(Option<BackfillScan>),
+    /// Count the versions in the bucket, then send `Counted`. An estimate is sufficient.
+    Count,
+    /// The link has stopped: nothing is in flight, and its progress is saved in the journal.
+    Stop,
+}
+
+/// A backfill scan for versions that predate the rule or were missed because the cursor expired. It rereads the change
+/// feed or compares keys with the peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackfillScan {
+    /// Where the scan starts, or `None` for the beginning. In a comparison, the cursor is a key encoded by the caller.
+    pub cursor: Option<Cursor>,
+    /// The feed position at which the scan ends. Later changes are handled by live replication.
+    pub until: Cursor,
+    /// Whether the scan compares every key with the peer instead of reading the change feed.
+    pub compares: bool,
+}
+
+/// The checkpoint and retry row changes that a link writes to the journal in one transaction.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct Record {
+    /// The link's new checkpoint.
+    pub checkpoint: Checkpoint,
+    /// The retry rows to insert or update.
+    pub upserts: Vec<Row>,
+    /// The retry rows to delete, by key and version ID.
+    pub deletes: Vec<(String, VersionId)>,
+}
+
+/// A link's replication progress, as saved in the journal.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct Checkpoint {
+    /// The change feed position before which every change is either replicated or recorded for retry.
+    pub cursor: Option<Cursor>,
+    /// The feed position before which every change is replicated. Failed and parked versions hold it back.
+    pub floor: Option<Cursor>,
+    /// The commit time, in Unix milliseconds, up to which everything has been replicated.
+    pub committed_through: Millis,
+    /// The state of replicating versions that predate the rule, or `None` if no such state has been saved yet.
+    pub reach: Option<Reach>,
+    /// The state of the mass-delete brake, or `None` if none has been saved for this link yet.
+    pub brake: Option<BrakeState>,
+}
+
+impl Checkpoint {
+    /// Returns the cursor and the floor to commit to the store, or `None` if it should keep the earlier ones.
+    ///
+    /// A checkpoint without a floor commits the beginning of the feed. During a backfill or a comparison, the earlier
+    /// floor would let the store expire versions and pack tombstones that are still to be sent.
+    #[doc(hidden)]
+    pub fn positions(&self) -> Option<(Cursor, Cursor)> {
+        let cursor = self.cursor.clone()?;
+        let floor = self.floor.clone().or_else(|| cursor.rewound())?;
+        Some((cursor, floor))
+    }
+}
+
+/// Which of the versions that predate a link's rule have been replicated, and the progress of the scan (backfill) for the rest.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct Reach {
+    /// The part of the bucket for which versions of any age are replicated, or `None` if only changes since the rule's
+    /// creation are.
+    pub covered: Option<Scope>,
+    /// When replication started, if `covered` is `None`.
+    pub since: Option<Since>,
+    /// The backfill in progress, if any.
+    pub existing: Option<ExistingPass>,
+}
+
+/// The starting point of a rule that does not replicate existing objects.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Since {
+    pub at: Millis,
+    /// The scope that has been replicated since the starting point.
+    pub scope: Scope,
+    /// Set if the link found that its bucket was deleted and recreated: the rule's generation at that time. Objects
+    /// that were already in the new bucket are not replicated until an operator requests it.
+    pub remade: Option<u64>,
+}
+
+/// The progress of a backfill (a scan for versions that predate the rule or were missed), as saved in the journal.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExistingPass {
+    /// The position before which every version found by the backfill is either replicated or recorded for retry.
+    pub cursor: Option<Cursor>,
+    /// The feed position at which the backfill ends.
+    pub until: Cursor,
+    /// A scope that the backfill skips, because its versions were already being replicated.
+    pub except: Option<Scope>,
+    /// Whether the backfill compares keys with the peer. If so, its cursor is a key.
+    pub compares: bool,
+}
+
+/// A retry row: the record of a version that failed to replicate while the peer was reachable.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    pub key: String,
+    pub version_id: VersionId,
+    pub pending_since: Millis,
+    pub bytes: u64,
+    /// The number of failed attempts to replicate the version.
+    pub attempts: u32,
+    /// When the next attempt is due. It is ignored while the version is parked.
+    pub next_attempt: Millis,
+    pub last_error: String,
+    /// The reason code of the last error.
+    pub reason: Reason,
+    pub state: RowState,
+    /// The change feed position before the batch that contained this change. While this row exists, the checkpoint's
+    /// [`floor`](Checkpoint::floor) cannot advance past this position.
+    pub floor: Option<Cursor>,
+    /// W3C traceparent of the request that made the change.
+    pub traceparent: Option<String>,
+}
+
+/// Whether a failed version is retried automatically or needs manual action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowState {
+    /// The version is retried automatically.
+    Pending,
+    /// The version is not retried until an operator requests it.
+    Parked,
+}
+
+/// The changes that a link is holding back because it is suspended or stopping, or its mass-delete brake is engaged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Holdback {
+    pub all: bool,
+    pub deletes: bool,
+}
+
+word_enum! {
+    /// The state of a link, as reports and metrics show it.
+    pub enum LinkState {
+        /// The link has not been measured yet.
+        Starting = "",
+        Live = "live",
+        CatchingUp = "catching_up",
+        PeerDown = "peer_down",
+        Suspended = "suspended",
+        Braked = "braked",
+        Stopped = "stopped",
+        /// The link cannot run until an operator acts.
+        Blocked = "blocked",
+        /// Another process owns the link.
+        Standby = "standby",
+        /// A later release reported a state that this one does not know.
+        Unknown = "unknown",
+    }
+}
+
+/// A link's statistics for status output and metrics.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct LinkFigures {
+    /// The link's state: live, catching_up, peer_down, suspended, braked or stopped.
+    pub state: &'static str,
+    /// The commit time of the oldest known unreplicated change, if there is one.
+    pub oldest_pending: Option<Millis>,
+    /// The number of versions that have been read but not yet replicated, including failed ones.
+    pub pending_versions: u64,
+    pub pending_bytes: u64,
+    pub retry_versions: u64,
+    /// The number of pending versions that were found by the scan of existing objects (backfill).
+    pub existing_versions: u64,
+    pub existing_bytes: u64,
+    pub parked_versions: u64,
+    /// The number of parked versions for each reason code. Reasons with no parked versions are omitted.
+    pub parked_by: BTreeMap<Reason, u64>,
+    pub clock_ahead_versions: u64,
+    /// The number of deletes held by the mass-delete brake, in the part of the change feed read so far.
+    pub braked_versions: u64,
+    pub braked_since: Option<Millis>,
+    /// The number of sent or pending deletes within the brake's time window.
+    pub recent_deletes: u64,
+    pub in_flight: u64,
+    /// If set, versions last changed before this time are not replicated.
+    pub copies_since: Option<Millis>,
+    /// Whether the link is comparing every key with the peer, because its change feed position expired.
+    pub compares: bool,
+    pub last_error: Option<String>,
+}
+
+/// The state machine that replicates one rule to one peer. It performs no I/O: [`Link::step`] takes an event and
+/// returns the actions for the caller to perform.
+#[derive(Debug)]
+pub struct Link {
+    settings: Settings,
+    seed: u64,
+    is_peer_up: bool,
+    is_draining: bool,
+    is_stopped: bool,
+    /// Whether the code that runs the link was last asked to read the change feed.
+    is_reading: bool,
+    is_caught_up: bool,
+    queue: window::Queue,
+    next_ticket: u64,
+    flights: BTreeMap<PushId, machine::Flight>,
+    in_flight_bytes: u64,
+    /// Kept as a count, because every answer needs it and thousands of pushes may be in flight.
+    in_flight_rows: usize,
+    next_push: PushId,
+    /// Changes queued or in flight; rows are counted in `rows`.
+    pending: lag::Pending,
+    rows: retry::Rows,
+    progress: progress::Progress,
+    existing: existing::Existing,
+    recorder: recorder::Recorder,
+    pacer: window::Pacer,
+    brake: brake::Brake,
+    /// Deletes wait until the bucket's versions are counted.
+    is_counting: bool,
+    /// No push before this time: a push reported that the peer is gone, and `PeerDown` has not come yet.
+    paused_until: Millis,
+    /// The last wake-up the link asked for.
+    woken_at: Option<Millis>,
+    /// The time of the last event.
+    seen_at: Millis,
+    last_error: Option<String>,
+}

@@ -1,0 +1,101 @@
+//! The reading half of the link's state machine. It queues changes from the change feed and from a backfill, and
+//! applies backpressure by deciding whether to read more. `machine/flight.rs` handles sending.
+use crate::brake::Reader;
+use crate::existing::FIRST_PLACE;
+use crate::planted::{self, Planted};
+use crate::retry::ROWS_MAX;
+use crate::scope::{self, Item};
+use crate::{Action, Change, Link};
+use storage_core::feed::Cursor;
+use storage_model::version::Version;
+
+/// Versions taken in and not yet at the peer, as a multiple of the window: enough to keep the window
+/// full while the feed is read, and a bound on memory.
+const INTAKE_WINDOWS: usize = 4;
+
+impl Link {
+    pub(super) fn take_in(&mut self, changes: Vec<Change>, cursor: Cursor, out: &mut Vec<Action>) {
+        if !self.is_open() {
+            // The reader was ahead: this batch is dropped, so it must be read again.
+            self.is_reading = true;
+            self.rewind(out);
+            return;
+        }
+        let newest = changes.iter().map(|c| c.pending_since).max().unwrap_or(0);
+        let takes_all = planted::has(Planted::ReplicaResentAsOwn);
+        let mut wanted: Vec<Change> =
+            changes.into_iter().filter(|c| takes_all || scope::includes(&self.settings, &c.version)).collect();
+        let held_batch = usize::from(self.hold_deletes(Reader::Live, &mut wanted));
+        let batch = self.progress.take_in(cursor, wanted.len() + held_batch, newest);
+        for change in wanted {
+            let item = Item { change, batch, ticket: self.next_ticket };
+            self.next_ticket += 1;
+            self.pending.add(item.change.pending_since, item.bytes());
+            self.queue.push(item, self.settings.by_arrival);
+        }
+    }
+
+    /// Queues a batch of changes from the backfill. A batch that arrives after reading was stopped is ignored, because
+    /// it will be read again.
+    pub(super) fn take_in_existing(&mut self, changes: Vec<Change>, cursor: Cursor, is_last: bool) {
+        if !self.existing.is_reading() || !self.is_open() {
+            return;
+        }
+        let newest = changes.iter().map(|c| c.pending_since).max().unwrap_or(0);
+        let was_sent = |v: &Version| self.existing.except().is_some_and(|sent| sent.sends_whole(&self.settings, v));
+        let since = self.existing.since();
+        let is_too_old = |v: &Version| since.is_some_and(|at| v.max_hlc().millis() < at);
+        let is_wanted = |c: &Change| {
+            scope::includes(&self.settings, &c.version) && !was_sent(&c.version) && !is_too_old(&c.version)
+        };
+        let mut wanted: Vec<Change> = changes.into_iter().filter(is_wanted).collect();
+        // A comparison finds deletes in no order of time, so it pauses for the brake instead.
+        let held_batch = usize::from(!self.existing.is_comparing() && self.hold_deletes(Reader::Backfill, &mut wanted));
+        let batch = self.existing.progress.take_in(cursor, wanted.len() + held_batch, newest);
+        for change in wanted {
+            // Higher than every ticket of a live change, so it queues behind them.
+            let item = Item { change, batch, ticket: FIRST_PLACE + self.next_ticket };
+            self.next_ticket += 1;
+            self.existing.pending.add(item.change.pending_since, item.bytes());
+            self.queue.push(item, self.settings.by_arrival);
+        }
+        if is_last {
+            self.existing.end_of_reading();
+        }
+    }
+
+    /// Removes the deletes that the brake holds, and returns whether their batch must stay unfinished.
+    fn hold_deletes(&mut self, reader: Reader, changes: &mut Vec<Change>) -> bool {
+        let Some(terms) = &self.settings.brake else { return false };
+        self.brake.filter(terms, reader, changes) && !planted::has(Planted::CursorPastBraked)
+    }
+
+    /// Pauses or resumes reading the change feed according to the queue's size. Reading resumes only below half of the
+    /// limit, so that it does not flap.
+    pub(super) fn set_intake(&mut self, out: &mut Vec<Action>) {
+        let bound = self.settings.window_versions.max(1) * INTAKE_WINDOWS;
+        // Existing versions have their own bound, and never keep live changes out.
+        let existing = usize::try_from(self.existing.pending.versions).unwrap_or(usize::MAX);
+        let load = (self.queue.len() + self.flights.len()).saturating_sub(existing);
+        let has_room = if self.is_reading { load <= bound } else { load <= bound / 2 };
+        let wanted = self.is_open() && has_room && self.rows.len() < ROWS_MAX && !self.recorder.is_failing();
+        if wanted != self.is_reading {
+            self.is_reading = wanted;
+            self.is_caught_up = false;
+            out.push(Action::Intake(wanted));
+        }
+    }
+
+    /// Starts or stops reading for the backfill. Reading stops when more backfill versions are waiting than the link
+    /// may have in flight at once.
+    pub(super) fn set_backfill(&mut self, out: &mut Vec<Action>) {
+        let bound = self.settings.window_versions.max(1) as u64;
+        let waiting = self.existing.pending.versions;
+        let has_room = if self.existing.is_reading() { waiting <= bound } else { waiting <= bound / 2 };
+        // A comparison also finds the deletes that the brake holds.
+        let is_braked = self.existing.is_comparing() && self.brake.engaged_at().is_some();
+        let may_read =
+            self.is_open() && !is_braked && has_room && self.rows.len() < ROWS_MAX && !self.recorder.is_failing();
+        out.extend(self.existing.steer(may_read).map(Action::Existing));
+    }
+}

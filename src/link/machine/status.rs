@@ -1,0 +1,96 @@
+//! Read-only accessors for a link's feed positions, statistics and state.
+use crate::lag::{Pending, earliest};
+use crate::planted::{self, Planted};
+use crate::{BackfillScan, Holdback, Link, LinkFigures, LinkState, Millis, scope};
+use storage_core::feed::Cursor;
+use storage_model::version::Version;
+
+impl Link {
+    /// The position up to which the change feed has been read. Only the store can count the changes after it.
+    pub fn cursor(&self) -> Option<&Cursor> {
+        self.progress.taken()
+    }
+
+    /// The change feed position before which every change is either replicated or recorded for retry.
+    pub fn place(&self) -> Option<Cursor> {
+        self.progress.cursor()
+    }
+
+    /// The backfill's current position, while it has more to read.
+    pub fn survey(&self) -> Option<BackfillScan> {
+        self.existing.survey()
+    }
+
+    /// How often the link has moved back to read changes again. While this is unchanged, the backfill only moves forward.
+    #[doc(hidden)]
+    pub fn rewinds(&self) -> u64 {
+        self.existing.rewinds
+    }
+
+    /// If the bucket was deleted and recreated, returns the rule's generation at the time the link detected that.
+    /// Returns `None` once the objects found in the new bucket are replicated.
+    pub fn remade(&self) -> Option<u64> {
+        self.existing.remade()
+    }
+
+    /// Whether this link sends this version, given its current record.
+    pub fn includes(&self, version: &Version) -> bool {
+        scope::includes(&self.settings, version)
+    }
+
+    /// The changes that the link is currently holding back.
+    pub fn held(&self) -> Holdback {
+        let is_all = self.settings.suspend || self.is_draining;
+        Holdback { all: is_all, deletes: is_all || self.brake.engaged_at().is_some() }
+    }
+
+    /// Returns the state of the mass-delete brake if it is engaged.
+    #[doc(hidden)]
+    pub fn engaged_brake(&self) -> Option<crate::BrakeState> {
+        self.brake.state().filter(|state| state.engaged_at.is_some())
+    }
+
+    /// Returns the link's statistics. They exclude changes after [`Link::cursor`], so the caller adds the store's
+    /// backlog.
+    pub fn shown(&self, now: Millis) -> LinkFigures {
+        let rows = if planted::has(Planted::LagWithoutRows) { &Pending::default() } else { &self.rows.pending };
+        let (braked, _) = self.brake.held();
+        LinkFigures {
+            state: self.state(now).word(),
+            oldest_pending: earliest(self.oldest_taken_in(), rows.oldest()),
+            pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions + braked,
+            pending_bytes: self.pending.bytes.saturating_add(self.existing.pending.bytes).saturating_add(rows.bytes),
+            existing_versions: self.existing.pending.versions,
+            existing_bytes: self.existing.pending.bytes,
+            retry_versions: self.rows.retrying(),
+            parked_versions: self.rows.parked(),
+            parked_by: self.rows.parked_by().clone(),
+            clock_ahead_versions: self.rows.clock_ahead(),
+            braked_versions: braked,
+            braked_since: self.brake.engaged_at(),
+            recent_deletes: self.settings.brake.as_ref().map_or(0, |terms| self.brake.recent(now, terms)),
+            in_flight: self.flights.len() as u64,
+            copies_since: self.existing.since(),
+            compares: self.existing.is_comparing(),
+            last_error: self.last_error.clone(),
+        }
+    }
+
+    fn state(&self, now: Millis) -> LinkState {
+        match () {
+            () if self.is_stopped => LinkState::Stopped,
+            () if self.settings.suspend => LinkState::Suspended,
+            () if !self.is_peer_up || now < self.paused_until => LinkState::PeerDown,
+            () if self.brake.engaged_at().is_some() => LinkState::Braked,
+            () if !self.is_caught_up => LinkState::CatchingUp,
+            () => LinkState::Live,
+        }
+    }
+
+    /// Returns the commit time of the oldest change that was read but is not replicated and has no retry row. This
+    /// includes deletes held by the brake.
+    pub(crate) fn oldest_taken_in(&self) -> Option<Millis> {
+        let (_, held) = self.brake.held();
+        earliest(earliest(self.pending.oldest(), self.existing.pending.oldest()), held)
+    }
+}

@@ -1,0 +1,57 @@
+//! Reports the status of one version on a link, for `isthmus bucket explain` and `isthmus rule backlog`.
+//!
+//! If the link has no record of a version, the version is either already replicated or not yet read from the change
+//! feed. Only the peer and the store can tell which.
+use super::machine::Load;
+use super::scope::why_not;
+use super::{Link, Millis, Row};
+use storage_model::version::Version;
+
+/// The replication status of one version on one link.
+#[derive(Clone, Debug, PartialEq)]
+pub enum VersionStatus {
+    /// The link does not replicate the version, for the given reason.
+    OutOfScope(&'static str),
+    /// The version was sent and is awaiting acknowledgement.
+    Flying,
+    /// The version is queued for sending. `pending_since` is the change's commit time.
+    Queued { pending_since: Millis },
+    /// The version failed to replicate and has this retry row.
+    Row(Row),
+    /// The link has no record of the version: it is already replicated or not yet read.
+    NotHeld,
+}
+
+impl Link {
+    /// Returns the replication status of `version`, given its current local record.
+    pub fn standing(&self, version: &Version) -> VersionStatus {
+        if let Some(why) = why_not(&self.settings, version) {
+            return VersionStatus::OutOfScope(why);
+        }
+        let id = (version.key.clone(), version.id);
+        let is_same_version = |load: &Load| match load {
+            Load::Change(item) => item.is_of(&id),
+            Load::Row(row) => *row == id,
+        };
+        if self.flights.values().any(|flight| is_same_version(&flight.load)) {
+            return VersionStatus::Flying;
+        }
+        if let Some(item) = self.queue.of_key(&version.key).find(|item| item.is_of(&id)) {
+            return VersionStatus::Queued { pending_since: item.change.pending_since };
+        }
+        match self.rows.get(&id) {
+            Some(row) => VersionStatus::Row(row.clone()),
+            None => VersionStatus::NotHeld,
+        }
+    }
+
+    /// Lists up to `limit` failed versions, parked ones first.
+    pub fn rows(&self, limit: usize) -> Vec<Row> {
+        self.rows.all(limit)
+    }
+
+    /// Lists up to `limit` parked versions, newest first.
+    pub fn parked(&self, limit: usize) -> Vec<Row> {
+        self.rows.newest_parked(limit)
+    }
+}

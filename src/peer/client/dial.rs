@@ -1,0 +1,248 @@
+//! Opens a connection to a peer: connects, authenticates both ends and exchanges Hello frames.
+use super::abilities::Abilities;
+use super::meter::Meter;
+use super::{Connection, Error, Target};
+use crate::connection::{self, HANDSHAKE_MAX, read_first_frame, write_first_frame};
+use crate::frame::{Hello, Message, PROTOCOL_VERSION, PoolRole, Windows, release_among};
+use crate::socket::Socket;
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use isthmus_report::cause::PeerCause;
+use rustls::CertificateError;
+use rustls::pki_types::ServerName;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::identity::{self, Identity};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::task::TaskTracker;
+
+/// A stream of any transport.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// Opens another stream to the same peer.
+pub(super) type Opener = Box<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn Stream>>> + Send + Sync>;
+
+/// A failed attempt to connect to a peer, with its cause.
+#[derive(Debug)]
+pub struct DialError {
+    pub cause: PeerCause,
+    pub error: Error,
+}
+
+impl DialError {
+    fn unreachable(target: &Target, cause: PeerCause, reason: impl ToString) -> Self {
+        DialError { cause, error: Error::Unreachable { endpoint: target.endpoint.clone(), reason: reason.to_string() } }
+    }
+
+    fn wrong_identity(target: &Target, cause: PeerCause, reason: impl ToString) -> Self {
+        DialError {
+            cause,
+            error: Error::WrongIdentity { endpoint: target.endpoint.clone(), reason: reason.to_string() },
+        }
+    }
+
+    /// Classifies an error of the TLS handshake.
+    fn of_handshake(target: &Target, error: &std::io::Error) -> Self {
+        let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
+            let is_hang_up = error.kind() == std::io::ErrorKind::UnexpectedEof;
+            return DialError::unreachable(
+                target,
+                if is_hang_up { PeerCause::Tls } else { PeerCause::Unreachable },
+                error,
+            );
+        };
+        let cause = match tls {
+            rustls::Error::InvalidCertRevocationList(_)
+            | rustls::Error::InvalidCertificate(CertificateError::ExpiredRevocationListContext { .. }) => {
+                PeerCause::RevocationList
+            }
+            rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => PeerCause::Identity,
+            _ => PeerCause::Tls,
+        };
+        DialError::wrong_identity(target, cause, error)
+    }
+}
+
+/// Opens connections to peers. Simulations implement it to replace TCP.
+#[async_trait]
+pub trait Dial: Send + Sync + 'static {
+    /// Connects to a peer over this implementation's transport, authenticates both ends and exchanges Hello frames.
+    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error>;
+
+    /// Connects like [`Dial::dial`], and names the cause of a failure. The default knows only the kind of error.
+    async fn dial_with_cause(
+        &self,
+        target: &Target,
+        identity: &Identity,
+        tasks: &TaskTracker,
+    ) -> Result<Connection, DialError> {
+        self.dial(target, identity, tasks).await.map_err(|error| match error {
+            Error::WrongIdentity { .. } => DialError { cause: PeerCause::Identity, error },
+            _ => DialError { cause: PeerCause::Unreachable, error },
+        })
+    }
+}
+
+/// The default [`Dial`] implementation, which connects to peers over TCP.
+pub struct PeerClient;
+
+#[async_trait]
+impl Dial for PeerClient {
+    async fn dial(&self, target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
+        PeerClient::connect(target, identity, tasks).await
+    }
+
+    async fn dial_with_cause(
+        &self,
+        target: &Target,
+        identity: &Identity,
+        tasks: &TaskTracker,
+    ) -> Result<Connection, DialError> {
+        let meter = Arc::new(Meter::default());
+        let (endpoint, traffic) = (target.endpoint.clone(), meter.traffic.clone());
+        let greeted = greet(Socket::connect(&endpoint, traffic.clone()), target, identity, None).await?;
+        Ok(greeted.start(meter, tasks).with_more_streams(move || {
+            let (endpoint, traffic) = (endpoint.clone(), traffic.clone());
+            async move { Socket::connect(&endpoint, traffic).await.map(Socket::tuned) }
+        }))
+    }
+}
+
+impl PeerClient {
+    /// Connects, authenticates both ends and exchanges Hello, within 10 s.
+    ///
+    /// The tasks of the connection run on `tasks` until it is closed or dropped.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`], [`Error::WrongIdentity`]. Dropping the future leaves nothing behind.
+    pub async fn connect(target: &Target, identity: &Identity, tasks: &TaskTracker) -> Result<Connection, Error> {
+        PeerClient.dial_with_cause(target, identity, tasks).await.map_err(|failed| failed.error)
+    }
+
+    /// Connects to a peer over the stream that `opening` returns, authenticates both ends and exchanges Hello frames.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`]: the connection failed. [`Error::WrongIdentity`]: the server is not the expected site.
+    pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        opening: impl Future<Output = std::io::Result<S>>,
+        target: &Target,
+        identity: &Identity,
+        tasks: &TaskTracker,
+    ) -> Result<Connection, Error> {
+        let greeted = greet(opening, target, identity, None).await.map_err(|failed| failed.error)?;
+        Ok(greeted.start(Arc::default(), tasks))
+    }
+}
+
+/// A connection after Hello.
+pub(super) struct Greeted<S> {
+    pub stream: TlsStream<S>,
+    pub greeting: Greeting,
+}
+
+/// What the handshakes have shown about the peer.
+pub(super) struct Greeting {
+    pub windows: Windows,
+    pub abilities: Abilities,
+    pub release: Option<String>,
+    pub pool: Option<PoolRole>,
+    pub endpoint: String,
+    /// Whether the peer announces further endpoints.
+    pub has_nodes: bool,
+    /// Unix milliseconds.
+    pub certificate_until: u64,
+    pub round_trip: Duration,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Greeted<S> {
+    /// Starts the tasks of a main connection.
+    fn start(self, meter: Arc<Meter>, tasks: &TaskTracker) -> Connection {
+        let connection = Connection::start(tokio::io::split(self.stream), self.greeting, meter, None, tasks);
+        let shared = connection.shared.clone();
+        tasks.spawn(shared.stop.clone().run_until_cancelled_owned(shared.keep_sampling()));
+        connection
+    }
+}
+
+/// Completes the handshakes within [`HANDSHAKE_MAX`].
+pub(super) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
+    opening: impl Future<Output = std::io::Result<S>>,
+    target: &Target,
+    identity: &Identity,
+    pool: Option<PoolRole>,
+) -> Result<Greeted<S>, DialError> {
+    let timed_out = |_| DialError::unreachable(target, PeerCause::Unreachable, "the connection attempt timed out");
+    tokio::time::timeout(HANDSHAKE_MAX, open(opening, target, identity, pool)).await.map_err(timed_out)?
+}
+
+async fn open<S: AsyncRead + AsyncWrite + Unpin>(
+    opening: impl Future<Output = std::io::Result<S>>,
+    target: &Target,
+    identity: &Identity,
+    pool: Option<PoolRole>,
+) -> Result<Greeted<S>, DialError> {
+    let unreachable = |reason: String| DialError::unreachable(target, PeerCause::Unreachable, reason);
+    let wrong_identity = |cause, reason: String| DialError::wrong_identity(target, cause, reason);
+    let name = ServerName::try_from(target.server_name.clone())
+        .map_err(|err| wrong_identity(PeerCause::Unreachable, err.to_string()))?;
+    let stream = opening.await.map_err(|err| unreachable(err.to_string()))?;
+    let connecting = TlsConnector::from(identity.configs().client).connect(name, stream);
+    let mut stream = connecting.await.map_err(|err| DialError::of_handshake(target, &err))?;
+    let named = identity::subject_of(stream.get_ref().1.peer_certificates())
+        .map_err(|err| wrong_identity(PeerCause::Identity, err.to_string()))?;
+    if !target.identities.contains(&named.uri) {
+        return Err(wrong_identity(PeerCause::Identity, format!("its certificate was issued for {}", named.uri)));
+    }
+    let request =
+        Hello { site: target.site.clone(), features: pool.iter().map(PoolRole::to_feature).collect(), ..hello() };
+    let sent_at = Instant::now();
+    write_first_frame(&mut stream, Message::Hello(request)).await.map_err(|err| unreachable(err.to_string()))?;
+    let (answer, _) = read_first_frame(&mut stream)
+        .await
+        .map_err(|err| DialError::unreachable(target, err.cause(), format!("no Hello frame received: {err}")))?;
+    let (windows, features) = match answer.message {
+        Message::Hello(hello) if hello.site != target.peer_site => {
+            return Err(wrong_identity(
+                PeerCause::SiteId,
+                format!("it reports site ID {}, which is not the siteID of the Peer resource", hello.site),
+            ));
+        }
+        Message::Hello(Hello {
+            versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
+            windows: Some(windows),
+            features,
+            ..
+        }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
+        Message::Goodbye(reason) => {
+            let cause = PeerCause::of_message(&reason);
+            return Err(DialError::unreachable(target, cause, format!("the peer closed the connection: {reason}")));
+        }
+        _ => {
+            return Err(DialError::unreachable(
+                target,
+                PeerCause::Protocol,
+                "the peer uses an incompatible protocol version",
+            ));
+        }
+    };
+    let greeting = Greeting {
+        windows,
+        abilities: Abilities::of(&features),
+        release: release_among(&features),
+        pool: PoolRole::among(&features),
+        endpoint: target.endpoint.clone(),
+        has_nodes: !crate::endpoints::among(&features).is_empty(),
+        certificate_until: named.not_after_millis,
+        round_trip: sent_at.elapsed(),
+    };
+    Ok(Greeted { stream, greeting })
+}
+
+/// Returns a Hello frame that names only the protocol version.
+pub(super) fn hello() -> Hello {
+    Hello { versions: (PROTOCOL_VERSION, PROTOCOL_VERSION), ..Hello::default() }
+}

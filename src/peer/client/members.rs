@@ -1,0 +1,149 @@
+//! Measures a connection pool, and opens and retires members until it has the size that `pool/sizing.rs` asks for.
+use super::Shared;
+use super::dial::{Greeted, Stream};
+use super::meter::Totals;
+use super::pooling::Dialer;
+use crate::connection::HANDSHAKE_MAX;
+use crate::frame::PoolRole;
+use crate::pool::Snapshot;
+use crate::pool::sizing::{Measurement, RoundTrip, Sizing};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How often a pool is looked at while it is busy, and while it is not.
+const TICK: Duration = Duration::from_millis(50);
+const IDLE_TICK: Duration = Duration::from_millis(500);
+/// A pool opens one in this many of its allowed members at once. Each handshake uses one of the listener's connection slots, and
+/// those of all peers together must leave some free.
+const MEMBERS_PER_HANDSHAKE: usize = 6;
+/// The pause after a failed attempt, which doubles while attempts keep failing.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// Maintains the members of the pool `id` under the session `pooled`, until the future is dropped.
+pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer: Arc<Dialer>, id: String) {
+    let Some(pool) = &pooled.pool else { return };
+    let role = PoolRole::Member(id);
+    let mut controller = Controller::new();
+    let mut dialing = FuturesUnordered::new();
+    // These reached another replicator. They stay open for a moment, so that a balancer that counts connections moves on.
+    let mut strays: Vec<(Instant, Greeted<Box<dyn Stream>>)> = Vec::new();
+    let mut pause = PAUSE_MIN;
+    let mut dial_at = Instant::now();
+    let mut tick_at = Instant::now();
+    loop {
+        tokio::select! {
+            biased;
+            () = sleep_until(tick_at) => {}
+            Some(dialed) = dialing.next() => {
+                match dialed {
+                    Ok::<Greeted<_>, super::DialError>(member) if member.greeting.pool.as_ref() == Some(&role) => {
+                        dialer.tasks.spawn(pool.add(member.stream));
+                        pause = PAUSE_MIN;
+                    }
+                    Ok(stray) => strays.push((Instant::now(), stray)),
+                    Err(failed) if Instant::now() >= dial_at => {
+                        storage_core::debug!(error = %failed.error, "Cannot add a connection to a pool.");
+                        dial_at = Instant::now() + pause;
+                        pause = (pause * 2).min(PAUSE_MAX);
+                    }
+                    Err(_) => {}
+                }
+                continue;
+            }
+        }
+        let now = Instant::now();
+        let snapshot = pool.snapshot();
+        let round_trip = main.pulse.round_trip();
+        if snapshot.is_busy {
+            main.ping_after((round_trip.base / 2).max(TICK));
+        }
+        pool.set_target_delay(round_trip.target_delay());
+        pooled.flow.limit_window(snapshot.window_bytes);
+        let wanted = controller.wanted(now, snapshot, round_trip, main.meter.totals());
+        if snapshot.members > wanted {
+            pool.shrink_to(wanted);
+        }
+        let missing = wanted.saturating_sub(snapshot.members);
+        strays.retain(|(at, _)| missing > 0 && now - *at < HANDSHAKE_MAX);
+        let handshakes = missing.min(snapshot.members_max.div_ceil(MEMBERS_PER_HANDSHAKE));
+        while now >= dial_at && dialing.len() < handshakes && strays.len() < snapshot.members_max {
+            dialing.push(dialer.dial(role.clone()));
+        }
+        tick_at = now + if snapshot.is_busy || !dialing.is_empty() { TICK } else { IDLE_TICK };
+    }
+}
+
+/// Turns snapshots into measurements for [`Sizing`].
+struct Controller {
+    sizing: Sizing,
+    phase: Phase,
+}
+
+enum Phase {
+    /// New members are being opened.
+    Growing { since: Instant },
+    /// Their first data is not acknowledged yet.
+    Settling { until: Instant },
+    Measuring {
+        since: Instant,
+        delivered_bytes: u64,
+        earlier: Totals,
+        ticks: u32,
+        backlogged_ticks: u32,
+        queue_ticks: u32,
+    },
+}
+
+impl Controller {
+    fn new() -> Self {
+        Controller { sizing: Sizing::new(), phase: Phase::Growing { since: Instant::now() } }
+    }
+
+    /// Returns how many members the pool should have.
+    fn wanted(&mut self, now: Instant, pool: Snapshot, round_trip: RoundTrip, totals: Totals) -> usize {
+        let wanted = self.sizing.members();
+        let measuring = Phase::Measuring {
+            since: now,
+            delivered_bytes: pool.delivered_bytes,
+            earlier: totals,
+            ticks: 0,
+            backlogged_ticks: 0,
+            queue_ticks: 0,
+        };
+        match &mut self.phase {
+            Phase::Growing { since } if pool.members >= wanted - wanted / 8 || now - *since > HANDSHAKE_MAX => {
+                self.phase = Phase::Settling { until: now + round_trip.of_network() };
+            }
+            Phase::Settling { until } if now >= *until => self.phase = measuring,
+            Phase::Growing { .. } | Phase::Settling { .. } => {}
+            Phase::Measuring { since, delivered_bytes, earlier, ticks, backlogged_ticks, queue_ticks } => {
+                *ticks += 1;
+                *backlogged_ticks += u32::from(pool.is_backlogged);
+                *queue_ticks += u32::from(round_trip.has_queue());
+                let duration = now - *since;
+                if duration >= round_trip.interval() {
+                    let retransmitted = totals.retransmitted_packets - earlier.retransmitted_packets;
+                    let measurement = Measurement {
+                        duration,
+                        bytes_per_second: (pool.delivered_bytes - *delivered_bytes) as f64 / duration.as_secs_f64(),
+                        is_backlogged: *backlogged_ticks * 2 >= *ticks,
+                        is_busy: pool.is_busy,
+                        has_queue: *queue_ticks * 2 >= *ticks,
+                        retransmitted_ratio: retransmitted as f64 / (totals.packets - earlier.packets).max(1) as f64,
+                        round_trip,
+                        members_max: pool.members_max,
+                    };
+                    self.sizing.update(measurement);
+                    let Snapshot { members, resent_bytes, .. } = pool;
+                    storage_core::log_at!(TRACE, members, resent_bytes, ?measurement, "Measured a connection pool.");
+                    self.phase = if self.sizing.members() > wanted { Phase::Growing { since: now } } else { measuring };
+                }
+            }
+        }
+        self.sizing.members()
+    }
+}

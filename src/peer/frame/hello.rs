@@ -1,0 +1,150 @@
+//! The Hello frame, with which two replicators negotiate a protocol version and exchange supported features, link
+//! epochs and flow-control window sizes.
+use super::{AtMost, Error};
+use std::collections::BTreeMap;
+use storage_model::wire::Fields;
+
+/// The maximum number of links whose epochs one Hello frame may request.
+pub const LINKS_MAX: usize = 4096;
+/// The maximum number of features in one Hello frame.
+pub const FEATURES_MAX: usize = 64;
+/// The protocol version this release speaks.
+pub const PROTOCOL_VERSION: u32 = 1;
+/// Feature flag in Hello: the receiver supports key range comparisons (Digest and Items frames).
+pub const RECONCILES: &str = "reconcile";
+/// Feature flag in Hello: the receiver supports bucket checks (Bucket frames).
+pub const BUCKETS: &str = "buckets";
+/// Feature flag in Hello: the receiver supports chunked transfer of large versions.
+pub const PIECES: &str = "pieces";
+/// Feature flag in Hello: the receiver serves proxied reads (Read frames).
+pub const READS: &str = "read";
+/// Feature flag in Hello: the receiver can send versions, including deleted ones, back to the site that wrote them, for a resync.
+pub const RETURNS: &str = "return";
+/// Feature flag in Hello: the receiver supports content comparisons (Contents frames).
+pub const CONTENTS: &str = "contents";
+/// Feature flag in Hello: the receiver encrypts or rejects versions that must be encrypted.
+pub const ENCRYPTS: &str = "encrypts";
+/// Feature flag in Hello: a sender that may write delete markers at the receiver may also remove them.
+pub const UNDELETES: &str = "undeletes";
+/// Feature flag in Hello: the receiver keeps both of two conflicting null versions, and applies its bucket defaults to
+/// replicas.
+pub const PROTECTS: &str = "protects";
+/// Feature flag in Hello: the receiver takes part in drills, if its Peer resource allows them.
+pub const DRILLS: &str = "drills";
+/// Feature flag in Hello: the receiver supports drills with a one-way partition.
+pub const ONE_WAY_DRILLS: &str = "one-way-drills";
+/// Feature flag in Hello: the receiver supports live drills.
+pub const LIVE_DRILLS: &str = "live-drills";
+/// Feature flag in Hello: the receiver supports a deciding site (Roles frames, and Put frames with conditions).
+pub const DECIDES: &str = "decides";
+/// Feature flag in Hello: the receiver accepts connection pools, and compressed frames and padding in their sessions.
+pub(crate) const POOLS: &str = "pools";
+/// The prefix of the entry among the features that makes a connection part of a pool.
+const POOL: &str = "pool=";
+/// The prefix of the entry among the features that names the receiver's release. It is only shown to operators.
+const RELEASE: &str = "release=";
+/// The longest name of a release that is accepted from a peer.
+const RELEASE_BYTES_MAX: usize = 128;
+
+/// Returns the entry of the feature list that names this program's release.
+pub(crate) fn release_feature() -> String {
+    format!("{RELEASE}{}", storage_core::release::name())
+}
+
+/// Returns the release that a peer's feature list names. Version 0.1.0 names none.
+pub(crate) fn release_among(features: &[String]) -> Option<String> {
+    let name = features.iter().find_map(|feature| feature.strip_prefix(RELEASE))?;
+    (name.len() <= RELEASE_BYTES_MAX).then(|| name.to_owned())
+}
+
+/// The part that a connection takes in a connection pool. The receiver agrees to either by answering with the pool's ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PoolRole {
+    /// It is the first member of a new pool.
+    New,
+    /// It belongs to the pool with this ID.
+    Member(String),
+}
+
+impl PoolRole {
+    pub fn to_feature(&self) -> String {
+        match self {
+            PoolRole::New => POOL.into(),
+            PoolRole::Member(id) => format!("{POOL}{id}"),
+        }
+    }
+
+    pub fn among(features: &[String]) -> Option<PoolRole> {
+        let id = features.iter().find_map(|feature| feature.strip_prefix(POOL))?;
+        Some(if id.is_empty() { PoolRole::New } else { PoolRole::Member(id.into()) })
+    }
+}
+
+/// The first frame that each side sends, on stream 0. Later Hello frames, each on its own stream, request the epochs
+/// (fencing tokens) of links.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Hello {
+    /// The lowest and highest supported protocol version. In a response, both are the chosen version.
+    pub versions: (u32, u32),
+    /// The sender's siteID; the receiver compares it with the certificate.
+    pub site: String,
+    /// The names of the optional features that the sender supports.
+    pub features: Vec<String>,
+    /// In a request, the links for which the receiver should report the highest epoch (fencing token) that it has seen.
+    pub links: Vec<String>,
+    /// In a response, the highest epoch (fencing token) seen for each requested link.
+    pub epochs: BTreeMap<String, u64>,
+    /// In a response, the receiver's flow-control window sizes.
+    pub windows: Option<Windows>,
+    /// Unknown fields from a newer release.
+    pub unknown: Fields,
+}
+
+/// The flow-control limits that a receiver sets for one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Windows {
+    /// The window size in bytes for all streams together.
+    pub connection_bytes: u32,
+    /// The window size in bytes for one streamed body.
+    pub stream_bytes: u32,
+    /// The maximum number of unacknowledged versions.
+    pub streams: u32,
+}
+
+impl Hello {
+    pub(super) fn to_fields(&self) -> Fields {
+        let mut f = self.unknown.clone();
+        f.put(1, &self.versions.0);
+        f.put(2, &self.versions.1);
+        f.put(3, &self.site);
+        f.put(4, &self.features);
+        f.put(5, &self.links);
+        f.put(6, &self.epochs);
+        if let Some(windows) = &self.windows {
+            f.put(7, &windows.connection_bytes);
+            f.put(8, &windows.stream_bytes);
+            f.put(9, &windows.streams);
+        }
+        f
+    }
+
+    pub(super) fn from_fields(mut f: Fields) -> Result<Self, Error> {
+        let AtMost(features) = f.take::<AtMost<FEATURES_MAX, String>>(4)?.unwrap_or_default();
+        let AtMost(links) = f.take::<AtMost<LINKS_MAX, String>>(5)?.unwrap_or_default();
+        let windows = match (f.take(7)?, f.take(8)?, f.take(9)?) {
+            (Some(connection_bytes), Some(stream_bytes), Some(streams)) => {
+                Some(Windows { connection_bytes, stream_bytes, streams })
+            }
+            _ => None,
+        };
+        Ok(Hello {
+            versions: (f.need(1)?, f.need(2)?),
+            site: f.need(3)?,
+            features,
+            links,
+            epochs: f.take(6)?.unwrap_or_default(),
+            windows,
+            unknown: f,
+        })
+    }
+}

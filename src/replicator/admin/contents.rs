@@ -1,0 +1,52 @@
+//! The routes that repair or restore the current objects of all buckets from one peer.
+use crate::Replicator;
+use crate::inbound::recovery::{Purpose, Request};
+use axum::Router;
+use axum::extract::{Query, State};
+use axum::response::Response;
+use isthmus_report::contents::ContentsReport;
+use isthmus_routes::error::{AdminError, RouteGroup};
+use isthmus_routes::{self as api, Serve};
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a response waits for the end of the work.
+const WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize)]
+struct RecoveryQuery {
+    peer: String,
+    bucket: Option<String>,
+    #[serde(default)]
+    restore: bool,
+}
+
+impl From<RecoveryQuery> for Request {
+    fn from(RecoveryQuery { peer, bucket, restore }: RecoveryQuery) -> Self {
+        Request { peer, bucket, purpose: if restore { Purpose::Restore } else { Purpose::Repair } }
+    }
+}
+
+pub(super) fn routes() -> Router<Arc<Replicator>> {
+    Router::new().serve(api::START_RECOVERY, start).serve(api::GET_RECOVERY, get)
+}
+
+async fn start(State(replicator): State<Arc<Replicator>>, Query(query): Query<RecoveryQuery>) -> Response {
+    let unknown = format!("no other site is a peer named {}; run `isthmus peer list`", query.peer);
+    let is_known = replicator.links.applied().peers.contains_key(&query.peer);
+    respond(is_known.then(|| replicator.recovery.start(query.into())).ok_or(AdminError::NotFound(unknown))).await
+}
+
+async fn get(State(replicator): State<Arc<Replicator>>, Query(query): Query<RecoveryQuery>) -> Response {
+    let forgotten = || AdminError::NotFound("this process has not started that work; repeat the command".into());
+    respond(replicator.recovery.report(&query.into()).ok_or_else(forgotten)).await
+}
+
+async fn respond(mut running: Result<watch::Receiver<ContentsReport>, AdminError>) -> Response {
+    if let Ok(report) = &mut running {
+        _ = tokio::time::timeout(WAIT, report.wait_for(|report| !report.is_running)).await;
+    }
+    RouteGroup::Commands.respond(running.map(|report| report.borrow().clone()))
+}

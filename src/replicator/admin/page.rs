@@ -1,0 +1,351 @@
+//! The status page: one HTML document and a style sheet, rendered from the same snapshot as `isthmus status`. It is
+//! read-only, has no scripts and loads no external content. `reader` decides who may see object keys. The listeners in
+//! `role/replication.rs` serve it.
+mod markup;
+mod picture;
+mod reader;
+mod waiting;
+
+pub use reader::Door;
+
+use super::history::History;
+use crate::Replicator;
+use axum::Router;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use isthmus_drill::report::Report;
+use isthmus_drill::trend;
+use isthmus_report::verdict::{self, backlog, lag};
+use isthmus_report::{LinkReport, PeerReport, ScanReport, SiteReport, Validity, summary};
+use isthmus_support::words;
+use markup::{Table, code, cut, escaped, section};
+use reader::Reader;
+use std::sync::Arc;
+use waiting::{CHARS_MAX, Waiting};
+
+const STYLE: &str = include_str!("page/status.css");
+/// The browser loads only the style sheet, submits nothing, and shows the page in no frame.
+const POLICY: &str =
+    "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// Most bytes of the table of links, whose hour of lag takes up to 1 kB each.
+const LINKS_BYTES_MAX: usize = 44_000;
+/// A longer table of links follows its totals and causes.
+const LINKS_WITHOUT_TOTALS_MAX: usize = 20;
+/// Most bytes of the table of peers.
+const PEERS_BYTES_MAX: usize = 6_000;
+/// Most peers that are down named under "Needs attention".
+const DOWN_MAX: usize = 10;
+/// Maximum number of rejected resources that are listed.
+const PROBLEMS_MAX: usize = 20;
+/// Drills shown.
+const DRILLS: usize = 5;
+
+/// What the page is made from.
+#[derive(Clone)]
+struct PageSources {
+    replicator: Arc<Replicator>,
+    history: Arc<History>,
+    door: Door,
+}
+
+/// Returns the routes of the status page (`/`) and its style sheet. The local socket also gets `/lag-history`.
+pub fn routes(replicator: Arc<Replicator>, history: Arc<History>, door: Door) -> Router {
+    let local = matches!(door, Door::Local).then(|| super::history::routes(replicator.clone(), history.clone()));
+    Router::new()
+        .route("/", get(page))
+        .route("/status.css", get(|| async { ([(CONTENT_TYPE, "text/css; charset=utf-8")], STYLE) }))
+        .with_state(PageSources { replicator, history, door })
+        .merge(local.unwrap_or_default())
+}
+
+async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Response {
+    let reader = match sources.door.admit(&headers).await {
+        Ok(reader) => reader,
+        Err(answer) => return answer,
+    };
+    let report = sources.replicator.report();
+    let (drills, waiting) =
+        tokio::join!(sources.replicator.drill_reports(), Waiting::look(&sources.replicator, &report));
+    let text = html(&report, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
+    let head = [
+        (CONTENT_TYPE, "text/html; charset=utf-8"),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (CACHE_CONTROL, "no-store"),
+        (REFERRER_POLICY, "no-referrer"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    (head, text).into_response()
+}
+
+/// The page as of `now`, Unix milliseconds.
+fn html(
+    report: &SiteReport,
+    waiting: &Waiting,
+    reader: Reader,
+    drills: &[Report],
+    history: &History,
+    now: u64,
+) -> String {
+    let (word, why) = verdict::word_and_summary(report);
+    let (site, class) = (escaped(&report.site), if report.is_healthy() { "ok" } else { "bad" });
+    let mut out = format!(
+        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><meta http-equiv=\"refresh\" content=\"10\">\
+         <title>{word}: {site}, isthmus</title><link rel=\"stylesheet\" href=\"/status.css\"></head>\n\
+         <body><header><h1>Site {site}</h1><p class=\"verdict {class}\"><strong>{word}</strong> {}</p>\
+         <p class=\"when\">As of <time>{}</time>; refreshes every 10 s.</p></header>\n<main>\n",
+        escaped(&why),
+        words::utc(now)
+    );
+    section(&mut out, "Needs attention", &needs_attention(report, waiting, now));
+    section(&mut out, "Mesh", &picture::mesh(report));
+    section(&mut out, "Links", &links(report, reader, history));
+    section(&mut out, "Parked", &waiting.parked(report, reader));
+    section(&mut out, "Peers", &peers(report, reader));
+    section(&mut out, "Certificates", &certificates(report, now));
+    section(&mut out, "Store", &store(report));
+    if !report.scans.is_empty() {
+        section(&mut out, "Scans", &scans(&report.scans, reader));
+    }
+    section(&mut out, "Drills", &drills_table(drills));
+    section(&mut out, "Conflicts", &waiting.conflicts(report, reader));
+    out + "</main>\n</body></html>\n"
+}
+
+fn links(report: &SiteReport, reader: Reader, history: &History) -> String {
+    let mut links: Vec<&LinkReport> = report.links.iter().collect();
+    links.sort_by(|a, b| summary::worst_first(a, b));
+    let row = |l: &&LinkReport| {
+        vec![
+            escaped(&l.rule),
+            escaped(&l.bucket),
+            escaped(&l.peer),
+            format!("<span class=\"{}\">{}</span>", picture::class(l), escaped(&l.state)),
+            lag(l),
+            l.rpo_seconds.map_or("-".into(), words::seconds),
+            picture::sparkline(&history.of(l)),
+            backlog(l),
+            eta(l, history),
+            l.parked_versions.to_string(),
+            why(l, reader),
+        ]
+    };
+    let table = Table {
+        caption: "Links, worst first",
+        head: &["Rule", "Bucket", "Peer", "State", "Lag", "Objective", "Last hour", "Backlog", "ETA", "Parked", "Why"],
+        bytes_max: LINKS_BYTES_MAX,
+        all: links.len() as u64,
+        command: "isthmus status -o wide",
+    };
+    let overview = if links.len() > LINKS_WITHOUT_TOTALS_MAX { totals_and_causes(report) } else { String::new() };
+    overview + &table.with(links.iter().map(row))
+}
+
+fn totals_and_causes(report: &SiteReport) -> String {
+    let totals = format!("<p>{}.</p>", escaped(&summary::totals(&report.links)));
+    let causes = summary::causes(&report.links);
+    if causes.is_empty() {
+        return totals;
+    }
+    let row = |cause: &summary::Cause<'_>| {
+        vec![escaped(cause.reason), escaped(&cause.worst.peer), cause.links.to_string(), escaped(&cause.worst.rule)]
+    };
+    let table = Table {
+        caption: "Causes that links share",
+        head: &["Cause", "Peer", "Links", "Worst rule"],
+        bytes_max: PEERS_BYTES_MAX / 2,
+        all: causes.len() as u64,
+        command: "isthmus status",
+    };
+    totals + &table.with(causes.iter().map(row))
+}
+
+/// Time until the backlog is drained, at the speed of the last minute.
+fn eta(link: &LinkReport, history: &History) -> String {
+    match link.backlog_versions {
+        Some(0) => "-".into(),
+        _ => history.eta_seconds(link).map_or("unknown".into(), words::seconds),
+    }
+}
+
+/// What holds the link back, or what failed last. Readers who may not see keys get only words that never contain one.
+fn why(link: &LinkReport, reader: Reader) -> String {
+    if reader == Reader::Trusted {
+        return cut(&verdict::why(link), CHARS_MAX);
+    }
+    let suspended = link.suspended.is_some().then(|| "suspended".to_owned());
+    let braked = link.braked_since.map(|_| format!("MassDelete: {} deletes", link.braked_versions));
+    let conditions = link.conditions.iter().map(|c| c.reason.clone());
+    let all: Vec<_> = suspended.into_iter().chain(braked).chain(conditions).collect();
+    if all.is_empty() { "-".into() } else { escaped(&all.join(", ")) }
+}
+
+fn peers(report: &SiteReport, reader: Reader) -> String {
+    let row = |p: &PeerReport| {
+        let (class, state) = if p.is_up { ("ok", "up") } else { ("bad", "down") };
+        let rtt = p.rtt_ms.map_or("-".into(), |ms| format!("{ms:.1}ms"));
+        let clock = p.clock_offset_ms.map_or("-".into(), |ms| format!("{ms:+}ms"));
+        let state = format!("<span class=\"{class}\">{state}</span>");
+        let seen = p.last_seen.map_or("never".into(), words::utc);
+        let mut row = vec![escaped(&p.peer), escaped(&p.site), state, rtt, clock, seen];
+        if reader == Reader::Trusted {
+            row.push(p.last_error.as_ref().map_or("-".into(), |why| cut(why, CHARS_MAX)));
+        }
+        row
+    };
+    let why: &[&str] = if reader == Reader::Trusted { &["Why"] } else { &[] };
+    let table = Table {
+        caption: "Peers",
+        head: &[&["Peer", "Site", "State", "Round trip", "Clock offset", "Last connected"], why].concat(),
+        bytes_max: PEERS_BYTES_MAX,
+        all: report.peers.len() as u64,
+        command: "isthmus status",
+    };
+    table.with(report.peers.iter().map(row))
+}
+
+/// How long each certificate is valid, the first to expire first.
+fn certificates(report: &SiteReport, now: u64) -> String {
+    let own = report.certificate.map(|holds| ("this site's peer listener".to_owned(), holds));
+    let authorities = report.authorities.map(|holds| ("trusted CAs".to_owned(), holds));
+    let others = report.other_certificates.iter().map(|other| (other.whose.clone(), other.holds));
+    let is_late = |holds: Validity| if holds.is_late(now) { "bad" } else { "ok" };
+    let mine = own.into_iter().chain(authorities).chain(others);
+    let mine = mine.map(|(whose, holds)| (whose, holds.expires_at, is_late(holds)));
+    // Of a peer's certificate only the end is known.
+    let theirs = report.peers.iter().filter_map(|p| Some((format!("peer {}", p.peer), p.certificate_until?)));
+    let mut all: Vec<_> = mine.chain(theirs.map(|(whose, until)| (whose, until, "idle"))).collect();
+    if all.is_empty() {
+        return "<p>No certificates found.</p>".into();
+    }
+    all.sort_by_key(|(_, until, _)| *until);
+    let row = |(whose, until, class): &(String, u64, &str)| {
+        let left = match until.saturating_sub(now) / 3_600_000 {
+            hours @ 0..48 => format!("{hours}h"),
+            hours => format!("{}d", hours / 24),
+        };
+        vec![escaped(whose), words::utc(*until), format!("<span class=\"{class}\">{left}</span>")]
+    };
+    let table = Table {
+        caption: "Certificates, earliest expiry first",
+        head: &["Certificate", "Expires", "Time left"],
+        bytes_max: PEERS_BYTES_MAX / 2,
+        all: all.len() as u64,
+        command: "isthmus tools certs",
+    };
+    table.with(all.iter().map(row))
+}
+
+/// Renders the scans and events of external buckets.
+fn scans(scans: &[ScanReport], reader: Reader) -> String {
+    let row = |scan: &ScanReport| {
+        let why = scan.condition().map(|it| if reader == Reader::Trusted { it.message } else { it.reason });
+        let last = scan.scanned_at.map_or("never".into(), words::utc);
+        vec![escaped(&scan.name()), last, escaped(&scan.events_text()), cut(why.as_deref().unwrap_or("-"), CHARS_MAX)]
+    };
+    let table = Table {
+        caption: "External buckets",
+        head: &["Bucket", "Last scan", "Events", "Why"],
+        bytes_max: PEERS_BYTES_MAX,
+        all: scans.len() as u64,
+        command: "isthmus status -o wide",
+    };
+    let mut scans: Vec<&ScanReport> = scans.iter().collect();
+    scans.sort_by_cached_key(|scan| scan.condition().is_none());
+    table.with(scans.into_iter().map(row))
+}
+
+/// Renders the drives of the local store.
+fn store(report: &SiteReport) -> String {
+    if let Some((url, safety)) = report.external_store.as_ref().zip(report.safety()) {
+        return format!("<p>External, at {}.</p><p>Data safety: {safety}.</p>", code(url));
+    }
+    let Some(store) = &report.store else { return "<p>The store's state is unknown.</p>".into() };
+    let row = |d: &isthmus_report::DriveReport| {
+        let (class, state) = match (store.healing_of(d), &d.offline) {
+            (Some(healing), _) if healing.lacks_data() => {
+                ("idle", format!("{}, {:.0} %", escaped(healing.state()), healing.percent))
+            }
+            _ if d.is_slow() => ("idle", "slow".into()),
+            (_, None) => ("ok", "online".into()),
+            (_, Some(_)) => ("bad", "offline".into()),
+        };
+        let state = format!("<span class=\"{class}\">{state}</span>");
+        vec![d.drive.to_string(), state, words::bytes(d.free_bytes), words::bytes(d.total_bytes)]
+    };
+    let table = Table {
+        caption: "Drives",
+        head: &["Drive", "State", "Free", "Total"],
+        bytes_max: PEERS_BYTES_MAX,
+        all: store.drives.len() as u64,
+        command: "isthmus status",
+    };
+    let below = match store.below_target {
+        0 => String::new(),
+        n => format!(
+            "<p>Writes acknowledged before every drive had stored them, since the store started: {n}. The remaining \
+             drives catch up automatically.</p>"
+        ),
+    };
+    let redundancy = report.safety().map(|safety| format!("<p>Data safety: {}.</p>", escaped(&safety.to_string())));
+    redundancy.unwrap_or_default() + &table.with(store.drives.iter().map(row)) + &below
+}
+
+/// Lists the problems that need manual action, each with the command that shows more.
+fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
+    let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
+        let since =
+            p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
+        let command = code(&format!("isthmus peer explain {}", p.peer));
+        format!("<li>peer {} has been down {since} ({command})</li>", escaped(&p.peer))
+    });
+    // Of the peers each is named, with the time since when it is down.
+    let others = report.reasons().into_iter().filter(|reason| reason.word != "PeerDown");
+    let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.what, r.count, r.command));
+    let items: String = down.chain(tasks).chain(waiting.conflict_tasks(now)).collect();
+    let documents = report
+        .problems
+        .iter()
+        .take(PROBLEMS_MAX)
+        .map(|p| format!("<li>{}: {}</li>", escaped(&p.document), escaped(&p.reason)));
+    match items.is_empty() {
+        true => "<p>Nothing.</p>".into(),
+        false => format!("<ul>{items}{}</ul>", documents.collect::<String>()),
+    }
+}
+
+fn drills_table(drills: &[Report]) -> String {
+    if drills.is_empty() {
+        return "<p>No drills have been run from this site. To start one: <code>isthmus failover drill run PEER</code></p>".into();
+    }
+    let seconds = |s: Option<f64>| s.map_or("-".into(), |s| format!("{s:.3}s"));
+    let row = |r: &Report| {
+        vec![
+            words::utc(r.began_at),
+            r.plan.kind.name().into(),
+            escaped(&r.plan.peer),
+            r.verdict.word().into(),
+            seconds(r.figures.at_risk.as_ref().map(|risk| risk.seconds)),
+            seconds(r.figures.rto_seconds),
+            code(&format!("isthmus failover drill report {}", r.plan.id)),
+        ]
+    };
+    let table = Table {
+        caption: "Drills, newest first",
+        head: &["Started", "Type", "Peer", "Verdict", "RPO", "RTO", "Command"],
+        bytes_max: PEERS_BYTES_MAX,
+        all: drills.len() as u64,
+        command: "isthmus failover drill list",
+    };
+    let (passed, of) = trend::passed(drills);
+    let passed = if of > 0 { format!("<p>{passed} of the last {of} passed.</p>") } else { String::new() };
+    passed + &table.with(drills.iter().take(DRILLS).map(row))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,2 @@
+//! The types behind `isthmus rule suspend`. `replicator/suspensions.rs` defines them.
+pub use crate::state::suspensions::{Subject, Suspensions};

@@ -1,0 +1,23 @@
+//! The admin socket route behind `isthmus status --workers`. Errors may contain object keys, so the network port does not serve it.
+use axum::extract::State;
+use axum::{Json, Router};
+use isthmus_report::WorkersReport;
+use isthmus_routes::{self as api, Serve};
+use isthmus_store::Store;
+use std::sync::Arc;
+use storage_core::worker::Workers;
+
+/// The route that lists the replicator's `workers` and those of its `store`.
+pub fn routes(workers: Workers, store: Arc<dyn Store>) -> Router {
+    Router::new().serve(api::LIST_WORKERS, list).with_state((workers, store))
+}
+
+async fn list(State((workers, store)): State<(Workers, Arc<dyn Store>)>) -> Json<WorkersReport> {
+    let (store, store_error) = match store.workers().await {
+        Ok(Some(listed)) => (Some(listed), None),
+        Ok(None) if store.external().is_some() => (Some(Vec::new()), None),
+        Ok(None) => (None, Some("the store runs an older release that does not report them; upgrade it".to_owned())),
+        Err(error) => (None, Some(error.to_string())),
+    };
+    Json(WorkersReport { store, store_error, replicator: workers.list() })
+}

@@ -1,0 +1,512 @@
+//! Runs a drill: performs each step that the state machine in `drill/machine.rs` chooses, locally or at the peer, and
+//! feeds the result back. [`DrillRunner`] spawns one task per drill.
+//!
+//! If the task is cancelled, each site removes the injected fault when its own deadline expires (`participant.rs`).
+mod deciding;
+mod measure;
+mod switching;
+
+use super::DrillRunner;
+use super::client::{Client, Target};
+use super::peer::{DrillPeer, PEER_TIMEOUT};
+use crate::outbound::drill_registry::{DrillPrefix, LivePart};
+use anyhow::{Context, anyhow, bail};
+use isthmus_drill::cost::{Cost, OneWayCost};
+use isthmus_drill::endpoint::Extent;
+use isthmus_drill::ledger::ClientCounts;
+use isthmus_drill::machine::{Event, Found, Machine, Order, Step};
+use isthmus_drill::report::{Report, Verdict};
+use isthmus_drill::trend::Trend;
+use isthmus_drill::{Cut, Direction, Fence, Plan, Type, place};
+use isthmus_peer::frame::drill::{Act, DrillState};
+use isthmus_report::LinkReport;
+use isthmus_report::LinkState;
+use isthmus_report::lateness::Judged;
+use isthmus_report::verification::Outcome;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// How long the client writes before the fault, so that there is a lag to compare with.
+const BASELINE: Duration = Duration::from_secs(3);
+/// How long the canary's links may take to start.
+const LINKS_UP: Duration = Duration::from_secs(30);
+/// A fault that nobody lifts lasts longer than planned by this much.
+const FAULT_SPARE: Duration = Duration::from_secs(10);
+/// How long the direction that is not cut may take to send everything. Less than [`FAULT_SPARE`], so that the cut is
+/// still in place.
+const OTHER_WAY: Duration = Duration::from_secs(8);
+/// Time between two checks of what is waited for.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// If a live drill ends before it has caught up, what still waits gets this long to be sent.
+const SETTLES: Duration = Duration::from_secs(5);
+/// How long the peer may take to remove what the drill made.
+const GONE: Duration = Duration::from_secs(40);
+
+/// The driver of a running drill at the site that initiated it.
+pub(super) struct Conductor {
+    runner: Arc<DrillRunner>,
+    plan: Plan,
+    extent: Extent,
+    switching: Option<switching::Switching>,
+    machine: Machine,
+    show: watch::Sender<Report>,
+    client: Option<Client>,
+    /// How many versions of the links were in time before the fault, here and there.
+    before: Option<[Option<Judged>; 2]>,
+    /// What the fault cost, once that is counted.
+    cost: Option<Cost>,
+}
+
+impl Conductor {
+    /// Creates the driver of `plan`, which publishes its progress in `show`.
+    pub(super) fn new(runner: Arc<DrillRunner>, plan: Plan, extent: Extent, show: watch::Sender<Report>) -> Self {
+        let machine = Machine::new(plan.clone());
+        Conductor { runner, machine, plan, extent, switching: None, show, client: None, before: None, cost: None }
+    }
+
+    /// Performs all steps of the drill, and saves its report. Cancelling `abort` skips to the cleanup.
+    pub(super) async fn run(mut self, abort: CancellationToken) {
+        let deadline = Instant::now() + Duration::from_millis(self.plan.deadline_millis);
+        storage_core::info!(
+            drill = self.plan.id,
+            peer = self.plan.peer,
+            kind = self.plan.kind.name(),
+            "Drill started."
+        );
+        let mut order = self.machine.step(self.now(), Event::Begin);
+        while let Order::Do(step) = order {
+            let (machine, counted) = (self.machine.clone(), self.counted());
+            self.show.send_modify(|report| report.show(&machine, counted));
+            self.runner.shared.metrics.drills_at(&self.plan, step);
+            let may_stop = step != Step::CleanUp;
+            let event = tokio::select! {
+                done = self.perform(step) => match done {
+                    Ok(found) => Event::Done(found),
+                    Err(why) => Event::Failed(why.to_string()),
+                },
+                () = abort.cancelled(), if may_stop => Event::Abort,
+                () = sleep_until(deadline), if may_stop => Event::Deadline,
+            };
+            order = self.machine.step(self.now(), event);
+        }
+        let (machine, counted, now) = (self.machine.clone(), self.counted(), self.now());
+        let mut report = self.show.borrow().clone();
+        report.conclude_with(&machine, counted, self.extent, self.runner.client_view(), now);
+        report.cost = self.cost;
+        report.trend = Trend::of(&report, &self.runner.reports().await);
+        if let Some(directory) = self.runner.directory.get()
+            && let Err(e) = directory.keep(&report).await
+        {
+            storage_core::warn!(drill = self.plan.id, error = %e, "Cannot save the drill report; it is available only until this process exits.");
+        }
+        self.runner.publish(&report);
+        let (verdict, reason) = (report.verdict.word(), report.reason.clone());
+        match report.verdict {
+            Verdict::Pass => storage_core::info!(drill = self.plan.id, verdict, "Drill finished."),
+            _ => storage_core::warn!(drill = self.plan.id, verdict, reason, "Drill finished."),
+        }
+        self.show.send_replace(report);
+    }
+
+    fn now(&self) -> u64 {
+        self.runner.shared.clock.now_millis()
+    }
+
+    fn counted(&self) -> ClientCounts {
+        self.client.as_ref().map(|c| c.ledger().counted()).unwrap_or_default()
+    }
+
+    fn peer(&self) -> DrillPeer<'_> {
+        DrillPeer::new(&self.runner.connections, &self.plan)
+    }
+
+    async fn perform(&mut self, step: Step) -> anyhow::Result<Found> {
+        match step {
+            Step::Prepare => {
+                self.plan_for_options();
+                self.prepare().await
+            }
+            Step::Baseline => {
+                let DrillRunner { shared, drills, tasks, .. } = &*self.runner;
+                let target =
+                    Target { store: shared.store.clone(), clock: shared.clock.clone(), drills: drills.clone() };
+                self.client = Some(Client::start(target, &self.plan, tasks));
+                sleep(BASELINE).await;
+                match self.counted() {
+                    counts if counts.puts == 0 => Err(anyhow!("none of the drill's test writes succeeded")),
+                    _ => {
+                        let [here, there] = self.both().await;
+                        self.before = Some([here.judged, there.judged]);
+                        Ok(Found::Nothing)
+                    }
+                }
+            }
+            Step::Cut => self.cut().await,
+            Step::Fence => self.fence().await,
+            Step::Drain => self.drain().await,
+            Step::Takeover => {
+                self.move_roles_away().await?;
+                self.take_over().await
+            }
+            Step::Measure => self.measure().await,
+            Step::Hold => self.hold().await,
+            Step::FailBack => self.fail_back().await,
+            Step::Heal => self.heal().await,
+            Step::CatchUp => {
+                self.drained(true).await?;
+                self.move_roles_back().await.map(|()| Found::Nothing)
+            }
+            Step::Verify => {
+                self.count_cost().await;
+                self.verify().await
+            }
+            Step::CleanUp => {
+                let restored = Box::pin(self.restore_roles()).await;
+                restored.and(self.clean_up().await)
+            }
+        }
+    }
+
+    async fn prepare(&self) -> anyhow::Result<Found> {
+        match self.plan.is_live() {
+            true => self.prepare_live().await,
+            false => self.prepare_canary().await,
+        }
+    }
+
+    /// Has both sites find the links of the drill; nothing is changed yet.
+    async fn prepare_live(&self) -> anyhow::Result<Found> {
+        let (id, peer, ttl_millis) = (&self.plan.id, &self.plan.peer, self.plan.deadline_millis);
+        let own = self.runner.live.named_links(&self.plan)?;
+        let links: Vec<_> = own.iter().map(|own| own.live_link.clone()).collect();
+        let places: Vec<_> =
+            links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
+        let back = self.peer().ask(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
+        let doc = self.runner.connections.get(peer).map(|handle| handle.doc.clone());
+        let doc = doc.with_context(|| format!("Peer {peer} is no longer active"))?;
+        for link in &back {
+            self.runner.live.accepts(&doc, id, link).await?;
+        }
+        let incoming = back.into_iter().map(|link| link.link).collect();
+        let live = LivePart { links: own.into_iter().map(|own| own.drilled).collect(), incoming, places };
+        self.runner.participant.stage(id, peer, Duration::from_millis(ttl_millis), true, live).await?;
+        Ok(Found::Nothing)
+    }
+
+    async fn prepare_canary(&self) -> anyhow::Result<Found> {
+        let (id, peer) = (&self.plan.id, &self.plan.peer);
+        let ttl = Duration::from_millis(self.plan.deadline_millis);
+        self.runner
+            .participant
+            .make_canary(id, peer, ttl, true)
+            .await
+            .map_err(|e| anyhow!("cannot create the canary bucket at this site: {e}"))?;
+        let ttl_millis = self.plan.deadline_millis;
+        self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
+        let up = async {
+            while self
+                .shown()
+                .is_none_or(|all| all.iter().any(|s| s.state() != LinkState::Live || s.lag_seconds.is_none()))
+                || self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
+            {
+                sleep(CHECK_EVERY).await;
+            }
+            Ok(())
+        };
+        let late = |_| anyhow!("the links of the canary bucket did not start within 30s");
+        timeout(LINKS_UP, up).await.map_err(late)?.map(|()| Found::Nothing)
+    }
+
+    /// Returns the reports of the drill's outgoing links, or `None` if one of them is not running.
+    fn shown(&self) -> Option<Vec<LinkReport>> {
+        self.runner.observer.link_reports(&self.plan.id)
+    }
+
+    fn shown_lag_millis(&self) -> Option<u64> {
+        // The lag at the last measurement, which is the one that was shown.
+        let lag = |shown: &LinkReport| {
+            let at = shown.oldest_pending.map_or(0, |since| shown.measured_at.saturating_sub(since));
+            shown.lag_seconds.map(|_| at)
+        };
+        let lags: Option<Vec<_>> = self.shown()?.iter().map(lag).collect();
+        lags?.into_iter().max()
+    }
+
+    fn fault_ttl(&self) -> Duration {
+        Duration::from_millis(self.plan.duration_millis) + FAULT_SPARE
+    }
+
+    async fn cut(&self) -> anyhow::Result<Found> {
+        let cut = self.plan.direction.cut();
+        let fence = if self.plan.kind == Type::SiteLoss { Fence::All } else { Fence::None };
+        let ttl = self.fault_ttl();
+        let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
+        self.runner.participant.inject(&self.plan.id, cut, fence, ttl).await?;
+        let ttl_millis = ttl.as_millis() as u64;
+        self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PEER_TIMEOUT).await?;
+        Ok(Found::Fault { at, shown_lag_millis })
+    }
+
+    async fn fence(&mut self) -> anyhow::Result<Found> {
+        let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
+        // Nobody knows how long draining takes, so the fence may stay for as long as the canary.
+        let ttl = Duration::from_millis(self.plan.deadline_millis);
+        self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::Writes, ttl).await?;
+        if let Some(client) = &self.client {
+            client.quiet().await;
+        }
+        self.switch_away().await?;
+        Ok(Found::Fault { at, shown_lag_millis })
+    }
+
+    /// State of the drill's links here and there; empty for a peer that does not answer.
+    async fn both(&self) -> [DrillState; 2] {
+        let there = self.peer().ask(Act::Look, SETTLES).await.unwrap_or_default();
+        [self.runner.observer.state(&self.plan.id).await, there]
+    }
+
+    /// Counts what the fault has cost in service level so far; does nothing if there was no fault yet.
+    async fn count_cost(&mut self) {
+        let (Some([before_here, before_there]), Some(_)) = (self.before, self.machine.figures.fault_at) else { return };
+        let [here, there] = self.both().await;
+        let way = |before: Option<Judged>, after: Option<Judged>| OneWayCost::between(before?, after?);
+        let longest = here.longest_wait_millis.zip(there.longest_wait_millis).map(|(a, b)| a.max(b));
+        self.cost = Some(Cost::new(way(before_here, here.judged), way(before_there, there.judged), longest));
+    }
+
+    /// Waits until nothing is under way from here, and with `both` from the peer either, by measurements made after
+    /// this call. In a live drill clients keep writing: there it waits until everything that existed at the call has
+    /// arrived.
+    async fn drained(&self, both: bool) -> anyhow::Result<()> {
+        if self.plan.is_live() || self.extent != Extent::Plan {
+            let began = Instant::now();
+            self.replicated_since(began, Side::Here).await?;
+            return if both { self.replicated_since(began, Side::There).await } else { Ok(()) };
+        }
+        loop {
+            let here = self.runner.observer.state(&self.plan.id).await;
+            let there = match both {
+                true => self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions,
+                false => Some(0),
+            };
+            if (here.backlog_versions, there) == (Some(0), Some(0)) {
+                return Ok(());
+            }
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Waits until the links of one side have sent everything that existed at `moment`.
+    async fn replicated_since(&self, moment: Instant, side: Side) -> anyhow::Result<()> {
+        loop {
+            let passed = moment.elapsed();
+            let state = match side {
+                Side::Here => self.runner.observer.state(&self.plan.id).await,
+                Side::There => self.peer().ask(Act::Look, PEER_TIMEOUT).await?,
+            };
+            // The measurement was made after the question, so nothing from before `moment` is still under way.
+            if state.lag_millis.is_some_and(|lag| u128::from(lag) <= passed.as_millis()) {
+                return Ok(());
+            }
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Waits until everything is at the peer, for as long as the plan allows.
+    async fn drain(&self) -> anyhow::Result<Found> {
+        let most = Duration::from_millis(self.plan.drain_millis.unwrap_or(self.plan.deadline_millis));
+        let drained = timeout(most, async {
+            self.switched().await?;
+            self.drained(false).await
+        })
+        .await;
+        drained.unwrap_or_else(|_| Err(anyhow!("the backlog did not drain within {most:?}"))).map(|()| Found::Nothing)
+    }
+
+    async fn take_over(&self) -> anyhow::Result<Found> {
+        if self.plan.kind == Type::SiteLoss && !self.plan.is_live() {
+            // The client turns to the peer after it was refused here.
+            while self.counted().refused == 0 {
+                sleep(Duration::from_millis(5)).await;
+            }
+        }
+        for number in 0.. {
+            if self.probe(number).await {
+                return Ok(Found::Served { at: self.now() });
+            }
+            sleep(CHECK_EVERY).await;
+        }
+        unreachable!("the drill deadline cancels this loop")
+    }
+
+    /// Probes the peer once; returns whether it served the request.
+    async fn probe(&self, number: u64) -> bool {
+        let key = format!("probes/{:?}/{number:06}", self.machine.current());
+        let served = self.peer().ask(Act::Probe { key }, Duration::from_secs(2)).await.is_ok();
+        if let Some(client) = &self.client {
+            client.ledger().count(|c| if served { c.served_there += 1 } else { c.not_served_there += 1 });
+        }
+        served
+    }
+
+    /// Lets the fault last while the peer serves.
+    async fn hold(&self) -> anyhow::Result<Found> {
+        let began = self.machine.figures.fault_at.unwrap_or_else(|| self.now());
+        // A planned switch counts from here on, since draining took an unknown time.
+        let began = if self.plan.kind.is_planned() { self.now() } else { began };
+        let until = began + self.plan.duration_millis;
+        for number in 0.. {
+            let left = until.saturating_sub(self.now());
+            if left == 0 {
+                break;
+            }
+            self.runner.participant.check_fence(&self.plan.id)?;
+            self.probe(number).await;
+            sleep(Duration::from_millis(left.min(self.plan.probe_every_millis()))).await;
+        }
+        Ok(Found::Held { other_way_millis: self.other_way().await? })
+    }
+
+    /// How long the direction that is not cut takes to send everything that exists now; `None` if both are cut.
+    async fn other_way(&self) -> anyhow::Result<Option<u64>> {
+        let side = match self.plan.direction {
+            Direction::Both => return Ok(None),
+            Direction::Outbound => Side::There,
+            Direction::Inbound => Side::Here,
+        };
+        let began = Instant::now();
+        let late = |_| {
+            anyhow!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
+        };
+        timeout(OTHER_WAY, self.replicated_since(began, side)).await.map_err(late)??;
+        Ok(Some(began.elapsed().as_millis() as u64))
+    }
+
+    async fn fail_back(&mut self) -> anyhow::Result<Found> {
+        let began = self.now();
+        let ttl_millis = self.plan.deadline_millis;
+        self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
+        self.switch_to(Some(self.runner.site_id.clone())).await?;
+        self.drained(true).await?;
+        self.move_roles_back().await?;
+        self.lift_here().await?;
+        self.runner.participant.probe(&self.plan.id, "probes/here").await?;
+        Ok(Found::ServedHere { millis: self.now().saturating_sub(began) })
+    }
+
+    async fn heal(&self) -> anyhow::Result<Found> {
+        self.lift().await?;
+        self.await_client().await?;
+        if let Some(client) = &self.client {
+            client.stop();
+            client.quiet().await;
+        }
+        Ok(Found::Nothing)
+    }
+
+    /// Lifts the fault here, and fails unless its fence has held. A fence that cannot be lifted ends by its own deadline.
+    async fn lift_here(&self) -> anyhow::Result<()> {
+        if self.runner.drills.with_part(&self.plan.id, |part| part.is_ending) != Some(false) {
+            return Ok(());
+        }
+        self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::None, Duration::ZERO).await
+    }
+
+    /// Lifts the fault at both sites, first here.
+    async fn lift(&self) -> anyhow::Result<()> {
+        self.lift_here().await?;
+        let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
+        self.peer().ask(act, PEER_TIMEOUT).await.map(drop)
+    }
+
+    async fn verify(&self) -> anyhow::Result<Found> {
+        self.runner.observer.compare(&self.plan.id)?;
+        self.peer().ask(Act::Verify, PEER_TIMEOUT).await?;
+        let (here, there) = loop {
+            let here = self.runner.observer.state(&self.plan.id).await;
+            let there = self.peer().ask(Act::Look, PEER_TIMEOUT).await?;
+            let runs = |state: &DrillState| state.verdict.as_deref().map(Outcome::of) == Some(Outcome::Running);
+            if !runs(&here) && !runs(&there) {
+                break (here, there);
+            }
+            sleep(CHECK_EVERY).await;
+        };
+        for (state, whose) in [(&here, "from this site"), (&there, "from the peer")] {
+            let outcome = state.verdict.as_deref().map(Outcome::of);
+            if !matches!(outcome, Some(Outcome::Equal | Outcome::Withheld | Outcome::Different | Outcome::Behind)) {
+                let verdict = state.verdict.as_deref().unwrap_or("none");
+                bail!("the comparison {whose} was inconclusive: {verdict}");
+            }
+        }
+        let versions = here.versions + there.versions;
+        let conflicts = if self.plan.is_live() { Some(self.conflicts().await?) } else { None };
+        Ok(Found::Compared { there: here.differences, here: there.differences, versions, conflicts })
+    }
+
+    /// Removes what the drill made. A canary goes at the peer first, so that nothing is sent to a missing bucket.
+    /// What a live drill wrote goes first where it was written, so that no copy arrives afterwards.
+    async fn clean_up(&mut self) -> anyhow::Result<Found> {
+        if let Some(client) = &self.client {
+            client.stop();
+        }
+        if let Err(why) = self.lift_here().await {
+            storage_core::warn!(
+                drill = self.plan.id,
+                why = why.to_string(),
+                "A drill's injected fault did not end cleanly; whatever remains of it will expire at its deadline."
+            );
+        }
+        let places = if self.plan.is_live() { self.runner.drills.places(&self.plan.id) } else { Vec::new() };
+        let mut cleared = Ok(());
+        if !places.is_empty() {
+            let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
+            // The fault ends there by itself as well. What waited for that is sent before anything is removed.
+            if self.peer().ask(act, SETTLES).await.is_ok() {
+                _ = timeout(SETTLES, self.drained(true)).await;
+            }
+            // The report names a role that has not come back.
+            _ = self.move_roles_back().await;
+            if self.cost.is_none() {
+                self.count_cost().await;
+            }
+            cleared = self
+                .runner
+                .participant
+                .clear_places(&places)
+                .await
+                .map_err(|e| anyhow!("cannot remove the drill's test objects at this site: {e}"));
+        }
+        let there = async {
+            while !self.peer().ask(Act::End, PEER_TIMEOUT).await?.is_gone {
+                sleep(CHECK_EVERY).await;
+            }
+            Ok(())
+        };
+        let there =
+            timeout(GONE, there).await.unwrap_or_else(|_| Err(anyhow!("the peer has not finished cleaning up")));
+        let here = self
+            .runner
+            .participant
+            .remove_part(&self.plan.id)
+            .await
+            .map_err(|e| anyhow!("cleanup failed at this site: {e}"));
+        cleared.and(there).and(here)?;
+        match places.is_empty() {
+            true => Ok(Found::Nothing),
+            false => {
+                let versions = self.runner.participant.left_in(&places).await?;
+                Ok(Found::Left { versions })
+            }
+        }
+    }
+}
+
+/// The site whose links are checked.
+#[derive(Clone, Copy, Debug)]
+enum Side {
+    Here,
+    There,
+}

@@ -1,0 +1,86 @@
+//! Proxied reads of versions that have not been replicated yet. `neighbour` fetches them from peers for local clients,
+//! `remote_store` does so for a store in another process, and `lend` serves such reads to peers.
+//!
+//! A store never connects to a replicator, so a separate store queues the read and its replicator long-polls for it.
+pub mod lend;
+pub mod neighbour;
+pub mod remote_store;
+
+use crate::outbound::connections::Connections;
+use crate::outbound::drill_registry::Drills;
+use crate::outbound::links::Links;
+use crate::outbound::refill::Refill;
+use isthmus_rule::plan::LinkName;
+use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
+use neighbour::ReadProxy;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Decides which peers a read can be proxied to.
+pub(crate) struct ReadSources {
+    /// The name of the Site resource.
+    pub site: String,
+    pub links: Arc<Links>,
+    pub connections: Arc<Connections>,
+    pub drills: Arc<Drills>,
+    pub refill: Arc<Refill>,
+}
+
+impl ReadSources {
+    /// The peers that can be asked for a version that is not here yet: those that are connected and whose rules allow
+    /// it.
+    fn proxies(&self, bucket: &str, key: &str) -> Vec<ReadProxy> {
+        let applied = self.links.applied();
+        let applied = self.drills.grants.index_of(&applied).subset(&applied, bucket);
+        let covers = |r: &Rule| key.starts_with(&r.filter.prefix);
+        // A link that is cut by a drill cannot be read over either.
+        let link = |r: &Rule, d: &Destination| LinkName { rule: r.uid.clone(), peer: d.peer.clone() };
+        let is_cut = |r: &Rule, d: &Destination| self.drills.cut_by(&link(r, d)).is_some();
+        let links = self.lending(&applied).filter(|(rule, d)| covers(rule) && !is_cut(rule, d));
+        let read_proxy = |(_, d): (&Rule, &Destination)| {
+            let peer = self.connections.get(&d.peer)?;
+            let (site, bucket) = (peer.doc.site_id.clone(), d.bucket.clone());
+            peer.connection().map(|connection| ReadProxy { site, bucket, connection })
+        };
+        links.filter_map(read_proxy).collect()
+    }
+
+    /// Whether this site has lost data and does not have all of it back.
+    fn is_incomplete(&self) -> bool {
+        self.refill.open_loss().is_some()
+    }
+
+    /// The siteIDs of the peers that may hold a key of this site: a rule sends it there, or they may write it here.
+    fn holders(&self, bucket: &str, key: &str) -> BTreeSet<String> {
+        let applied = self.links.applied();
+        let index = self.drills.grants.index_of(&applied);
+        let rules = index.subset(&applied, bucket);
+        let may_hold = |peer: &&PeerDoc| {
+            let mut links = rules.links_of(&self.site).filter(|(_, d)| d.peer == peer.name);
+            links.any(|(rule, _)| key.starts_with(&rule.filter.prefix))
+                || index.grant(peer, bucket).is_some_and(|grant| key.starts_with(&grant.prefix))
+        };
+        applied.peers.values().filter(may_hold).map(|peer| peer.site_id.clone()).collect()
+    }
+
+    /// The buckets of which versions may be read from peers, or may be missing after a loss of data. The list can
+    /// contain the patterns of grants.
+    fn readable_buckets(&self) -> Vec<String> {
+        let applied = self.links.applied();
+        let proxied = self.lending(&applied).map(|(rule, _)| &rule.bucket);
+        let peers = self.connections.all();
+        let granted = peers.iter().filter(|_| self.is_incomplete()).flat_map(|peer| &peer.doc.inbound);
+        let buckets: BTreeSet<_> = proxied.chain(granted.map(|grant| &grant.bucket)).cloned().collect();
+        buckets.into_iter().collect()
+    }
+
+    /// The links whose rules allow reading their bucket from the peer, and that are not suspended. After a loss of data
+    /// all rules do, until everything is back.
+    fn lending<'a>(&'a self, applied: &'a RuleSet) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
+        let is_incomplete = self.is_incomplete();
+        let allows = move |(rule, d): &(&Rule, &Destination)| {
+            (rule.read_from_peers || is_incomplete) && !rule.suspend && !d.suspend
+        };
+        applied.links_of(&self.site).filter(allows)
+    }
+}

@@ -1,0 +1,135 @@
+//! Implements the [`Neighbour`] trait, through which the store proxies a read of a version that it does not have. Peers
+//! are tried in destination order, if their rule allows proxied reads. The store decides whether a version counts as
+//! deleted.
+use super::ReadSources;
+use crate::outbound::send::open_reads::holding;
+use async_trait::async_trait;
+use futures::StreamExt;
+use isthmus_peer::client::Connection;
+use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage_model::version::VersionId;
+use storage_model::wire::Fields;
+use storage_object::{Body, Error, Neighbour, RemoteVersion};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// How long one peer may take to answer. A client waits this long for each peer before it gets its 404.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Ranges of one body requested at once; each reader takes up to 2 MiB of memory for them.
+const READS_AT_ONCE: usize = 4;
+
+/// A peer to which reads of a bucket can be proxied.
+pub(crate) struct ReadProxy {
+    /// The peer's siteID.
+    pub site: String,
+    /// The name of the bucket at the peer.
+    pub bucket: String,
+    pub connection: Arc<Connection>,
+}
+
+/// Proxies reads to peers for the store in this process, once [`Neighbours::serve`] has been called.
+#[derive(Default)]
+pub struct Neighbours {
+    sources: watch::Sender<Option<Weak<ReadSources>>>,
+}
+
+impl Neighbours {
+    /// Starts proxying reads to `sources`, once the local store has been checked for data loss.
+    pub(crate) async fn attach(&self, sources: &Arc<ReadSources>) {
+        sources.refill.judged().await;
+        self.sources.send_replace(Some(Arc::downgrade(sources)));
+    }
+
+    /// Waits until reads can be proxied, and until it is known whether the local store is resyncing.
+    pub(super) async fn attached(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.sources.subscribe().wait_for(Option::is_some).await;
+    }
+
+    fn sources(&self) -> Option<Arc<ReadSources>> {
+        self.sources.borrow().as_ref()?.upgrade()
+    }
+
+    /// Lists the buckets whose reads can be proxied to a peer.
+    pub(crate) fn buckets(&self) -> Vec<String> {
+        self.sources().map(|sources| sources.readable_buckets()).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl Neighbour for Neighbours {
+    async fn find(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<Option<RemoteVersion>, Error> {
+        // The first readers of a process may come before its replicator.
+        let _ = timeout(PEER_TIMEOUT, self.attached()).await;
+        let Some(sources) = self.sources() else { return Ok(None) };
+        let mut unasked = if sources.is_incomplete() { sources.holders(bucket, key) } else { BTreeSet::new() };
+        for ReadProxy { site, bucket, connection } in sources.proxies(bucket, key) {
+            let (key, unknown) = (key.to_owned(), Fields::default());
+            let read = ReadRequest { bucket, key, version_id: version, offset: 0, bytes: 0, returns: false, unknown };
+            match timeout(PEER_TIMEOUT, connection.read(read.clone())).await {
+                Ok(Ok(ReadAnswer::Version { version, .. })) => {
+                    let read = ReadRequest { version_id: Some(version.id), ..read };
+                    let read = Arc::new(move |range| body(&connection, &read, range));
+                    return Ok(Some(RemoteVersion { place: site, version: *version, read }));
+                }
+                Ok(Ok(ReadAnswer::Nothing)) => _ = unasked.remove(&site),
+                Ok(Ok(ReadAnswer::Refused(reason) | ReadAnswer::Unavailable(reason))) => {
+                    storage_core::debug!(
+                        site,
+                        reason,
+                        "A peer declined a proxied read of a version that has not replicated here yet."
+                    );
+                }
+                // The peer is gone, or is too slow.
+                _ => {}
+            }
+        }
+        if unasked.is_empty() { Ok(None) } else { Err(Error::Incomplete) }
+    }
+
+    fn is_incomplete(&self) -> bool {
+        self.sources().is_some_and(|sources| sources.is_incomplete())
+    }
+}
+
+/// Streams a byte range of a version from the peer, with a read-ahead that is larger for a distant peer.
+pub(crate) fn body(connection: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
+    let (connection, read) = (connection.clone(), read.clone());
+    let starts = (range.start..range.end).step_by(READ_BYTES_MAX as usize);
+    let extra = connection.extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
+    let at_once = READS_AT_ONCE + extra.as_ref().map_or(0, |extra| extra.num_permits());
+    let chunks = futures::stream::iter(starts).map(move |offset| {
+        let bytes = u32::try_from(range.end - offset).map_or(READ_BYTES_MAX, |left| left.min(READ_BYTES_MAX));
+        let (connection, read) = (connection.clone(), ReadRequest { offset, bytes, ..read.clone() });
+        async move {
+            match connection.read(read).await {
+                Ok(ReadAnswer::Version { bytes: found, .. }) if found.len() == bytes as usize => Ok(found),
+                Ok(_) => Err(io::Error::other("the peer no longer has the version")),
+                Err(e) => Err(io::Error::other(e)),
+            }
+        }
+    });
+    holding(chunks.buffered(at_once).boxed(), extra)
+}
+
+/// Waits for a read, and gives up once the peer has answered no read at all for `silence_max`. On a slow link, a read can wait
+/// long behind others.
+pub(crate) async fn while_answering<T>(
+    connection: &Connection,
+    silence_max: Duration,
+    read: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::pin!(read);
+    loop {
+        let answered = connection.answered_reads();
+        let result = timeout(silence_max, &mut read).await.ok();
+        if result.is_some() || connection.answered_reads() == answered {
+            return result;
+        }
+    }
+}

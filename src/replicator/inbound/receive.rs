@@ -1,0 +1,532 @@
+//! Handles incoming replication by implementing the [`Receiver`] trait. For each version it checks the peer's write
+//! permission and the version's timestamp. It also checks the link's epoch, which increases with each new owner of the link,
+//! so that a former owner cannot write. The version is then merged into the local store. A rejected version is counted and
+//! logged, and nothing is stored.
+mod bucket;
+mod changed_buckets;
+mod deciding;
+mod drill;
+mod shared_bucket;
+pub mod stale_pieces;
+
+use super::read::lend::{PeerReader, lend};
+use crate::outbound::drill_registry::Drills;
+use crate::outbound::refill::Refill;
+use async_trait::async_trait;
+use isthmus_journal::{Conflict, Journal};
+use isthmus_link::{Reason, Why};
+use isthmus_peer::channel::{self, CallError, Caller};
+use isthmus_peer::frame::bucket::{BucketAsk, ChangedBuckets};
+use isthmus_peer::frame::content::ContentAsk;
+use isthmus_peer::frame::drill::DrillAsk;
+use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
+use isthmus_peer::frame::reconcile::{Answer, Question};
+use isthmus_peer::frame::roles::RoleNews;
+use isthmus_peer::{Ack, Incoming, Portion, Receiver};
+use isthmus_report::cause::DestinationCause;
+use isthmus_rule::allow::{Permission, Refusal, may_apply};
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::{Grant, PeerDoc, RuleSet};
+use isthmus_store::{Applied, Body, Error, PieceLayout, Pieces, Provisioning, Store};
+use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, Metrics, RefusedLabels};
+use isthmus_telemetry::trace::span::{self, Work};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use storage_core::clock::{Clock, DATE_AHEAD_MAX_MILLIS, SKEW_MAX_MILLIS};
+use storage_model::version::guard::GuardRefusal;
+use storage_model::version::{Birth, Guards, Stamp, Version, VersionId, VersionKind, merge};
+use storage_model::wire::Fields;
+use storage_object::coordination::Terms;
+use storage_object::migration::{MigrationPhase, MigrationRequest};
+use tokio::sync::watch;
+use tracing::Instrument;
+
+/// Longest key. Source: Amazon S3 User Guide, "Naming Amazon S3 objects".
+const KEY_BYTES_MAX: usize = 1024;
+/// After this time a sender should try again what this site cannot accept at the moment.
+const RETRY_MS: u64 = 500;
+
+/// How long a known epoch is trusted without asking the journal, where another replicator of this site may have
+/// recorded a higher one. This is only the second fence: a sender that has lost its link stops by itself.
+const EPOCH_FRESH_MS: u64 = 2_000;
+
+/// The receiving side of a site.
+pub struct SiteReceiver {
+    /// This site's siteID.
+    pub site_id: String,
+    pub rules: watch::Receiver<Snapshot>,
+    pub store: Arc<dyn Store>,
+    pub journal: Arc<dyn Journal>,
+    pub clock: Arc<dyn Clock>,
+    pub metrics: Arc<Metrics>,
+    /// The failover drills in which this site takes part.
+    pub drills: Arc<Drills>,
+    /// The data loss and resync state of this site and its peers.
+    pub refill: Arc<Refill>,
+    /// For each incoming link: the highest epoch (ownership counter) seen, and the time in Unix milliseconds when the journal
+    /// last confirmed that epoch.
+    pub epochs: Mutex<BTreeMap<String, (u64, u64)>>,
+    /// The number of write conflicts detected since the process started.
+    pub conflicts: AtomicU64,
+    /// The number of incoming versions rejected since the process started.
+    pub refused: AtomicU64,
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Receiver for SiteReceiver {
+    async fn receive(&self, mut incoming: Incoming) -> Ack {
+        let traced = traced(&incoming);
+        if let Some(work) = &traced {
+            incoming.traceparent = Some(work.traceparent());
+        }
+        let Some(work) = traced else { return self.receive_version(incoming).await };
+        let ack = self.receive_version(incoming).instrument(work.in_log()).await;
+        work.answered(&ack);
+        ack
+    }
+    fn takes_pieces(&self) -> bool {
+        self.store.pieces().is_some()
+    }
+
+    async fn highest_epoch(&self, site: &str, link: &str) -> u64 {
+        self.journal.see_epoch(&format!("{site}/{link}"), 0).await.unwrap_or(0)
+    }
+
+    async fn lend(&self, peer: &str, read: ReadRequest) -> ReadAnswer {
+        match self.reader(peer, &read).await {
+            Ok(reader) => lend(&*self.store, reader, peer, read).await,
+            Err(error) => ReadAnswer::Unavailable(error.to_string()),
+        }
+    }
+
+    async fn answer(&self, _site: &str, peer: &str, question: Question) -> Answer {
+        let peer = match self.peer_for(peer, &question.bucket).await {
+            Ok(peer) => peer.map(|peer| self.with_own_versions(peer, &question)),
+            Err(error) => return Answer::Unavailable(error.to_string()),
+        };
+        crate::outbound::compare::answer::answer(self.store.clone(), &self.site_id, peer, question).await
+    }
+
+    async fn bucket(&self, site: &str, peer: &str, ask: BucketAsk) -> Answer {
+        match ChangedBuckets::token_of(&ask) {
+            Some(token) => changed_buckets::answer(self, peer, &token).await,
+            None => bucket::answer(self, site, peer, ask).await,
+        }
+    }
+
+    async fn contents(&self, _site: &str, peer: &str, ask: ContentAsk) -> Answer {
+        let peer = match self.peer_for(peer, &ask.bucket).await {
+            Ok(peer) => peer,
+            Err(error) => return Answer::Unavailable(error.to_string()),
+        };
+        crate::outbound::compare::content::answer(&*self.store, &self.site_id, peer, ask).await
+    }
+
+    async fn decide(&self, incoming: Incoming, terms: Terms) -> Ack {
+        self.decide_forwarded(incoming, terms).await
+    }
+
+    async fn roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
+        self.exchange_roles(site, peer, news).await
+    }
+
+    async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
+        let is_suspended = self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend);
+        channel::response(match self.drills.grants.channel.get() {
+            _ if is_suspended => Err(CallError::Unavailable(Refusal::Suspended.to_string())),
+            Some(channel) => channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await,
+            None => Err(CallError::TooOld),
+        })
+    }
+
+    async fn drill(&self, _site: &str, peer: &str, ask: DrillAsk) -> Answer {
+        drill::answer(self, peer, ask).await
+    }
+}
+
+impl SiteReceiver {
+    /// Lets the receiver ask the store for its audit bucket. Without this, patterns match no bucket with Object Lock.
+    #[doc(hidden)]
+    pub fn set_provisioning(&self, provisioning: Arc<dyn Provisioning>) {
+        self.drills.grants.provisioning.get_or_init(|| provisioning);
+    }
+
+    /// Returns a Peer with only its grant for `bucket`, which may come from a pattern or a drill. After an error, the peer
+    /// should try again.
+    async fn peer_for(&self, peer: &str, bucket: &str) -> Result<Option<PeerDoc>, Error> {
+        let peer = self.drills.grants.peer_for(&self.rules, &*self.store, peer, bucket).await?;
+        Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
+    }
+
+    /// Lets a peer without a grant find the versions that it wrote, if a rule sends the bucket to it. Use it only to answer.
+    fn with_own_versions(&self, mut peer: PeerDoc, question: &Question) -> PeerDoc {
+        let (bucket, asked) = (&question.bucket, &question.projection.prefix);
+        if peer.inbound.is_empty() {
+            let prefixes = self.drills.grants.read(&self.rules, |set, index| {
+                let sent = index.rules(set, bucket).filter(|it| it.destinations.iter().any(|to| to.peer == peer.name));
+                Vec::from_iter(sent.map(|rule| rule.filter.prefix.clone()))
+            });
+            let (bucket, origins) = (bucket.into(), Vec::new());
+            let prefix = prefixes.into_iter().find(|prefix| asked.starts_with(prefix));
+            peer.inbound.extend(prefix.map(|prefix| Grant {
+                bucket,
+                prefix,
+                origins,
+                deletes: true,
+                version_deletes: false,
+                documents: false,
+            }));
+        }
+        peer
+    }
+
+    /// Returns a peer's read permissions for the buckets that a request can refer to.
+    async fn reader(&self, peer: &str, read: &ReadRequest) -> Result<Option<PeerReader>, Error> {
+        let (mut subset, buckets) = self.drills.grants.read(&self.rules, |set, index| {
+            let mut buckets = vec![read.bucket.clone()];
+            if read.names_destination() {
+                buckets.extend_from_slice(index.renamed_to(&read.bucket));
+            }
+            let rules = buckets.iter().flat_map(|bucket| index.subset(set, bucket).rules).collect();
+            (RuleSet { sites: set.sites.clone(), rules, ..RuleSet::default() }, buckets)
+        });
+        for bucket in &buckets {
+            let Some(doc) = self.peer_for(peer, bucket).await? else { return Ok(None) };
+            subset.peers.entry(peer.into()).or_insert_with(|| doc.without_grants()).inbound.extend(doc.inbound);
+        }
+        Ok(PeerReader::of(&self.site_id, &subset, peer))
+    }
+
+    /// Checks a version and applies it.
+    async fn receive_version(&self, incoming: Incoming) -> Ack {
+        let Incoming { site, peer, link, epoch, bucket, version, body, portion, traceparent, relayed } = incoming;
+        let mut exact_name = None;
+        if self.may_be_shared(&peer, &link, &bucket) {
+            match Box::pin(self.admit(&peer, &link, &bucket)).await {
+                Ok(name) => exact_name = name,
+                Err(ack) => return ack,
+            }
+        }
+        let target = exact_name.as_deref().unwrap_or(&bucket);
+        let mut checked = match self.check(&peer, &link, &bucket, &version, relayed).await {
+            Ok(Permission::IfMarker) => self.check_is_marker(&bucket, &version).await,
+            checked => checked.map(drop),
+        };
+        if checked.is_ok() {
+            checked = self.check_epoch(format!("{site}/{link}"), epoch).await;
+        }
+        if checked.is_ok() && self.rules.borrow().rules.migrations.values().any(|it| it.buckets.contains_key(&bucket)) {
+            checked = self.check_not_migrating(&bucket).await;
+        }
+        if checked.is_ok() {
+            checked = self.check_not_deposed(&site, &bucket, &version).await;
+        }
+        if let Err(ack) = checked {
+            match &ack {
+                Ack::Refused(why) => self.count_refused(&peer, &bucket, "grant", &why.message),
+                Ack::ClockAhead { .. } => self.count_refused(
+                    &peer,
+                    &bucket,
+                    "clock_ahead",
+                    "the version's timestamp is ahead of this site's clock",
+                ),
+                Ack::Fenced { .. } => {
+                    self.count_refused(&peer, &bucket, "epoch", "the sender is no longer the owner of the link")
+                }
+                _ => {}
+            }
+            return ack;
+        }
+        if let Err(malformed) = well_formed(&version) {
+            let reason = malformed.to_string();
+            self.count_refused(&peer, &bucket, "malformed", &reason);
+            return Ack::Refused(Why::new(Reason::Rejected, reason));
+        }
+        let applied = match portion {
+            Portion::Whole => self.take_whole(&bucket, target, version, body, traceparent).await,
+            Portion::Piece { piece_bytes, number, crc64nvme } => {
+                self.take_chunk(target, &version, piece_bytes, (number, crc64nvme), body).await
+            }
+            Portion::Assemble { piece_bytes } => {
+                self.assemble(&bucket, target, version, piece_bytes, traceparent).await
+            }
+        };
+        applied.unwrap_or_else(|e| {
+            if exact_name.is_some() && matches!(e, Error::NoSuchBucket(_)) {
+                return shared_bucket::postponed();
+            }
+            if let Error::BadDigest(_) = e {
+                self.count_refused(&peer, &bucket, "digest", &e.to_string());
+            }
+            ack_error(e)
+        })
+    }
+
+    async fn take_whole(
+        &self,
+        bucket: &str,
+        target: &str,
+        version: Version,
+        body: Option<Body>,
+        traceparent: Option<String>,
+    ) -> Result<Ack, Error> {
+        let born = version.clone();
+        let applied = self.store.apply_version(target, version, body, traceparent).await?;
+        Ok(self.ack_applied(bucket, &born, applied).await)
+    }
+
+    /// Stores one piece of a large version, durably before the ack. Readers do not see it.
+    async fn take_chunk(
+        &self,
+        bucket: &str,
+        version: &Version,
+        piece_bytes: u64,
+        (number, crc64nvme): (u32, u64),
+        body: Option<Body>,
+    ) -> Result<Ack, Error> {
+        let (chunks, layout) = self.layout(version, piece_bytes)?;
+        let Some(body) = body else { return Ok(Ack::NeedsBody) };
+        chunks.put_piece(bucket, version.id, layout, number, crc64nvme, body).await?;
+        Ok(Ack::Applied)
+    }
+
+    /// Applies a large version if all of its pieces are here, or answers with those that are.
+    async fn assemble(
+        &self,
+        bucket: &str,
+        target: &str,
+        version: Version,
+        piece_bytes: u64,
+        traceparent: Option<String>,
+    ) -> Result<Ack, Error> {
+        let (chunks, layout) = self.layout(&version, piece_bytes)?;
+        let born = version.clone();
+        match chunks.apply_pieces(target, version, layout, traceparent).await? {
+            Applied::NeedsBody => Ok(Ack::NeedsPieces { held: chunks.held_pieces(target, born.id, layout).await? }),
+            applied => Ok(self.ack_applied(bucket, &born, applied).await),
+        }
+    }
+
+    fn layout(&self, version: &Version, piece_bytes: u64) -> Result<(&dyn Pieces, PieceLayout), Error> {
+        let size = version.birth.as_ref().map_or(0, |b| b.sent_bytes());
+        let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.is_sealed_by_store());
+        let layout = PieceLayout::new(size, piece_bytes).filter(|_| !version.id.is_null());
+        let layout = layout.map(|layout| layout.encrypted(is_encrypted).for_key(&version.key));
+        let layout = layout
+            .ok_or_else(|| Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")))?;
+        let chunks = self
+            .store
+            .pieces()
+            .ok_or_else(|| Error::Invalid("this store does not support chunked transfers".into()))?;
+        Ok((chunks, layout))
+    }
+
+    async fn ack_applied(&self, bucket: &str, born: &Version, applied: Applied) -> Ack {
+        match applied {
+            Applied::Applied => {
+                self.note_conflicts(bucket, born).await;
+                Ack::Applied
+            }
+            Applied::AlreadyPresent => Ack::AlreadyPresent,
+            Applied::Superseded => Ack::Superseded,
+            Applied::NeedsBody => Ack::NeedsBody,
+        }
+    }
+
+    pub(crate) fn count_refused(&self, peer: &str, bucket: &str, why: &str, detail: &str) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        let labels = RefusedLabels { peer: peer.into(), reason: why.into() };
+        self.metrics.frames_refused.get_or_create(&labels).inc();
+        storage_core::warn!(peer, bucket, reason = why, detail, "Rejected a version sent by a peer.");
+    }
+
+    async fn check(
+        &self,
+        peer: &str,
+        link: &str,
+        bucket: &str,
+        version: &Version,
+        relayed: bool,
+    ) -> Result<Permission, Ack> {
+        let doc = self.peer_for(peer, bucket).await.map_err(|e| retry(Why::new(Reason::Unavailable, e.to_string())))?;
+        let Some(doc) = doc else {
+            let message = format!("Peer {peer} no longer exists at the receiving site");
+            return Err(Ack::Refused(Why::new(Reason::Grant, message)));
+        };
+        let permission = may_apply(&doc, bucket, version, relayed).map_err(refused)?;
+        if self.drills.is_refused(peer, link, bucket) {
+            return Err(retry(Why::new(Reason::Drill, "disconnected by a failover drill")));
+        }
+        match too_early_ms(version, self.clock.now_millis()) {
+            Some(after_ms) => Err(Ack::ClockAhead { after_ms }),
+            None => Ok(permission),
+        }
+    }
+
+    /// Makes a peer wait for a bucket's cutover, because a migration removes whatever the old store lacks.
+    async fn check_not_migrating(&self, bucket: &str) -> Result<(), Ack> {
+        match self.store.migration(bucket, MigrationRequest::Status).await {
+            Ok(Some(status)) if status.phase != MigrationPhase::Completed => {
+                Err(retry(Why::new(Reason::Unavailable, "the bucket is being migrated at the receiving site")))
+            }
+            // A store that does not know the request has no migrations.
+            Ok(_) | Err(Error::Invalid(_)) => Ok(()),
+            Err(error) => Err(ack_error(error)),
+        }
+    }
+
+    /// Checks a peer's claim that it removes a delete marker.
+    async fn check_is_marker(&self, bucket: &str, version: &Version) -> Result<(), Ack> {
+        if deletes_data(&*self.store, bucket, version).await.map_err(ack_error)? {
+            return Err(refused(Refusal::VersionDeletes { bucket: bucket.into() }));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn check_epoch(&self, link: String, epoch: u64) -> Result<(), Ack> {
+        let now = self.clock.now_millis();
+        let seen = self.epochs.lock().expect("the lock is not poisoned").get(&link).copied();
+        let highest = match seen {
+            Some((seen, at)) if epoch <= seen && now.saturating_sub(at) < EPOCH_FRESH_MS => seen,
+            // A new epoch is made durable before anything is applied under it.
+            _ => {
+                let known = self.journal.see_epoch(&link, epoch).await;
+                let known = known.map_err(|e| retry(Why::new(Reason::Unavailable, e.to_string())))?;
+                self.epochs.lock().expect("the lock is not poisoned").insert(link, (known, now));
+                known
+            }
+        };
+        if epoch < highest { Err(Ack::Fenced { highest }) } else { Ok(()) }
+    }
+
+    /// Records a conflict for each version of the key that was born without knowing this one, or that this one did
+    /// not know.
+    async fn note_conflicts(&self, bucket: &str, version: &Version) {
+        let Some(birth) = &version.birth else { return };
+        // It knew its base and everything before, except for the null versions of other sites.
+        let known =
+            birth.base.as_ref().map(|base| base.hlc).filter(|_| !version.id.is_null() && !version.is_displaced());
+        let Ok(siblings) = self.store.versions_since(bucket, &version.key, known).await else { return };
+        for (later, earlier) in merge::conflicts(version, &siblings.iter().collect::<Vec<_>>()) {
+            self.conflicts.fetch_add(1, Ordering::Relaxed);
+            let is_put = !later.is_delete_marker() && !earlier.is_delete_marker();
+            let [put, delete] = CONFLICTS;
+            let is_conditional = |version: &Version| version.birth.as_ref().is_some_and(Birth::is_conditional);
+            let kind = match (is_conditional(later) && is_conditional(earlier), is_put) {
+                (true, _) => CONDITIONAL_CONFLICT,
+                (false, true) => put,
+                (false, false) => delete,
+            };
+            self.metrics.conflict(bucket, kind);
+            let conflict = Conflict {
+                bucket: bucket.into(),
+                key: version.key.clone(),
+                later: later.id.to_string(),
+                earlier: earlier.id.to_string(),
+                seen_millis: self.clock.now_millis(),
+            };
+            if let Err(e) = self.journal.add_conflict(&conflict).await {
+                storage_core::warn!(bucket, error = %e, "Cannot record a write conflict in the journal.");
+            }
+        }
+    }
+}
+
+/// The span for a version that arrives. A piece of a version gets none.
+fn traced(incoming: &Incoming) -> Option<Work> {
+    let Incoming { peer, bucket, version, portion, traceparent, .. } = incoming;
+    if matches!(portion, Portion::Piece { .. }) {
+        return None;
+    }
+    let origin = version.birth.as_ref().map_or("", |b| b.order.origin.as_str());
+    span::apply(traceparent.as_deref()?, peer, origin, bucket, &version.key, version.id)
+}
+
+/// How long a version must wait for this site's clock; `None`: not at all.
+///
+/// A date ahead of this clock only orders the versions of one key, and is taken as it is. But a retention must not end
+/// early because the clock of another site is ahead.
+pub(crate) fn too_early_ms(version: &Version, now: u64) -> Option<u64> {
+    let no_date = version.max_hlc().millis().checked_sub(now.saturating_add(DATE_AHEAD_MAX_MILLIS));
+    let retained = |(seen, purge): (&Guards, &Stamp)| match seen.permit_purge(now) {
+        Err(GuardRefusal::Compliance { until_millis } | GuardRefusal::Governance { until_millis }) => {
+            let ended_there = purge.hlc.millis() >= until_millis.max(now.saturating_add(SKEW_MAX_MILLIS));
+            ended_there.then_some(until_millis - now)
+        }
+        Ok(()) | Err(GuardRefusal::Hold) => None,
+    };
+    version.purges.iter().filter_map(retained).chain(no_date).max()
+}
+
+/// What is wrong with the record of an incoming version.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Malformed {
+    #[error("invalid key length of {0} bytes")]
+    KeyLength(usize),
+    #[error("version {id} has a different version ID, {in_sort_key}, in its sort key")]
+    SortKey { id: VersionId, in_sort_key: VersionId },
+    #[error("the part sizes do not add up to the object size of {0} bytes")]
+    PartSizes(u64),
+}
+
+/// Checks that an incoming version's record is consistent and valid under S3's rules. No later step validates it.
+pub(crate) fn well_formed(version: &Version) -> Result<(), Malformed> {
+    if !(1..=KEY_BYTES_MAX).contains(&version.key.len()) {
+        return Err(Malformed::KeyLength(version.key.len()));
+    }
+    let Some(birth) = &version.birth else { return Ok(()) };
+    if !version.id.is_null() && birth.order.version_id != version.id {
+        return Err(Malformed::SortKey { id: version.id, in_sort_key: birth.order.version_id });
+    }
+    let parts = birth.parts.iter().try_fold(0u64, |sum, part| sum.checked_add(part.size_bytes));
+    if !birth.parts.is_empty() && parts != Some(birth.size_bytes) {
+        return Err(Malformed::PartSizes(birth.size_bytes));
+    }
+    Ok(())
+}
+
+/// Whether permanently deleting `version` would remove object data from the store, rather than only a delete marker. Always
+/// false for the `null` version ID: an object stored under that ID is kept under a derived ID instead of being deleted.
+pub(crate) async fn deletes_data(store: &dyn Store, bucket: &str, version: &Version) -> Result<bool, Error> {
+    if version.id.is_null() {
+        return Ok(false);
+    }
+    let is_object = |held: &Version| held.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object);
+    let held = store.stat(bucket, &version.key, version.id).await?;
+    let null = store.stat(bucket, &version.key, VersionId::NULL).await?;
+    Ok(held.into_iter().chain(null.filter(|null| null.displaced_id() == Some(version.id))).any(|held| is_object(&held)))
+}
+
+/// The answer to a version that the grant does not cover.
+fn refused(refusal: Refusal) -> Ack {
+    let why = Why::new(Reason::Grant, refusal.to_string());
+    if refusal.is_retryable() { retry(why) } else { Ack::Refused(why) }
+}
+
+/// Asks the sender to try again.
+fn retry(why: Why) -> Ack {
+    Ack::Retry { after_ms: RETRY_MS, why }
+}
+
+/// Translates an error of the store for the sender: what it should try again, and what needs a person.
+fn ack_error(error: Error) -> Ack {
+    match error {
+        Error::NoSuchBucket(name) => {
+            Ack::Refused(Why::new(Reason::Bucket, format!("bucket {name} does not exist at the peer; create it there")))
+        }
+        Error::Invalid(why) | Error::Conflict(why) => Ack::Refused(Why::new(Reason::Rejected, why)),
+        Error::Keys(why) => retry(Why::new(
+            Reason::Unavailable,
+            DestinationCause::CannotEncrypt
+                .mark(format!("the version must be encrypted, but the peer cannot encrypt: {why}")),
+        )),
+        Error::Full => retry(Why::new(Reason::Unavailable, DestinationCause::Full.mark(error.to_string()))),
+        Error::BadDigest(_) => retry(Why::new(Reason::Digest, error.to_string())),
+        other => retry(Why::new(Reason::Unavailable, other.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests;

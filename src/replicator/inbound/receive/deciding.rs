@@ -1,0 +1,87 @@
+//! Serves a peer's requests about conditional writes: the exchange of views on the deciding site, and forwarded writes.
+use super::{SiteReceiver, ack_error, retry, well_formed};
+use isthmus_link::{Reason, Why};
+use isthmus_peer::frame::reconcile::Answer;
+use isthmus_peer::frame::roles::RoleNews;
+use isthmus_peer::{Ack, Incoming};
+use isthmus_store::Error;
+use storage_model::version::Version;
+use storage_object::coordination::{Outcome, Reply, Request, RoleView, Terms};
+
+impl SiteReceiver {
+    /// Passes a peer's views to the store, and returns this site's. A peer learns only of prefixes that it may write.
+    pub(super) async fn exchange_roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
+        if self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend) {
+            return Answer::Unavailable("the receiving site has suspended this peer".into());
+        }
+        let mut views = Vec::new();
+        for RoleNews { link, bucket, prefix, view } in news {
+            if self.drills.is_refused(peer, &link, &bucket) {
+                return Answer::Unavailable("disconnected by a failover drill".into());
+            }
+            // A bucket whose grant is unknown gets no view, so that it does not hold up the others.
+            let doc = self.peer_for(peer, &bucket).await.ok().flatten();
+            let is_granted = doc.is_some_and(|doc| doc.inbound.iter().any(|grant| prefix.starts_with(&grant.prefix)));
+            let heard = if is_granted { self.hear(site, (bucket, prefix), view).await } else { Ok(None) };
+            match heard {
+                Ok(view) => views.push(view),
+                Err(error) => return Answer::Unavailable(error.to_string()),
+            }
+        }
+        Answer::Roles(views)
+    }
+
+    async fn hear(&self, site: &str, scope: (String, String), view: RoleView) -> Result<Option<RoleView>, Error> {
+        let ((bucket, prefix), is_complete) = (scope, self.refill.is_complete_for(site));
+        let request = Request::Hear { bucket, prefix, site: site.into(), view: Some(view), is_complete };
+        match self.store.coordinate(request, None).await {
+            Ok((Reply::View(view), _)) => Ok(view),
+            // The store does not support a deciding site.
+            Ok(_) | Err(Error::Invalid(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Has the store decide a write that a peer forwards. It needs the same grant as a replicated version.
+    pub(super) async fn decide_forwarded(&self, incoming: Incoming, terms: Terms) -> Ack {
+        let Incoming { site, peer, link, bucket, version, body, traceparent, .. } = incoming;
+        if let Err(ack) = self.check(&peer, &link, &bucket, &version, false).await {
+            if let Ack::Refused(why) = &ack {
+                self.count_refused(&peer, &bucket, "grant", &why.message);
+            }
+            return ack;
+        }
+        if let Err(malformed) = well_formed(&version) {
+            let reason = malformed.to_string();
+            self.count_refused(&peer, &bucket, "malformed", &reason);
+            return Ack::Refused(Why::new(Reason::Rejected, reason));
+        }
+        let request = Request::Decide { bucket, site, version: Box::new(version), terms, traceparent };
+        Ack::Decided(Box::new(match self.store.coordinate(request, body).await {
+            Ok((Reply::Outcome(outcome), _)) => outcome,
+            Ok(_) => Outcome::Failed("its store gave an unexpected reply".into()),
+            Err(error) => Outcome::Failed(error.to_string()),
+        }))
+    }
+
+    /// Holds back the conditional writes of a site that has not learned of a forced takeover yet. An acknowledgement could
+    /// make that site confirm a write to its client.
+    pub(super) async fn check_not_deposed(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
+        let has_deciding_site = || {
+            self.drills
+                .grants
+                .read(&self.rules, |set, index| index.rules(set, bucket).any(|it| it.deciding_site.is_some()))
+        };
+        if !version.birth.as_ref().is_some_and(|birth| birth.is_conditional()) || !has_deciding_site() {
+            return Ok(());
+        }
+        let request = Request::IsDeposed { bucket: bucket.into(), key: version.key.clone(), site: site.into() };
+        match self.store.coordinate(request, None).await {
+            Ok((Reply::IsDeposed(true), _)) => {
+                Err(retry(Why::new(Reason::Unavailable, "another site has taken over the conditional writes")))
+            }
+            Ok(_) | Err(Error::Invalid(_)) => Ok(()),
+            Err(error) => Err(ack_error(error)),
+        }
+    }
+}

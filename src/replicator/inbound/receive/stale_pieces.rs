@@ -1,0 +1,55 @@
+//! A cancel-safe background task that removes the chunks of abandoned large transfers. An interrupted transfer normally
+//! resumes within minutes; one that is interrupted for days starts again from the beginning.
+use crate::state::grants::local_buckets;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_store::{Error, Store};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_core::worker::{self, Worker};
+use tokio::sync::watch;
+
+/// Age of the newest piece, in milliseconds, at which nothing can be waiting for the pieces: one week.
+const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
+/// Time between two runs. The first run comes early enough for a process that is restarted every day.
+const EVERY: Duration = Duration::from_secs(3600);
+
+/// Periodically removes stale chunks from every bucket that a peer or an import writes to, until the future is dropped.
+pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clock: Arc<dyn Clock>) {
+    let worker = Worker::start("stale-chunks");
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let Some(chunks) = store.pieces() else { return worker.finish() };
+        let inbound = |snapshot: &Snapshot| -> BTreeSet<String> {
+            let grants =
+                snapshot.rules.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
+            let imports = snapshot.rules.rules.values().filter(|rule| rule.is_import()).map(|rule| rule.bucket.clone());
+            let migrated = snapshot.rules.migrations.values().flat_map(|migration| migration.buckets.keys().cloned());
+            grants.map(|grant| grant.bucket.clone()).chain(imports).chain(migrated).collect()
+        };
+        let mut buckets = inbound(&rules.borrow());
+        let has_patterns = rules.borrow().rules.peers.values().any(|peer| peer.has_patterns());
+        let remove = async {
+            if has_patterns {
+                match local_buckets(&*store).await {
+                    Ok(all) => buckets.extend(all),
+                    Err(e) => worker::fail("Cannot list the buckets to remove stale chunks; will retry.", e),
+                }
+            }
+            for bucket in buckets {
+                let before = clock.now_millis().saturating_sub(AGE_MAX_MS);
+                match chunks.forget_pieces(&bucket, before).await {
+                    // A grant may name a bucket that does not exist yet.
+                    Ok(0) | Err(Error::NoSuchBucket(_)) => {}
+                    Ok(count) => storage_core::info!(bucket, count, "Removed stale chunks of incomplete transfers."),
+                    Err(e) => worker::fail(
+                        "Cannot remove stale chunks of incomplete transfers; will retry.",
+                        format_args!("bucket {bucket}: {e}"),
+                    ),
+                }
+            }
+        };
+        worker.pass(remove).await;
+    }
+}

@@ -1,0 +1,355 @@
+//! Fetches from one bucket of a peer what this site lacks. It is cancel-safe, and skips what is already present.
+use super::site::{Site, Source};
+use crate::inbound::read::neighbour::{body, while_answering};
+use crate::inbound::receive::{deletes_data, too_early_ms, well_formed};
+use crate::outbound::compare::current::{self, Copies, PAUSES_MILLIS};
+use crate::outbound::compare::reconcile::Sides;
+use crate::outbound::compare::reconcile::lacking::VersionPlace;
+use crate::outbound::links::ActiveLink;
+use anyhow::{Context, anyhow, bail, ensure};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use isthmus_link::Filter;
+use isthmus_link::current::{KeyState, Party, Terms};
+use isthmus_link::hiding::History;
+use isthmus_link::part::own_part;
+use isthmus_link::project::Projection;
+use isthmus_link::reconcile::KeyRange;
+use isthmus_peer::channel::CallError;
+use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
+use isthmus_rule::allow::{Permission, Refusal, may_apply, returning};
+use isthmus_rule::{Grant, PeerDoc};
+use isthmus_store::Applied;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage_model::version::{Guards, Origin, Stamp, Version, VersionKind};
+use storage_model::wire::Fields;
+use tokio::sync::Semaphore;
+
+/// Versions per page; one digest tells whether a page is complete.
+const PAGE_ITEMS: usize = 2_048;
+/// Versions of one bucket, and of all buckets, that are fetched at once.
+const VERSIONS_AT_ONCE: usize = 32;
+const FETCHES_MAX: usize = 64;
+/// How long a peer may take to answer any read.
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Whose versions are fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// This site's, as far as the peer's grant allows.
+    Own,
+    /// Everybody's. An operator has asked for that, so it needs no grant, except to delete data permanently.
+    All,
+}
+
+/// Is told the size of each version that has been stored.
+pub(super) type Progress<'a> = &'a (dyn Fn(u64) + Sync);
+
+/// Runs the fetches of a site.
+pub(crate) struct Fetcher {
+    pub(super) site: Arc<Site>,
+    turns: Semaphore,
+    /// Peers hold the same versions of a bucket, so they are asked one after another.
+    buckets: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+/// The fetch of one bucket.
+struct Fetch<'a> {
+    fetcher: &'a Fetcher,
+    source: &'a Source,
+    reach: Reach,
+    /// The peer, with what it may bring back.
+    peer: PeerDoc,
+    /// Whether the bucket has Object Lock. Otherwise the locks that an archive has added stay there.
+    has_lock: bool,
+    /// The name under which the store takes the versions.
+    target: String,
+    progress: Progress<'a>,
+}
+
+/// Why one version was not fetched.
+enum FetchError {
+    /// The problem concerns only this version, so the others are still fetched.
+    Skipped(String),
+    /// The peer or the local store does not respond, so the pass over the bucket ends.
+    Interrupted(String),
+}
+
+impl Fetcher {
+    pub fn new(site: Arc<Site>) -> Self {
+        Fetcher { site, turns: Semaphore::new(FETCHES_MAX), buckets: Mutex::default() }
+    }
+
+    /// Fetches this site's own versions for a repair, and returns their number. The comparison that follows reports the rest.
+    pub async fn repair(&self, link: &ActiveLink) -> u64 {
+        let (source, fetched) = (Source::of(link), AtomicU64::new(0));
+        let count = |_| _ = fetched.fetch_add(1, Ordering::Relaxed);
+        if let Err(error) = self.fetch(&source, Reach::Own, &count).boxed().await {
+            storage_core::debug!(bucket = source.bucket, peer = source.peer, %error, "A repair cannot fetch from the peer.");
+        }
+        fetched.into_inner()
+    }
+
+    fn lock_of(&self, bucket: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut buckets = self.buckets.lock();
+        buckets.retain(|_, lock| lock.strong_count() > 0);
+        let lock = buckets.get(bucket).and_then(Weak::upgrade).unwrap_or_default();
+        buckets.insert(bucket.into(), Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Returns the two copies of a bucket that no link of this site connects.
+    pub(super) fn copies(&self, source: &Source, peer: &PeerDoc) -> anyhow::Result<Copies> {
+        let [here, there] = [&self.site.id, &peer.site_id].map(|id| Party { site: Origin::new(id), rules: Vec::new() });
+        let filter = Filter { prefix: source.prefix.clone(), ..Filter::default() };
+        let shares_expiry = self.site.members.shares_expiry(&source.peer, &source.bucket);
+        Ok(Copies {
+            store: self.site.comparer.store.clone(),
+            connection: self.site.connection(&source.peer)?,
+            bucket: source.bucket.clone(),
+            peer_bucket: source.peer_bucket.clone(),
+            terms: Terms { filter, yields_to: Vec::new(), here, there, expiries_until: None },
+            shares_expiry,
+            pauses_millis: PAUSES_MILLIS,
+            names_keys: false,
+        })
+    }
+
+    /// Fetches what the source has and this site lacks.
+    ///
+    /// # Errors
+    /// A sentence for people, which names no key. What was fetched stays.
+    pub(super) async fn fetch(&self, source: &Source, reach: Reach, progress: Progress<'_>) -> anyhow::Result<()> {
+        let (site, Source { peer: name, bucket, .. }) = (&self.site, source);
+        let mut peer = returning(&site.peer_for(name, bucket).await?, &site.id);
+        if reach == Reach::All {
+            let version_deletes = peer.inbound.iter().any(|grant| grant.version_deletes);
+            let (bucket, prefix, origins) = (bucket.clone(), String::new(), vec!["*".into()]);
+            peer.inbound = vec![Grant { bucket, prefix, origins, deletes: true, version_deletes, documents: false }];
+        }
+        ensure!(
+            !peer.inbound.is_empty(),
+            "cannot resync bucket {bucket} from Peer {name}; add the bucket to that Peer's inbound list, or run: isthmus peer \
+             restore {name} --bucket {bucket}"
+        );
+        ensure!(!peer.suspend, "Peer {name} is suspended");
+        ensure!(
+            site.connection(name)?.returns_versions(),
+            "{name} does not support resync after data loss; upgrade it"
+        );
+        let _turn = self.lock_of(bucket).lock_owned().await;
+        let binding = site.members.binding(name, bucket).filter(|_| source.peer_bucket == *bucket);
+        let target = match &binding {
+            Some(binding) if site.members.has_granted(name, bucket) => {
+                let admitted = site.members.admit_from(name, &binding.peer_id, bucket).await;
+                admitted.with_context(|| format!("bucket {bucket} waits for its settings from {name}"))?
+            }
+            Some(binding) => binding.exact_name(bucket),
+            None => bucket.clone(),
+        };
+        let has_lock = site.comparer.store.bucket(bucket).await?.object_lock;
+        let fetch = Fetch { fetcher: self, source, reach, peer, has_lock, target, progress };
+        let is_only_received = binding.is_some_and(|binding| !binding.sends);
+        fetch.run(is_only_received).await.map_err(|why| anyhow!("cannot resync bucket {bucket} from {name}: {why}"))
+    }
+}
+
+impl Fetch<'_> {
+    async fn run(&self, is_only_received: bool) -> anyhow::Result<()> {
+        // The deletes come first, so that no deleted object is visible meanwhile.
+        let mut sent = self.deletes().boxed().await?;
+        // A peer that has no grant for this site returns only what its rules cover, and an older release nothing.
+        if !is_only_received {
+            sent = vec![self.source.prefix.clone()];
+        }
+        for prefix in sent {
+            self.prefix(&prefix).await?;
+        }
+        Ok(())
+    }
+
+    async fn prefix(&self, prefix: &str) -> anyhow::Result<()> {
+        let own = Projection::of_origin(prefix, &self.fetcher.site.id, &self.peer.site_id);
+        let own_result = self.versions(own.clone()).boxed().await;
+        if self.reach == Reach::All {
+            self.versions(own.of_all_origins()).boxed().await?;
+        }
+        own_result
+    }
+
+    /// Takes the markers that no link sends. Returns the prefixes of the peer's rules, which an older release does not tell.
+    async fn deletes(&self) -> anyhow::Result<Vec<String>> {
+        let mut rest = KeyRange::default();
+        loop {
+            let mut copies = self.fetcher.copies(self.source, &self.peer)?;
+            let mut page = match copies.hidden(&rest).await {
+                Err(current::Error::Peer(CallError::TooOld)) => return Ok(Vec::new()),
+                page => page?,
+            };
+            let mut work = Vec::new();
+            for (key, theirs) in page.there.unwrap_or_default() {
+                let is_sent = copies.terms.there.rules.iter().any(|rule| rule.sends_markers_of(&key) && !rule.is_held);
+                let is_allowed = self.peer.inbound.iter().any(|grant| grant.deletes && key.starts_with(&grant.prefix));
+                // A site that has lost the key, or its recent past, would otherwise serve the object until its own next scan.
+                let is_behind =
+                    !page.here.contains_key(&key) || self.fetcher.site.comparer.refill.open_loss().is_some();
+                let until = copies.terms.expiries_until;
+                let is_shared =
+                    copies.shares_expiry && is_behind || theirs.hiding.as_ref().is_some_and(|it| it.is_shared(until));
+                if is_allowed && is_shared && (is_sent || self.reach == Reach::All) {
+                    let history = page.here.remove(&key).unwrap_or_default();
+                    work.push(self.hide(key, history, theirs).boxed());
+                }
+            }
+            stream::iter(work).buffer_unordered(VERSIONS_AT_ONCE).try_collect::<()>().boxed().await?;
+            rest.after = page.upto;
+            if rest.after.is_none() {
+                return Ok(copies.terms.there.rules.into_iter().map(|rule| rule.filter.prefix).collect());
+            }
+        }
+    }
+
+    /// Applies a peer's delete to an object that is here, or that may still arrive.
+    async fn hide(&self, key: String, history: History, theirs: KeyState) -> anyhow::Result<()> {
+        let comparer = &self.fetcher.site.comparer;
+        let (store, ours) = (&comparer.store, KeyState::of(&history, None));
+        let Some(copied) = ours.to_copy(&theirs).filter(|it| it.is_needed || store.external().is_none()) else {
+            return Ok(());
+        };
+        let marker = copied.hiding.marker(&key);
+        well_formed(&marker)?;
+        ensure!(
+            too_early_ms(&marker, comparer.clock.now_millis()).is_none(),
+            "a delete is dated ahead of this site's clock"
+        );
+        let purges = Stamp::new(marker.max_hlc(), Origin::lifecycle()).into();
+        let tombstone = Version { purges, ..Version::blank(&key, marker.id) };
+        let is_new = store.apply_version(&self.target, marker, None, None).await? == Applied::Applied;
+        if is_new && copied.is_needed {
+            (self.progress)(0);
+        } else if is_new {
+            store.apply_version(&self.target, tombstone, None, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches page after page. A version that cannot be fetched does not hold up the others.
+    async fn versions(&self, projection: Projection) -> anyhow::Result<()> {
+        let (site, is_whole) = (&self.fetcher.site, projection.has_all_origins());
+        let sides = Sides {
+            store: site.comparer.store.clone(),
+            bucket: self.source.bucket.clone(),
+            peer_bucket: self.source.peer_bucket.clone(),
+            projection: Arc::new(projection),
+            line: site.connections.get(&self.source.peer).context("the peer was removed")?.watch(),
+            claim: None,
+            wire_bytes: 0.into(),
+            questions: 0.into(),
+        };
+        let (mut after, mut left_out) = (None, None);
+        loop {
+            let page = sides.page(after, PAGE_ITEMS).await?;
+            let mut is_complete = sides.is_alike(&page).await?;
+            let mut behind = None;
+            while !is_complete {
+                let lacking = sides.lacking(&page, behind).await?;
+                let fetch =
+                    |version: VersionPlace| async move { (self.one(version.clone(), is_whole).await, version.0) };
+                let mut fetched = stream::iter(lacking.versions).map(fetch).buffer_unordered(VERSIONS_AT_ONCE);
+                while let Some((fetched, key)) = fetched.next().await {
+                    match fetched {
+                        Err(FetchError::Interrupted(why)) => bail!(why),
+                        Err(FetchError::Skipped(why)) if left_out.is_none() => {
+                            storage_core::warn!(
+                                bucket = sides.bucket,
+                                key,
+                                error = why,
+                                "Cannot fetch a version from a peer."
+                            );
+                            left_out = Some(why);
+                        }
+                        Ok(()) | Err(FetchError::Skipped(_)) => {}
+                    }
+                }
+                is_complete = lacking.behind.is_none();
+                behind = lacking.behind;
+            }
+            after = page.range.upto;
+            if after.is_none() {
+                return left_out.map_or(Ok(()), |why| Err(anyhow!(why)));
+            }
+        }
+    }
+
+    /// Reduces a peer's record to what this fetch takes of it.
+    fn wanted(&self, version: Version, is_whole: bool) -> Option<Version> {
+        let mut version = if is_whole { version } else { own_part(&version, &Origin::new(&self.fetcher.site.id))? };
+        if !self.has_lock && version.purges.is_empty() {
+            version.later_guards = Guards::default();
+        }
+        if self.reach == Reach::All && !self.peer.inbound.iter().any(|grant| grant.version_deletes) {
+            let is_purged = version.purged().is_some();
+            version.purges.retain(Stamp::removes_marker);
+            return (is_purged == version.purged().is_some()).then_some(version);
+        }
+        (!version.is_by_lifecycle()).then_some(version)
+    }
+
+    /// Fetches one version. Succeeds also if there is nothing to fetch any more.
+    async fn one(&self, (key, id): VersionPlace, is_whole: bool) -> Result<(), FetchError> {
+        let _turn = self.fetcher.turns.acquire().await;
+        let (site, bucket) = (&self.fetcher.site, &self.source.bucket);
+        let store = &*site.comparer.store;
+        let connection = site.connection(&self.source.peer).map_err(|e| FetchError::Interrupted(e.to_string()))?;
+        let read = ReadRequest {
+            bucket: self.source.peer_bucket.clone(),
+            key,
+            version_id: Some(id),
+            offset: 0,
+            bytes: READ_BYTES_MAX,
+            returns: true,
+            unknown: Fields::default(),
+        };
+        let read = if is_whole { read.of_all_origins() } else { read };
+        let found = while_answering(&connection, PEER_TIMEOUT, connection.read(read.clone()))
+            .await
+            .ok_or_else(|| FetchError::Interrupted("the peer did not respond in time".into()))?;
+        let (version, bytes) = match found.map_err(|e| FetchError::Interrupted(e.to_string()))? {
+            ReadAnswer::Version { version, bytes } => (*version, bytes),
+            // Deleted there in the meantime, or written in part only by others.
+            ReadAnswer::Nothing => return Ok(()),
+            ReadAnswer::Refused(why) | ReadAnswer::Unavailable(why) => return Err(FetchError::Skipped(why)),
+        };
+        let Some(version) = self.wanted(version, is_whole).filter(|v| (&v.key, v.id) == (&read.key, id)) else {
+            return Ok(());
+        };
+        let mut may_return = may_apply(&self.peer, bucket, &version, true);
+        if may_return == Ok(Permission::IfMarker)
+            && deletes_data(store, bucket, &version).await.map_err(|e| FetchError::Interrupted(e.to_string()))?
+        {
+            may_return = Err(Refusal::VersionDeletes { bucket: bucket.clone() });
+        }
+        may_return.map_err(|refusal| FetchError::Skipped(refusal.to_string()))?;
+        well_formed(&version).map_err(|malformed| FetchError::Skipped(malformed.to_string()))?;
+        let is_object = |kind| version.is_live() && kind == VersionKind::Object;
+        let size = version.birth.as_ref().filter(|birth| is_object(birth.kind)).map_or(0, |birth| birth.sent_bytes());
+        let body = (size > 0).then(|| {
+            let rest = body(&connection, &read, (bytes.len() as u64).min(size)..size);
+            stream::iter([Ok(bytes)]).chain(rest).boxed()
+        });
+        match store.apply_version(&self.target, version, body, None).await {
+            Ok(Applied::Applied) => {
+                (self.progress)(size);
+                Ok(())
+            }
+            Ok(Applied::AlreadyPresent | Applied::Superseded) => Ok(()),
+            Ok(Applied::NeedsBody) => {
+                Err(FetchError::Skipped("the peer returned a version without its object data".into()))
+            }
+            Err(e) => Err(FetchError::Skipped(e.to_string())),
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Fetches this site's own versions after each data loss and for each new binding, and decides when a resync is finished.
+//!
+//! Nothing is fetched from an archive unasked, because it also has what was deleted here. The site is degraded instead, until an
+//! operator has restored it or a comparison has found nothing missing.
+use super::fetch::{Fetcher, Reach};
+use super::requests::{Purpose, Request, Requests};
+use super::site::{Source, link_mark};
+use crate::outbound::refill::Refill;
+use futures::{FutureExt, StreamExt, stream};
+use isthmus_drill::is_canary;
+use isthmus_report::ProblemReport;
+use isthmus_report::contents::NOT_RECOVERED;
+use isthmus_rule::PeerDoc;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage_core::worker::{self, Worker};
+use tokio::time::Instant;
+
+/// How often it checks whether there is something to fetch.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Pause before a fetch that failed is tried again.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Everything must have been done for this long before the resync ends. Every link of a peer has asked by then.
+const SETTLED: Duration = Duration::from_secs(10);
+/// Stands for the time of a data loss at a site that has had none. Every real loss is later.
+const NO_LOSS: u64 = 1;
+const BUCKETS_AT_ONCE: usize = 8;
+
+/// When and why fetches have failed, by their names in the journal.
+type Failures = BTreeMap<String, (Instant, String)>;
+
+/// A fetch that has not been completed since the last data loss.
+struct Due {
+    /// Its name in the journal.
+    mark: String,
+    source: Source,
+    /// Why it cannot run in this process.
+    obstacle: Option<String>,
+}
+
+pub(crate) struct Resync {
+    fetcher: Arc<Fetcher>,
+    requests: Arc<Requests>,
+    refill: Arc<Refill>,
+    /// The unfinished fetches that have found versions missing, by their names in the journal.
+    incomplete: Mutex<BTreeMap<String, Source>>,
+}
+
+impl Resync {
+    pub fn new(fetcher: Arc<Fetcher>, requests: Arc<Requests>) -> Self {
+        Resync { refill: fetcher.site.comparer.refill.clone(), fetcher, requests, incomplete: Mutex::default() }
+    }
+
+    /// Returns the conditions that degrade the site, besides the resync itself.
+    pub fn conditions(&self) -> Vec<ProblemReport> {
+        let condition = |peer: &str, message| ProblemReport::condition(&format!("Peer/{peer}"), NOT_RECOVERED, message);
+        let mut all = Vec::from_iter(self.requests.unrestored_archives().iter().map(|peer| {
+            condition(
+                peer,
+                format!(
+                    "this site has lost data that only the archive {peer} may have; run `isthmus peer restore {peer}`"
+                ),
+            )
+        }));
+        all.extend(self.incomplete.lock().values().map(|Source { peer, bucket, .. }| {
+            condition(peer, format!("bucket {bucket} is getting this site's own versions back from {peer}"))
+        }));
+        all
+    }
+
+    /// Runs until the future is dropped.
+    pub async fn run(&self) {
+        let (mut failed, mut done_since) = (Failures::new(), None);
+        // The rules under which nothing was due. Every new binding changes them.
+        let mut settled = Weak::new();
+        let worker = Worker::start("resync");
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if let Some(loss) = self.refill.open_loss() {
+                settled = Weak::new();
+                worker.pass(self.resync(loss, &mut failed, &mut done_since).boxed()).await;
+                continue;
+            }
+            done_since = None;
+            for peer in self.requests.unrestored_archives() {
+                self.requests.repeat(Request { peer, bucket: None, purpose: Purpose::CheckArchive });
+            }
+            let rules = Arc::downgrade(&self.fetcher.site.links.applied());
+            if rules.ptr_eq(&settled) {
+                continue;
+            }
+            let loss = self.refill.last_loss().load(Ordering::Relaxed).max(NO_LOSS);
+            let due = self.due(loss, false);
+            self.incomplete.lock().retain(|mark, _| due.iter().any(|it| it.mark == *mark));
+            if due.is_empty() {
+                (settled, failed) = (rules, Failures::new());
+            } else {
+                worker.pass(self.fetch_all(due, loss, &mut failed).boxed()).await;
+            }
+            worker.wait(failed.values().next().map_or("no data loss detected", |(_, why)| why.as_str()));
+        }
+    }
+
+    /// Lists what has not been fetched after this loss. Outside a resync, only shared buckets count.
+    fn due(&self, loss: u64, is_resync: bool) -> Vec<Due> {
+        let site = &self.fetcher.site;
+        let mut due =
+            Vec::from_iter(site.bound_sources().into_iter().map(|(mark, source)| Due { mark, source, obstacle: None }));
+        for link in site.site_links().into_iter().filter(|link| !link.view.rule.is_derived()) {
+            let source = Source::of(&link);
+            let Source { peer, bucket, .. } = &source;
+            let report = link.watch.report.borrow();
+            let blocked = report.last_error.clone().filter(|_| report.blocked_reason.is_some());
+            let elsewhere = || format!("this process does not own the link that resyncs bucket {bucket} from {peer}");
+            let obstacle = link.watch.route.borrow().is_none().then(|| blocked.unwrap_or_else(elsewhere));
+            if is_resync {
+                due.push(Due { mark: link_mark(&link), source, obstacle });
+            } else if let Some(binding) = site.members.binding(peer, bucket).filter(|binding| binding.receives) {
+                due.push(Due { mark: format!("{}/{}", link_mark(&link), binding.local_id), source, obstacle });
+            }
+        }
+        due.retain(|it| self.refill.fetched_after(&it.mark) < loss);
+        due
+    }
+
+    async fn fetch_all(&self, mut due: Vec<Due>, loss: u64, failed: &mut Failures) {
+        failed.retain(|_, (at, _)| at.elapsed() < PAUSE);
+        due.retain(|it| !failed.contains_key(&it.mark));
+        if !due.is_empty() {
+            // The fetch can take hours, and the error of the previous attempt no longer applies.
+            let fetches = due.iter().map(|it| format!("the fetch of bucket {}", it.source.bucket));
+            self.set_waiting(fetches.chain(failed.values().map(|(_, why)| why.clone())).collect());
+        }
+        worker::progress(format_args!("{} buckets to fetch", due.len()));
+        let mut fetches = stream::iter(due).map(|due| self.fetch(due, loss).boxed()).buffer_unordered(BUCKETS_AT_ONCE);
+        while let Some(failure) = fetches.next().await {
+            failed.extend(failure.map(|(mark, why)| (mark, (Instant::now(), why))));
+        }
+    }
+
+    /// Returns the name and the error of a fetch that fails.
+    async fn fetch(&self, Due { mark, source, obstacle }: Due, loss: u64) -> Option<(String, String)> {
+        if let Some(why) = obstacle {
+            return Some((mark, why));
+        }
+        let progress = |_| match self.refill.open_loss() {
+            Some(_) => self.refill.count_fetched(),
+            None => _ = self.incomplete.lock().insert(mark.clone(), source.clone()),
+        };
+        if let Err(why) = self.fetcher.fetch(&source, Reach::Own, &progress).await {
+            return Some((mark.clone(), why.to_string()));
+        }
+        self.refill.set_fetched(&mark, loss).await;
+        self.incomplete.lock().remove(&mark);
+        None
+    }
+
+    fn set_waiting(&self, mut waits_for: Vec<String>) {
+        waits_for.sort();
+        waits_for.dedup();
+        self.refill.set_waiting(waits_for);
+    }
+
+    /// Runs every fetch that is due, and ends the resync once nothing has been missing for long enough.
+    async fn resync(&self, loss: u64, failed: &mut Failures, done_since: &mut Option<Instant>) {
+        self.fetch_all(self.due(loss, true), loss, failed).await;
+        let mut waits_for: Vec<String> = failed.values().map(|(_, why)| why.clone()).collect();
+        if let Some(why) = waits_for.first() {
+            worker::fail("Cannot fetch this site's versions from a peer; will retry.", why);
+        }
+        waits_for.extend(self.peers_behind(loss));
+        let is_done = waits_for.is_empty() && self.due(loss, true).is_empty();
+        if let Some(why) = waits_for.iter().min() {
+            worker::postpone(why);
+        }
+        self.set_waiting(waits_for);
+        match (is_done, *done_since) {
+            (true, Some(since)) if since.elapsed() >= SETTLED => self.refill.end(loss).await,
+            (true, since) => *done_since = since.or(Some(Instant::now())),
+            (false, _) => *done_since = None,
+        }
+    }
+
+    /// What peers have yet to do before everything is back here.
+    fn peers_behind(&self, loss: u64) -> Vec<String> {
+        let site = &self.fetcher.site;
+        let sends_here = |peer: &PeerDoc| peer.inbound.iter().any(|grant| !is_canary(&grant.bucket));
+        let down =
+            site.connections.all().into_iter().filter(|peer| sends_here(&peer.doc) && peer.connection().is_none());
+        let mut behind: Vec<_> = down.map(|peer| format!("{} is down", peer.doc.name)).collect();
+        behind.extend(site.members.unheard().iter().map(|peer| format!("the buckets of {peer}")));
+        let links = self.refill.incoming_behind(loss).len();
+        if links > 0 {
+            behind.push(format!(
+                "{links} incoming links are still comparing keys, are paused, wait for their bucket to be recreated here, \
+                 or come from an older isthmus version"
+            ));
+        }
+        behind
+    }
+}

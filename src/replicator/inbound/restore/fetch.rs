@@ -1,0 +1,66 @@
+//! Reads the data of one version from a peer, with the requests of a proxied read. The peer decides what it serves.
+use super::sources::Source;
+use crate::inbound::read::neighbour::body;
+use anyhow::{anyhow, bail};
+use futures::{StreamExt, stream};
+use isthmus_peer::client::Connection;
+use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
+use isthmus_store::Body;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_model::version::Version;
+use storage_model::wire::Fields;
+use tokio::time::timeout;
+
+/// How long a peer may take to answer one read request.
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
+const TIMED_OUT: &str = "the peer did not respond in time";
+
+/// Finds the peer's copy of the local `version`, and returns a stream of its data.
+///
+/// # Errors
+/// A message that says why the peer does not supply it.
+pub(super) async fn data(connection: &Arc<Connection>, source: &Source, version: &Version) -> anyhow::Result<Body> {
+    let size_bytes = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+    let mut why = "the peer does not have the version, or does not share it with this site".to_owned();
+    // After a conflict, one site can hold a null version under a derived ID while the other still holds it as null.
+    for id in [Some(version.id), version.twin().map(|twin| twin.id)].into_iter().flatten() {
+        let read = ReadRequest {
+            bucket: source.bucket.clone(),
+            key: version.key.clone(),
+            version_id: Some(id),
+            offset: 0,
+            bytes: READ_BYTES_MAX,
+            returns: false,
+            unknown: Fields::default(),
+        };
+        let read = if source.is_sender { read.naming_destination() } else { read };
+        let answer = timeout(PEER_TIMEOUT, connection.read(read.clone())).await.map_err(|_| anyhow!(TIMED_OUT))?;
+        match answer? {
+            ReadAnswer::Version { version: found, bytes } if is_same_write(&found, version) => {
+                let rest = body(connection, &read, (bytes.len() as u64).min(size_bytes)..size_bytes);
+                return Ok(stream::iter([Ok(bytes)]).chain(with_timeout(rest)).boxed());
+            }
+            ReadAnswer::Version { .. } | ReadAnswer::Nothing => {}
+            ReadAnswer::Refused(reason) => bail!(reason),
+            ReadAnswer::Unavailable(reason) => why = format!("the peer cannot read the version: {reason}"),
+        }
+    }
+    bail!(why)
+}
+
+/// Whether two versions of a key come from the same write. The ID does not tell, because every null version has the same.
+fn is_same_write(a: &Version, b: &Version) -> bool {
+    let births = a.birth.as_ref().zip(b.birth.as_ref());
+    births.is_some_and(|(a, b)| a.order.hlc == b.order.hlc && a.order.origin == b.order.origin)
+}
+
+/// Ends a stream with an error if its next chunk takes longer than [`PEER_TIMEOUT`].
+fn with_timeout(body: Body) -> Body {
+    let next = |mut body: Body| async move {
+        let chunk = timeout(PEER_TIMEOUT, body.next()).await.map_err(|_| io::Error::other(TIMED_OUT))?;
+        Ok::<_, io::Error>(chunk.transpose()?.map(|chunk| (chunk, body)))
+    };
+    stream::try_unfold(body, next).boxed()
+}

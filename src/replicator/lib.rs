@@ -1,0 +1,655 @@
+//! The replicator of one site. For each new rule set it starts, updates and stops one link per rule and peer. It also
+//! keeps one connection to each peer, and reports the site's status.
+//!
+//! [`Replicator`] creates the services in the submodules, runs them and assembles their reports. Each service owns its
+//! state and knows only the services that it uses. `isthmus_link` makes the decisions about each version. Status reports
+//! never wait for a peer. `role/replication.rs` creates and runs the replicator.
+//!
+//! # Lock order
+//! Only one task applies rule sets, first to the connections and then to the links. Readers may see the state between
+//! two of its steps, so they treat a missing connection or link as not started. Locks that nest are taken in this order:
+//! 1. journal access for suspensions, then for jobs (both are held across `await`);
+//! 2. the reports of `Verifications`;
+//! 3. the state of `Links`, or a borrow of the current resources (never both);
+//! 4. the participations in `Drills`.
+//!
+//! This crate is internal. The supported API is what `isthmus` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub mod admin;
+pub mod drill;
+pub mod inbound;
+pub mod monitoring;
+pub mod operations;
+pub mod outbound;
+pub mod sharing;
+pub mod state;
+
+use admin::commands::Commands;
+use admin::explain::Explainer;
+use drill::{DrillRunner, DrillSetup};
+use inbound::completeness::CompletenessCheck;
+use inbound::read::ReadSources;
+use inbound::read::neighbour::Neighbours;
+use inbound::receive::{SiteReceiver, stale_pieces};
+use inbound::restore::Restorer;
+use inbound::verifications::Verifications;
+use isthmus_journal as journal;
+use isthmus_peer::channel::SiteChannel;
+use isthmus_peer::client::{Dial, PeerClient};
+use isthmus_report::cause::Causes;
+use isthmus_report::job::JobRequest;
+use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, Validity, VerifyReport};
+use isthmus_rule::SiteDoc;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_store::{Cursor, Destinations, Store};
+use monitoring::link_status::LinkStatus;
+use operations::consumers::Consumers;
+use operations::coordination::Coordination;
+use operations::jobs::{JobRunner, Jobs};
+use operations::protection::Protection;
+use operations::protection::holdings::Holdings;
+use outbound::compare::Comparer;
+use outbound::connections::Connections;
+use outbound::drill_registry::Drills;
+use outbound::links::Links;
+use outbound::refill::Refill;
+use outbound::resources::SiteResources;
+use sharing::members::Members;
+use state::accepted_documents::AcceptedDocuments;
+use state::health::Health;
+use state::suspensions::SuspensionStore;
+use state::tasks::Tasks;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use storage_core::identity::Identity;
+use storage_core::worker::{self, Worker};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+const LOG_TARGETS: storage_core::log::Targets = &[
+    ("::sharing", "isthmus::replicator"),
+    ("::state", "isthmus::replicator"),
+    ("::outbound", "isthmus::replicator"),
+    ("::monitoring", "isthmus::replicator"),
+    ("::operations", "isthmus::replicator"),
+    ("::inbound", "isthmus::replicator"),
+    ("", "isthmus::replicator"),
+];
+
+/// How long closing the connections and releasing the leases in the journal may take once the links have drained.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait before saving the accepted resources again after the journal failed.
+const SAVE_RETRY: Duration = Duration::from_secs(30);
+
+/// The replicator of one site.
+pub struct Replicator {
+    /// The name of the Site resource.
+    site: String,
+    site_id: String,
+    shared: SiteResources,
+    /// Opens connections to peers.
+    dial: Arc<dyn Dial>,
+    /// Certificate and trusted CAs of the peer listener.
+    listener: Arc<Identity>,
+    /// Certificates of the other listeners of this process.
+    other_certificates: OtherCertificates,
+    rules: watch::Receiver<Snapshot>,
+    tasks: Tasks,
+    /// Wakes [`Replicator::run`] to plan the links again: suspensions, drills or migrations have changed.
+    replan: Arc<Notify>,
+    /// Where the buckets are replicated to; `None` until the rules are known.
+    destinations: watch::Sender<Option<Destinations>>,
+    ready: AtomicBool,
+    connections: Arc<Connections>,
+    #[doc(hidden)]
+    pub channel: Arc<SiteChannel>,
+    #[doc(hidden)]
+    pub members: Arc<Members>,
+    #[doc(hidden)]
+    pub teams: Arc<operations::teams::Teams>,
+    links: Arc<Links>,
+    status: LinkStatus,
+    elsewhere: Arc<monitoring::elsewhere::Elsewhere>,
+    pub(crate) received: Arc<monitoring::received::Receipts>,
+    suspensions: Arc<SuspensionStore>,
+    verifications: Arc<Verifications>,
+    #[doc(hidden)]
+    pub jobs: Arc<Jobs>,
+    #[doc(hidden)]
+    pub migrations: Arc<operations::migration::Migrations>,
+    job_runner: JobRunner,
+    drills: Arc<Drills>,
+    #[doc(hidden)]
+    pub drill_runner: Arc<DrillRunner>,
+    refill: Arc<Refill>,
+    resync: inbound::recovery::Resync,
+    recovery: Arc<inbound::recovery::Requests>,
+    completeness: CompletenessCheck,
+    receive: Arc<SiteReceiver>,
+    reads: Arc<ReadSources>,
+    restorer: Restorer,
+    consumers: Consumers,
+    protection: Arc<Protection>,
+    coordination: Arc<Coordination>,
+    #[doc(hidden)]
+    pub failover: Arc<operations::failover::Failover>,
+    health: Arc<Health>,
+    commands: Commands,
+    explainer: Explainer,
+}
+
+impl Replicator {
+    /// Creates a replicator without starting any task.
+    pub fn new(
+        site: &SiteDoc,
+        shared: SiteResources,
+        refs: Refs,
+        listener: Arc<Identity>,
+        rules: watch::Receiver<Snapshot>,
+    ) -> Self {
+        let (name, site_id) = (site.name.clone(), site.site_id.clone());
+        let SiteResources { store, journal, clock, metrics, .. } = shared.clone();
+        let (tasks, replan, drills, health): (Tasks, Arc<Notify>, Arc<Drills>, Arc<Health>) = Default::default();
+        let refill = Arc::new(Refill::new(store.clone(), journal.clone(), clock.clone()));
+        let comparer = Comparer { store: store.clone(), clock: clock.clone(), refill: refill.clone() };
+        let connections =
+            Arc::new(Connections::new(site, refs.clone(), listener.clone(), journal.clone(), tasks.tracker.clone()));
+        let channel = drills.grants.channel.get_or_init(|| Arc::new(SiteChannel::new(connections.clone()))).clone();
+        let members =
+            drills.grants.members.get_or_init(|| Arc::new(Members::new(store.clone(), clock.clone()))).clone();
+        let links = Links::new(
+            name.clone(),
+            shared.clone(),
+            refs,
+            drills.clone(),
+            refill.clone(),
+            comparer.clone(),
+            tasks.clone(),
+        );
+        let links = Arc::new(links);
+        let suspensions = Arc::new(SuspensionStore::new(journal.clone(), store.clone(), replan.clone()));
+        let status = LinkStatus {
+            observations: refill.observations.clone(),
+            store: store.clone(),
+            site: name.clone(),
+            rules: rules.clone(),
+            links: links.clone(),
+            suspensions: suspensions.clone(),
+            clock: clock.clone(),
+        };
+        let elsewhere = Arc::new(monitoring::elsewhere::Elsewhere::new(shared.clone(), status.clone(), refill.clone()));
+        let sender = monitoring::received::sender::Sender::new(
+            status.clone(),
+            elsewhere.clone(),
+            refill.clone(),
+            members.clone(),
+        );
+        let received = monitoring::received::Receipts::new(&shared, sender, channel.clone(), tasks.clone());
+        let recovering = Arc::new(inbound::recovery::Site {
+            name: name.clone(),
+            id: site_id.clone(),
+            rules: rules.clone(),
+            links: links.clone(),
+            members: members.clone(),
+            connections: connections.clone(),
+            drills: drills.clone(),
+            comparer: comparer.clone(),
+        });
+        inbound::recovery::serve(&recovering, &channel);
+        let fetcher = Arc::new(inbound::recovery::Fetcher::new(recovering));
+        let recovery = Arc::new(inbound::recovery::Requests::new(fetcher.clone(), tasks.clone()));
+        let verifications =
+            Arc::new(Verifications::new(links.clone(), comparer.clone(), fetcher.clone(), tasks.clone()));
+        let jobs = Arc::new(Jobs::new(journal.clone(), clock.clone(), links.clone()));
+        let migrations = operations::migration::Migrations::new(&name, &shared, &rules, &links, &replan);
+        let holdings = Holdings {
+            site: name.clone(),
+            rules: rules.clone(),
+            store: store.clone(),
+            drills: drills.clone(),
+            channel: channel.clone(),
+        };
+        let protection =
+            Arc::new(Protection::new(holdings, links.clone(), health.clone(), clock.clone(), tasks.clone()));
+        let reads = Arc::new(ReadSources {
+            site: name.clone(),
+            links: links.clone(),
+            connections: connections.clone(),
+            drills: drills.clone(),
+            refill: refill.clone(),
+        });
+        let coordination = Arc::new(Coordination::new(name.clone(), &shared, links.clone(), refill.clone()));
+        let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone()));
+        let votes = operations::failover::Votes::new(
+            groups.clone(),
+            elsewhere.clone(),
+            status.clone(),
+            members.clone(),
+            drills.clone(),
+        );
+        let failover = operations::failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
+        Replicator {
+            teams: Arc::new(operations::teams::Teams::new(
+                shared.clone(),
+                status.clone(),
+                elsewhere.clone(),
+                members.clone(),
+            )),
+            job_runner: JobRunner { jobs: jobs.clone(), comparer: comparer.clone(), tasks: tasks.clone() },
+            drill_runner: Arc::new(DrillRunner::new(DrillSetup {
+                site_id: site_id.clone(),
+                shared: shared.clone(),
+                listener: listener.clone(),
+                rules: rules.clone(),
+                drills: drills.clone(),
+                connections: connections.clone(),
+                links: links.clone(),
+                status: status.clone(),
+                verifications: verifications.clone(),
+                comparer: comparer.clone(),
+                coordination: coordination.clone(),
+                replan: replan.clone(),
+                failover: failover.clone(),
+                tasks: tasks.clone(),
+            })),
+            resync: inbound::recovery::Resync::new(fetcher, recovery.clone()),
+            recovery,
+            completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone(), groups),
+            receive: Arc::new(SiteReceiver {
+                site_id: site_id.clone(),
+                rules: rules.clone(),
+                store: store.clone(),
+                journal: journal.clone(),
+                clock: clock.clone(),
+                metrics,
+                epochs: Mutex::default(),
+                drills: drills.clone(),
+                refill: refill.clone(),
+                conflicts: 0.into(),
+                refused: 0.into(),
+            }),
+            restorer: Restorer::new(store.clone(), reads.clone()),
+            reads,
+            protection,
+            consumers: Consumers { shared: shared.clone(), rules: rules.clone(), health: health.clone() },
+            commands: Commands {
+                migrations: migrations.clone(),
+                site: name.clone(),
+                rules: rules.clone(),
+                store: store.clone(),
+                journal,
+                clock,
+                links: links.clone(),
+                status: status.clone(),
+                suspensions: suspensions.clone(),
+            },
+            explainer: Explainer {
+                site: name.clone(),
+                site_id: site_id.clone(),
+                rules: rules.clone(),
+                store,
+                links: links.clone(),
+                status: status.clone(),
+            },
+            elsewhere,
+            received,
+            site: name,
+            site_id,
+            shared,
+            dial: Arc::new(PeerClient),
+            listener,
+            other_certificates: Arc::new(Vec::new),
+            rules,
+            tasks,
+            replan,
+            destinations: watch::Sender::default(),
+            ready: AtomicBool::new(false),
+            members,
+            channel,
+            connections,
+            coordination,
+            failover,
+            links,
+            status,
+            suspensions,
+            verifications,
+            jobs,
+            migrations,
+            drills,
+            refill,
+            health,
+        }
+    }
+
+    /// Replaces TCP with another transport for connections to peers.
+    pub fn dialling(mut self, dial: Arc<dyn Dial>) -> Self {
+        self.dial = dial;
+        self
+    }
+
+    /// Adds the certificates of the process's other listeners to the site's status report.
+    pub fn also_showing(mut self, others: OtherCertificates) -> Self {
+        self.other_certificates = others;
+        self
+    }
+
+    /// Records whether the site was connected to another site before this process started.
+    #[doc(hidden)]
+    pub fn having_had_peers(mut self, had_peers: bool) -> Self {
+        self.completeness.had_peers = had_peers;
+        self
+    }
+
+    /// Records the position at which the local change feed ended before this process accepted writes. Data loss is detected
+    /// from this position, because new writes would move the end forward and hide the loss.
+    pub fn store_ended_at(&self, end: Cursor) {
+        self.refill.store_ended_at(end);
+    }
+
+    /// The handler to which the peer listener passes incoming versions.
+    pub fn receiver(&self) -> Arc<SiteReceiver> {
+        self.receive.clone()
+    }
+
+    /// This site's local store.
+    pub fn store(&self) -> &Arc<dyn Store> {
+        &self.shared.store
+    }
+
+    /// Applies each new rule set until `stop` is cancelled, then drains the links while their connections are still open. A
+    /// link that has not drained after [`isthmus_support::shutdown::DRAIN`] is logged and aborted. Its in-flight versions are resent after a
+    /// restart. Dropping this future aborts the links too.
+    pub async fn run(&self, stop: CancellationToken) {
+        let stopping = &self.tasks.stopping;
+        let _serving = self.channel.serving();
+        // It has its own task, so that applying a large rule set delays no link's news.
+        let (activity, shared, refill) = (self.links.activity.clone(), self.shared.clone(), self.refill.clone());
+        let following = stopping.child_token();
+        self.tasks.spawn_until(following.clone(), async move {
+            activity.follow(&*shared.store, &*shared.clock, &refill).await
+        });
+        let _following = following.drop_guard();
+        tokio::join!(
+            self.replicate(stop),
+            stopping.run_until_cancelled(self.job_runner.run()),
+            stopping
+                .run_until_cancelled(state::destinations::publish(&*self.shared.store, self.destinations.subscribe())),
+            stopping.run_until_cancelled(self.coordination.run()),
+            stopping.run_until_cancelled(self.failover.run()),
+            stopping.run_until_cancelled(self.status.share(&self.shared)),
+            stopping.run_until_cancelled(self.resync.run()),
+            stopping.run_until_cancelled(self.completeness.run()),
+            stopping.run_until_cancelled(self.received.clone().run()),
+            stopping.run_until_cancelled(self.restorer.run(|| self.is_ready())),
+            stopping.run_until_cancelled(self.consumers.drop_orphans(|| self.is_ready() && !self.members.is_loading()))
+        );
+    }
+
+    async fn replicate(&self, stop: CancellationToken) {
+        let mut rules = self.rules.clone();
+        // Claims are renewed until the last link has drained and released its own.
+        let (drained, claims) = (CancellationToken::new(), self.shared.claims.clone());
+        let until_drained = drained.clone();
+        let renewals = tokio::spawn(worker::inherit(async move { claims.keep(until_drained).await }));
+        let forget_pieces =
+            stale_pieces::forget(self.shared.store.clone(), self.rules.clone(), self.shared.clock.clone());
+        self.tasks.spawn(forget_pieces);
+        let watch_health = self.health.clone().watch(self.shared.store.clone(), self.shared.journal.clone());
+        self.tasks.spawn(watch_health);
+        let backed_up = self.suspensions.clone();
+        self.tasks.spawn(async move { backed_up.keep_backup().await });
+        let mut documents = AcceptedDocuments::default();
+        let planner = Worker::start("link-planner");
+        let Replicator { shared, suspensions, jobs, refill, health, replan, .. } = self;
+        let worker = Worker::start("journal-reload");
+        let observations = &*self.status.observations;
+        let reloader =
+            operations::reload::Reloader { worker, shared, suspensions, jobs, observations, refill, health, replan };
+        stop.run_until_cancelled(reloader.first_suspensions()).await;
+        self.refill.evaluate_start().await;
+        while !stop.is_cancelled() {
+            let (Snapshot { rules: mut set, mut accepted, .. }, is_loading) = {
+                let snapshot = rules.borrow_and_update();
+                (snapshot.clone(), self.members.is_loading())
+            };
+            let unmet = isthmus_rule::requested::take_unmet(&mut accepted, &set, &self.site);
+            self.links.kms_keys.send_replace(isthmus_rule::kms_key::of_rules(&accepted));
+            self.migrations.lay_over(&mut set);
+            let has_all_suspensions = self.suspensions.is_restored();
+            self.suspensions.current().lay_over(&mut set);
+            self.drills.lay_over(&mut set, &self.site);
+            let applied = self.ready.load(Ordering::Relaxed).then(|| self.links.applied());
+            let saving = Box::pin(state::handovers::save(&*shared.journal, applied.as_deref(), &set, &self.site));
+            let warning = "Cannot pass backlogs between rules in the journal; changed rules wait until that succeeds.";
+            let Some(successors) = planner.try_pass(warning, saving).await else {
+                stop.run_until_cancelled(tokio::time::sleep(state::handovers::RETRY)).await;
+                continue;
+            };
+            drop(applied);
+            self.destinations.send_modify(|all| {
+                match all {
+                    Some(all) => state::destinations::update(all, &self.links.applied(), &set, &self.site),
+                    // The store keeps its list until the derived rules are known.
+                    None if is_loading => {}
+                    None => {
+                        state::destinations::update(all.get_or_insert_default(), &Default::default(), &set, &self.site)
+                    }
+                }
+                if let Some(all) = all {
+                    state::destinations::set_placeholders(all, &unmet);
+                }
+            });
+            self.coordination.apply(&set, unmet);
+            let apply = async {
+                self.connections.apply(&set, &self.dial).await;
+                self.links.apply(set, &successors, &self.connections).await;
+                self.links.may_start.send_replace(has_all_suspensions);
+                documents.keep(&*self.shared.journal, &accepted).await
+            };
+            let warning = "Cannot save the accepted resources in the journal; will retry.";
+            let is_saved = planner.try_pass(warning, apply).await.is_some();
+            drop(accepted);
+            self.ready.store(true, Ordering::Relaxed);
+            tokio::select! {
+                () = stop.cancelled() => {}
+                changed = rules.changed() => if changed.is_err() { break },
+                () = reloader.other_suspensions() => {}
+                () = tokio::time::sleep(SAVE_RETRY), if !is_saved => {}
+            }
+        }
+        self.ready.store(false, Ordering::Relaxed);
+        self.tasks.stopping.cancel();
+        self.links.drain().await;
+        self.connections.stop();
+        drained.cancel();
+        self.tasks.tracker.close();
+        let ended = async {
+            // It fails only by a panic, which its worker has recorded.
+            let _ = renewals.await;
+            self.tasks.tracker.wait().await;
+        };
+        if timeout(CLOSE_TIMEOUT, ended).await.is_err() {
+            storage_core::warn!("Timed out closing the peer connections or the journal; shutting down anyway.");
+        }
+    }
+
+    /// Name of the Site resource this process serves.
+    pub fn site_name(&self) -> &str {
+        &self.site
+    }
+
+    /// Returns the current time by this process's clock, in Unix milliseconds.
+    pub fn now_millis(&self) -> u64 {
+        self.shared.clock.now_millis()
+    }
+
+    /// Whether any link of this rule is running or still shutting down in this process.
+    pub fn runs_links_of(&self, rule_uid: &str) -> bool {
+        self.links.runs_links_of(rule_uid)
+    }
+
+    /// Whether a deleted rule has been fully cleaned up, with no link running here or recorded in the journal.
+    pub async fn has_left(&self, rule_uid: &str) -> bool {
+        !self.runs_links_of(rule_uid)
+            && self.shared.journal.links(Some(rule_uid)).await.is_ok_and(|links| links.is_empty())
+    }
+
+    /// Whether the first rule set has been applied and the process is not shutting down.
+    pub fn is_ready(&self) -> bool {
+        self.ready.load(Ordering::Relaxed)
+    }
+
+    /// Returns the full status report of this site.
+    pub fn report(&self) -> SiteReport {
+        let now = self.shared.clock.now_millis();
+        let mut peers: Vec<_> = self.connections.all().iter().map(|peer| peer.report(now)).collect();
+        peers.extend(self.links.external_targets());
+        let links = self.status.reports();
+        let (store, store_unknown) = match self.health.store() {
+            Ok(store) => (store, None),
+            Err(why) => (None, Some(why)),
+        };
+        let mut other_certificates = (self.other_certificates)();
+        other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
+        let of_data =
+            [self.protection.conditions(), self.resync.conditions(), self.received.conditions(&links)].concat();
+        let guarantees = self.coordination.reports();
+        let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
+        let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());
+        let snapshot = self.rules.borrow();
+        SiteReport {
+            site: self.site_id.clone(),
+            peers,
+            links,
+            blocked_incoming: self.status.observations.blocked_incoming(now),
+            migrations: self.migrations.reports(&snapshot.rules),
+            guarantees,
+            problems: snapshot
+                .problems
+                .iter()
+                .map(ProblemReport::from)
+                .chain(self.health.crashes(&self.site))
+                .chain(of_members)
+                .chain(of_groups)
+                .chain(of_data)
+                .collect(),
+            conflicts: self.receive.conflicts.load(Ordering::Relaxed),
+            frames_refused: self.receive.refused.load(Ordering::Relaxed),
+            store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),
+            refill: self.refill.report(),
+            store,
+            store_unknown,
+            external_store: self.shared.store.external().map(|store| store.rest().endpoint().url.clone()),
+            scans: monitoring::scans::reports(&*self.shared.store, &self.links),
+            journal: self.health.journal.get(),
+            certificate: self.listener.valid_millis().map(Validity::from),
+            certificate_uri: self.listener.uri(),
+            authorities: self.listener.authorities_valid_millis().map(Validity::from),
+            other_certificates,
+            unneeded_consumers: operations::consumers::unneeded(
+                &snapshot.rules,
+                self.health.consumers.get().unwrap_or_default(),
+            ),
+            last_drill: self.drill_runner.last(),
+        }
+    }
+
+    /// Returns the causes of the errors that [`Replicator::report`] shows as messages.
+    #[doc(hidden)]
+    pub fn causes(&self) -> Causes {
+        let mut causes = Causes {
+            peers: self.connections.causes(),
+            store_tls_failed: self.shared.store.has_tls_failed(),
+            ..Causes::default()
+        };
+        self.links.add_causes(&mut causes);
+        causes.journal = causes.journal.or_else(|| self.health.journal_failure.get());
+        causes
+    }
+
+    /// All metrics in OpenMetrics text.
+    pub fn metrics_text(&self) -> String {
+        let report = self.report();
+        self.shared.metrics.encode_with(
+            &report,
+            &monitoring::transport::reports(&self.connections, &self.links, &report.links),
+            &self.members.report(),
+            |gauges| {
+                isthmus_telemetry::failover::register(gauges, &self.failover.reports());
+                if let Some(protection) = &*self.protection.published.borrow() {
+                    isthmus_telemetry::protection::register(gauges, protection);
+                }
+                isthmus_telemetry::teams::register(gauges, &self.teams.report());
+                isthmus_telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
+            },
+        )
+    }
+
+    /// Starts comparing a rule's bucket with its peers, and resends missing versions if `repair` is set. If a
+    /// comparison is already running, its report is returned. Returns `None` if the rule is not active.
+    pub fn verify(&self, rule: &str, repair: bool) -> Option<VerifyReport> {
+        self.verifications.start(rule, None, inbound::verifications::Scope { repair, ..Default::default() })
+    }
+
+    /// Returns the report of a rule's last comparison with its peers, or the progress of a running one.
+    pub fn verified(&self, rule: &str) -> Option<VerifyReport> {
+        self.verifications.report(rule)
+    }
+
+    /// Returns the request submitted for a job, or `None` if the job is unknown.
+    pub fn job_request(&self, job: &str) -> Option<JobRequest> {
+        self.jobs.request(job)
+    }
+
+    /// Counts the submitted jobs, other than `job`, that are not suspended.
+    pub fn other_jobs(&self, job: &str) -> usize {
+        self.jobs.count_others(job)
+    }
+
+    /// Submits or updates a job for the site's replicators. An unchanged request is not written again.
+    ///
+    /// # Errors
+    /// Returns the journal's errors; the request did not change then. Calling again is safe.
+    pub async fn ask_for_job(&self, job: &str, request: JobRequest) -> Result<(), journal::Error> {
+        self.jobs.submit(job, request).await
+    }
+
+    /// Merges the progress of all replicators on a job. Returns `None` if the job has not been submitted.
+    ///
+    /// # Errors
+    /// Returns a message that says why there is nothing to compare.
+    pub fn job_report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
+        self.jobs.report(job)
+    }
+
+    /// Stops every job for which `stays` returns false and deletes its progress. Completed repairs remain.
+    ///
+    /// # Errors
+    /// Returns the journal's errors; calling again is safe.
+    pub async fn end_jobs(&self, stays: impl Fn(&str) -> bool) -> Result<(), journal::Error> {
+        self.jobs.end(stays).await
+    }
+
+    /// Reports on the links that other processes own. Links whose state cannot be determined are omitted.
+    pub async fn others(&self) -> Vec<LinkReport> {
+        self.elsewhere.reports().await
+    }
+
+    /// Returns the status report with new measurements of all links, including those that other processes own. Each known
+    /// lag and backlog accounts for every change that was committed before the call.
+    pub async fn measured_report(&self) -> SiteReport {
+        let links = monitoring::measured_links::reports(&self.status, &self.elsewhere).await;
+        SiteReport { links, ..self.report() }
+    }
+}
+
+impl Neighbours {
+    /// Starts proxying reads through `replicator`, once the replicator has checked the local store for data loss.
+    pub async fn serve(&self, replicator: Arc<Replicator>) {
+        self.attach(&replicator.reads).await;
+    }
+}

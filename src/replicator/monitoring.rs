@@ -1,0 +1,8 @@
+//! Observes external stores, links, peers and the network.
+pub mod elsewhere;
+pub mod external_site;
+pub(crate) mod link_status;
+pub(crate) mod measured_links;
+pub(crate) mod received;
+pub(crate) mod scans;
+pub(crate) mod transport;

@@ -1,0 +1,82 @@
+//! Builds the status of a site's links as users see it: each link's own report, plus its rule's recovery point objective
+//! and the reason why it is suspended.
+use super::scans;
+use crate::outbound::links::Links;
+use crate::outbound::resources::SiteResources;
+use crate::state::observations::Observations;
+use crate::state::suspensions::SuspensionStore;
+use isthmus_report::LinkReport;
+use isthmus_report::labels::LinkLabels;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_store::Store;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_core::worker::Worker;
+use tokio::sync::watch;
+
+/// How often a replicator checks whether it has news for the others.
+const SHARE_EVERY: Duration = Duration::from_secs(1);
+/// It looks at every link, so a large site checks less often.
+const SHARE_PER_LINK: Duration = Duration::from_millis(1);
+const SHARE_MAX: Duration = Duration::from_secs(10);
+
+/// The source of link reports for the site's status, admin commands and the checks before a drill.
+#[derive(Clone)]
+pub(crate) struct LinkStatus {
+    /// The name of the Site resource.
+    pub site: String,
+    pub rules: watch::Receiver<Snapshot>,
+    pub store: Arc<dyn Store>,
+    pub links: Arc<Links>,
+    pub suspensions: Arc<SuspensionStore>,
+    pub observations: Arc<Observations>,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl LinkStatus {
+    /// Returns the report of each link, ordered by rule and peer. The lag is unknown for a link that has not
+    /// started, and for one whose last measurement is too old or was made before its rule changed.
+    pub fn reports(&self) -> Vec<LinkReport> {
+        scans::qualify(&*self.store, &self.links, self.measured())
+    }
+
+    /// Shares this process's observations while the site has other replicators, until the future is dropped.
+    pub async fn share(&self, shared: &SiteResources) {
+        let mut worker = None;
+        loop {
+            if shared.claims.has_other_holders() {
+                let worker = worker.get_or_insert_with(|| Worker::start("health/sharing"));
+                let links = self.measured();
+                let save =
+                    self.observations.save(&*shared.journal, shared.claims.holder(), &links, self.clock.now_millis());
+                worker.try_pass("Cannot save the state of the links for the other replicators.", save).await;
+            }
+            tokio::time::sleep(self.links.activity.spread(SHARE_PER_LINK).clamp(SHARE_EVERY, SHARE_MAX)).await;
+        }
+    }
+
+    fn measured(&self) -> Vec<LinkReport> {
+        let now = self.clock.now_millis();
+        let started = self.links.reports().into_iter().map(|report| report.aged_to(now));
+        let mut reports: BTreeMap<_, _> = started.map(|l| ((l.rule.clone(), l.peer.clone()), l)).collect();
+        let suspensions = self.suspensions.current();
+        let set = &self.rules.borrow().rules;
+        for (rule, destination) in set.links_of(&self.site) {
+            let name = (rule.name.clone(), destination.peer.clone());
+            let report = reports.remove(&name).unwrap_or_else(|| {
+                let (rule, bucket, peer) = (rule.name.clone(), rule.bucket.clone(), destination.peer.clone());
+                LinkReport::starting(LinkLabels { rule, bucket, peer })
+            });
+            let suspended = suspensions.why(set, rule, destination);
+            let rpo_seconds = rule.rpo_millis.map(|ms| ms as f64 / 1000.0);
+            let runs_at_owner = self.observations.runs_at_owner(&report, now);
+            reports.insert(
+                name,
+                LinkReport { suspended, rpo_seconds, runs_at_owner, ..report.for_generation(rule.generation) },
+            );
+        }
+        reports.into_values().collect()
+    }
+}

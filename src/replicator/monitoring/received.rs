@@ -1,0 +1,257 @@
+//! Finds out until when this site has each peer's writes, and tells the store whether it should ask for clients.
+//!
+//! Only the sender knows what it has not sent, so `contact` asks each peer, whose `sender` sums up its links (`progress`).
+//! `figures` keeps the resulting `table` for the time when the peer is gone. `catch_up` decides on the store's health URLs, and
+//! `stall` on the health of an archive.
+mod catch_up;
+mod contact;
+mod figures;
+mod progress;
+pub(crate) mod sender;
+mod stall;
+mod table;
+
+use crate::outbound::resources::SiteResources;
+use crate::state::tasks::Tasks;
+use catch_up::{Gap, Offer, Source};
+use contact::{Answer, Contact, Heard};
+use figures::Figures;
+use isthmus_drill::is_canary;
+use isthmus_peer::channel::{CallError, SiteChannel};
+use isthmus_report::received::{NOT_RECEIVING, Received, ReceivedBucket, ReceivedReport};
+use isthmus_report::{LinkReport, ProblemReport};
+use isthmus_rule::PeerDoc;
+use isthmus_store::Store;
+use parking_lot::Mutex;
+use sender::{Request, Sender};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::{self, Worker};
+use storage_s3::serving::{Freshness, Obstacle, Serving, Verdict};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::DropGuard;
+
+const TOPIC: &str = "received";
+/// How often the store is asked whether it has restarted.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long sites that start together wait to learn which of them lacks the least.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a status report waits for the store.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What this site knows about the writes of its peers.
+pub struct Receipts {
+    store: Arc<dyn Store>,
+    channel: Arc<SiteChannel>,
+    tasks: Tasks,
+    sender: Arc<Sender>,
+    figures: Figures,
+    /// By Peer name.
+    contacts: Mutex<BTreeMap<String, (Arc<Contact>, DropGuard)>>,
+    /// The verdict that the store last had.
+    verdict: Mutex<Option<Verdict>>,
+    answered: Notify,
+}
+
+impl Receipts {
+    /// Creates the service, and lets it answer peers.
+    pub(crate) fn new(shared: &SiteResources, sender: Sender, channel: Arc<SiteChannel>, tasks: Tasks) -> Arc<Self> {
+        let sender = Arc::new(sender);
+        let answering = sender.clone();
+        channel.serve(TOPIC, move |caller, request: Request| {
+            let sender = answering.clone();
+            async move { Ok::<_, CallError>(sender.answer(caller, request).await) }
+        });
+        let figures = Figures::new(shared.journal.clone(), sender.refill.clone());
+        let (contacts, verdict, answered) = Default::default();
+        Arc::new(Receipts { store: shared.store.clone(), channel, tasks, sender, figures, contacts, verdict, answered })
+    }
+
+    /// Returns until when this site has what the peer with this name or site ID wrote to the selected buckets, in Unix
+    /// milliseconds.
+    pub fn until(&self, peer: &str, selects: impl Fn(&str) -> bool) -> Option<u64> {
+        let site = self.sender.status.rules.borrow().rules.peers.get(peer).map(|doc| doc.site_id.clone());
+        self.figures.get(site.as_deref().unwrap_or(peer))?.table.until(selects)
+    }
+
+    /// Reports on each peer that replicates to this site.
+    pub fn all(&self) -> Vec<Received> {
+        let report = |doc: &PeerDoc| {
+            let heard = self.contacts.lock().get(&doc.name).map(|(contact, _)| contact.heard.lock().clone());
+            let heard = heard.unwrap_or_default();
+            let figure = self.figures.get(&doc.site_id);
+            let heard_at = figure.as_ref().map(|figure| figure.heard_at);
+            let figure = figure.unwrap_or_default();
+            let (until, table) = (figure.until, &figure.table);
+            let buckets = table.buckets.iter().map(|(name, entry)| {
+                storage_core::build!(ReceivedBucket {
+                    bucket: name.clone(),
+                    until: table.time_of(entry),
+                    only: entry.only.clone(),
+                    limited_by: entry.behind.map(|(_, cause)| format!("it {}", cause.phrase())),
+                })
+            });
+            let sends = match heard.answer {
+                Answer::Sends(..) => true,
+                Answer::SendsNothing => false,
+                Answer::Awaited | Answer::Silent => until.is_some() || !doc.inbound.is_empty(),
+            };
+            let resync = self.figures.past_loss().is_none().then(|| Obstacle::Resyncing.message().to_owned());
+            sends.then(|| {
+                storage_core::build!(Received {
+                    peer: doc.name.clone(),
+                    site: doc.site_id.clone(),
+                    until,
+                    heard_at,
+                    is_everything: table.is_everything(),
+                    buckets: buckets.collect(),
+                    limited_by: resync.or(heard.note),
+                })
+            })
+        };
+        self.sender.status.links.applied().peers.values().filter_map(report).collect()
+    }
+
+    /// Returns a condition for each peer whose archive this site is, and whose writes do not arrive. `links` are this site's own.
+    pub(crate) fn conditions(&self, links: &[LinkReport]) -> Vec<ProblemReport> {
+        let outgoing = || links.iter().filter(|link| !link.is_import && !is_canary(&link.bucket));
+        let condition = |doc: &PeerDoc| {
+            let peer = &doc.name;
+            let Heard { answer, stall, .. } = self.contacts.lock().get(peer)?.0.heard.lock().clone();
+            let (stall, _) = stall.filter(|(stall, since)| since.elapsed() >= stall.grace)?;
+            let is_archive = self.sender.members.with(peer, |member, _| !member.sends && member.receives);
+            let is_archive = is_archive.unwrap_or_else(|| match answer {
+                Answer::Sends(..) => outgoing().all(|link| link.peer != *peer),
+                // A site that sends may keep an unused grant for a failback.
+                _ => {
+                    outgoing().next().is_none()
+                        && doc.inbound.iter().any(|it| !it.is_pattern() && !is_canary(&it.bucket))
+                }
+            });
+            let message = format!("writes of {peer} do not arrive: {}; run isthmus status at {peer}", stall.why);
+            // A peer that is down already degrades the site.
+            (is_archive && self.channel.is_connected(peer))
+                .then(|| ProblemReport::condition(&format!("Peer/{peer}"), NOT_RECEIVING, message))
+        };
+        self.sender.status.links.applied().peers.values().filter_map(condition).collect()
+    }
+
+    /// Reports on the peers and on the store's health URLs.
+    pub async fn report(&self) -> ReceivedReport {
+        let obstacles = match timeout(REPORT_TIMEOUT, self.store.serving(None)).await {
+            Ok(Ok(serving)) => serving.map_or([None; 2], |serving| [serving.reads, serving.writes]),
+            _ => [Some(Obstacle::Unavailable); 2],
+        };
+        let [reads_refused, writes_refused] = obstacles.map(|it| it.map(|it| it.message().to_owned()));
+        storage_core::build!(ReceivedReport { peers: self.all(), reads_refused, writes_refused })
+    }
+
+    /// Whether the health URLs fail because the site is behind, or `None` if that is unknown.
+    pub fn is_catching_up(&self) -> Option<bool> {
+        self.verdict.lock().map(|verdict| verdict.freshness != Freshness::Current)
+    }
+
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        self.sender.refill.judged().await;
+        let worker = Worker::start("catch-up-check");
+        let mut since = None;
+        loop {
+            let warning = "Cannot tell the store whether the site has caught up; will retry.";
+            let offer = worker.try_pass(warning, Box::pin(self.pass(&mut since))).await;
+            *self.sender.offer.lock() = offer.unwrap_or_default();
+            _ = timeout(INTERVAL, self.answered.notified()).await;
+        }
+    }
+
+    /// Renews the store's verdict. `since` is when this process began to check the store's present run.
+    async fn pass(self: &Arc<Self>, since: &mut Option<Instant>) -> anyhow::Result<Offer> {
+        if self.store.external().is_some() {
+            if since.is_none() {
+                self.figures.reload().await?;
+                *since = Some(Instant::now());
+            }
+            self.follow_peers();
+            return Ok(Offer::Refuses);
+        }
+        let Some(Serving { verdict: found, mut reads, .. }) = self.store.serving(None).await? else {
+            worker::postpone("until the store is upgraded");
+            return Ok(Offer::Refuses);
+        };
+        // The store has restarted, or another replicator has found the site to be behind.
+        let is_news = |last: Verdict| last != found && found.freshness != Freshness::Current;
+        if self.verdict.lock().replace(found).is_none_or(is_news) {
+            *since = None;
+        }
+        if since.is_none() {
+            if reads == Some(Obstacle::Unavailable) || !self.figures.reload().await? {
+                worker::postpone("until the store has been checked for data loss");
+                return Ok(Offer::Refuses);
+            }
+            self.contacts.lock().values().for_each(|(contact, _)| contact.reopen());
+        }
+        let is_patient = since.get_or_insert_with(Instant::now).elapsed() < COUNT_TIMEOUT;
+        self.follow_peers();
+        let (sources, is_awaiting) = self.sources().await;
+        let mut verdict = found;
+        verdict.freshness = match found.freshness {
+            _ if self.figures.past_loss().is_none() => Freshness::Resyncing,
+            Freshness::Current if !catch_up::steps_aside(&sources) => Freshness::Current,
+            _ if is_awaiting || catch_up::keeps_waiting(&sources, is_patient) => Freshness::CatchingUp,
+            _ => Freshness::Current,
+        };
+        if verdict != found {
+            reads = self.store.serving(Some(verdict)).await?.and_then(|serving| serving.reads);
+            *self.verdict.lock() = Some(verdict);
+            if !self.contacts.lock().is_empty() {
+                storage_core::info!(state = ?verdict.freshness, "Updated the health URLs for load balancers.");
+            }
+        }
+        Ok(match reads {
+            None => Offer::Serves,
+            Some(Obstacle::CatchingUp) => Offer::CatchesUp(catch_up::lacking(&sources).filter(|_| !is_awaiting)),
+            Some(_) => Offer::Refuses,
+        })
+    }
+
+    /// Starts and stops one task for each peer.
+    fn follow_peers(self: &Arc<Self>) {
+        let snapshot = self.sender.status.rules.borrow();
+        let peers = &snapshot.rules.peers;
+        let mut contacts = self.contacts.lock();
+        contacts.retain(|name, (contact, _)| peers.get(name).is_some_and(|doc| doc.site_id == contact.site));
+        for (name, doc) in peers {
+            contacts.entry(name.clone()).or_insert_with(|| {
+                let contact =
+                    Arc::new(Contact { peer: name.clone(), site: doc.site_id.clone(), heard: Mutex::default() });
+                let stop = self.tasks.stopping.child_token();
+                self.tasks.spawn_until(stop.clone(), contact.clone().follow(self.clone()));
+                (contact, stop.drop_guard())
+            });
+        }
+    }
+
+    /// Returns the peers that replicate to this site, and whether the first answer of any peer is still awaited.
+    async fn sources(&self) -> (Vec<Source>, bool) {
+        let heard: Vec<_> =
+            self.contacts.lock().values().map(|(it, _)| (it.peer.clone(), it.heard.lock().clone())).collect();
+        let is_awaiting = heard.iter().any(|(_, heard)| matches!(heard.answer, Answer::Awaited));
+        if !heard.iter().any(|(_, heard)| matches!(heard.answer, Answer::Sends(..)) && heard.gap != Gap::Closed) {
+            return (Vec::new(), is_awaiting);
+        }
+        let summary = self.sender.summary().await;
+        let outgoing = |peer: &str| summary.get(peer).map(|progress| progress.flow).unwrap_or_default();
+        // An archive may get more buckets than any other peer, but it has no clients.
+        let senders = heard.iter().filter(|(_, heard)| !matches!(heard.answer, Answer::SendsNothing));
+        let links_max = senders.map(|(peer, _)| outgoing(peer).links).max().unwrap_or_default();
+        let sources = heard.iter().filter_map(|(peer, heard)| {
+            let Answer::Sends(incoming, offer) = heard.answer else { return None };
+            let outgoing = outgoing(peer);
+            let is_partner = outgoing.links * 2 >= links_max;
+            Some(Source { is_behind: heard.gap != Gap::Closed, offer, incoming, outgoing, is_partner })
+        });
+        (sources.collect(), is_awaiting)
+    }
+}

@@ -1,0 +1,193 @@
+//! Asks one peer about its progress, again and again, and keeps the last answer.
+use super::catch_up::{Flow, Gap, Offer};
+use super::figures::Figure;
+use super::progress::Progress;
+use super::sender::{Request, Response};
+use super::stall::Stall;
+use super::table::{Entry, Table};
+use super::{Receipts, TOPIC};
+use isthmus_peer::channel::CallError;
+use isthmus_store::Cursor;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::Worker;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two requests, and the one while clients may be waiting for the answer.
+const INTERVAL: Duration = Duration::from_secs(1);
+const SHORT_INTERVAL: Duration = Duration::from_millis(250);
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A peer that has not answered for this long counts as down.
+const SILENCE: Duration = Duration::from_secs(5);
+/// How often a figure that advances is saved. A crash sets it back by at most this much.
+const SAVE_MILLIS: u64 = 60_000;
+/// The times of a peer whose clock is further ahead of this site's are ignored.
+const AHEAD_MILLIS_MAX: u64 = 60_000;
+/// The most characters that are kept of a peer's explanation.
+const NOTE_CHARS_MAX: usize = 200;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Answer {
+    #[default]
+    Awaited,
+    Silent,
+    SendsNothing,
+    Sends(Flow, Offer),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Heard {
+    pub answer: Answer,
+    pub gap: Gap,
+    pub note: Option<String>,
+    /// Why the peer's writes do not arrive, and since when.
+    pub stall: Option<(Stall, Instant)>,
+}
+
+/// What the two sites have told each other, and do not repeat.
+#[derive(Default)]
+struct Exchanged {
+    digest: Option<u64>,
+    buckets: BTreeMap<String, Entry>,
+    /// The end of this site's change feed.
+    end: Option<Cursor>,
+}
+
+impl Exchanged {
+    /// Gives an answer its whole table.
+    fn complete(&mut self, progress: &mut Progress) {
+        match progress.digest {
+            None => progress.table = Table::without_buckets(progress.until),
+            digest if digest == self.digest => progress.table.buckets.clone_from(&self.buckets),
+            digest => (self.digest, self.buckets) = (digest, progress.table.buckets.clone()),
+        }
+    }
+}
+
+/// One peer, by its name and site ID, with its last answer.
+pub(super) struct Contact {
+    pub peer: String,
+    pub site: String,
+    pub heard: Mutex<Heard>,
+}
+
+impl Contact {
+    /// Runs until the future is dropped.
+    pub async fn follow(self: Arc<Self>, receipts: Arc<Receipts>) {
+        let worker = Worker::start_temporary(format!("received/{}", self.peer));
+        let mut answered_at = Instant::now();
+        let mut saved = receipts.figures.get(&self.site).unwrap_or_default();
+        let mut exchanged = Exchanged::default();
+        loop {
+            let asked = Box::pin(self.ask(&receipts, &mut exchanged)).await;
+            match &asked {
+                Ok(()) => answered_at = Instant::now(),
+                Err(error) => self.note_failure(error, answered_at.elapsed()),
+            }
+            let figure = receipts.figures.get(&self.site).filter(|new| is_worth_saving(&saved, new, asked.is_ok()));
+            let save = async {
+                if let Some(figure) = figure {
+                    receipts.figures.save(&self.site, &figure).await?;
+                    saved = figure;
+                }
+                anyhow::Ok(())
+            };
+            worker.try_pass("Cannot save until when this site has a peer's writes; will retry.", save).await;
+            let is_urgent = receipts.is_catching_up() == Some(true);
+            if is_urgent {
+                receipts.answered.notify_one();
+            }
+            sleep(if is_urgent { SHORT_INTERVAL } else { INTERVAL }).await;
+        }
+    }
+
+    /// Forgets that this site has caught up with the peer.
+    pub fn reopen(&self) {
+        let mut heard = self.heard.lock();
+        heard.gap = Gap::Open;
+        if matches!(heard.answer, Answer::Sends(..)) {
+            heard.answer = Answer::Awaited;
+        }
+    }
+
+    async fn ask(&self, receipts: &Receipts, exchanged: &mut Exchanged) -> Result<(), CallError> {
+        let Receipts { figures, sender, channel, .. } = receipts;
+        let loss = figures.past_loss();
+        let request =
+            Request { wants_mark: !sender.refill.has_heard(&self.site), digest: exchanged.digest, mark: None };
+        let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
+        if let Some(mark) = &response.mark
+            && !sender.refill.check_remembered(&self.site, mark).await
+        {
+            return Ok(());
+        }
+        let now = sender.status.clock.now_millis();
+        let mut table = Table::default();
+        if let Some(mut progress) = response.progress {
+            exchanged.complete(&mut progress);
+            if progress.flow.now > now + AHEAD_MILLIS_MAX {
+                progress.withdraw("the clock of that site is ahead");
+            }
+            progress.limited_by = progress.limited_by.map(|why| why.chars().take(NOTE_CHARS_MAX).collect());
+            self.note(Answer::Sends(progress.flow, response.offer), progress.limited_by.clone(), Stall::of(&progress));
+            if !self.mark_store(receipts, exchanged).await {
+                return Ok(());
+            }
+            table = progress.table.keeping(&figures.get(&self.site).unwrap_or_default().table, progress.flow.now);
+        } else {
+            self.note(Answer::SendsNothing, None, Some(Stall::passing("it has no rule that sends to this site")));
+        }
+        if let Some(loss) = loss {
+            figures.set(&self.site, table, now, loss);
+        }
+        Ok(())
+    }
+
+    /// Moves the high-water mark of the local store past what the peer has confirmed, here and at the peer. Restoring an older
+    /// copy of the drives or of the whole site then voids the new times. Returns whether they may be shown.
+    async fn mark_store(&self, receipts: &Receipts, exchanged: &mut Exchanged) -> bool {
+        let refill = &receipts.sender.refill;
+        if !refill.check_now(None).await {
+            return receipts.store.external().is_some();
+        }
+        let Some(bucket) = exchanged.buckets.keys().next() else { return true };
+        let own = refill.updates_for(&self.site, bucket).await.own;
+        let Some(own) = own.filter(|own| exchanged.end.as_ref() != Some(&own.end)) else { return true };
+        let request = Request { mark: Some((own.loss, own.at, own.end.0.to_vec())), ..Request::default() };
+        let told = receipts.channel.call::<Request, Response>(&self.peer, TOPIC, &request, PEER_TIMEOUT).await;
+        exchanged.end = told.is_ok().then_some(own.end);
+        told.is_ok()
+    }
+
+    fn note(&self, answer: Answer, note: Option<String>, stall: Option<Stall>) {
+        let mut last = self.heard.lock();
+        let gap = if let Answer::Sends(flow, _) = &answer { last.gap.after(flow) } else { Gap::Open };
+        let is_alike = std::mem::discriminant(&last.answer) == std::mem::discriminant(&answer);
+        let since = last.stall.as_ref().filter(|_| is_alike).map_or_else(Instant::now, |(_, since)| *since);
+        *last = Heard { answer, gap, note, stall: stall.map(|stall| (stall, since)) };
+    }
+
+    fn note_failure(&self, error: &CallError, silence: Duration) {
+        let peer = &self.peer;
+        let (note, stall) = match error {
+            CallError::TooOld => (format!("{peer} needs an upgrade to report its progress"), None),
+            _ if silence < SILENCE => return,
+            _ => (format!("{peer} does not answer"), Some(Stall::passing("it does not report its progress"))),
+        };
+        self.note(Answer::Silent, Some(note), stall);
+    }
+}
+
+/// A figure is saved at once if it is the first, if one of its times has stopped holding, or if it may be the peer's last.
+fn is_worth_saving(saved: &Figure, new: &Figure, has_answered: bool) -> bool {
+    let is_due = new.heard_at.abs_diff(saved.heard_at) >= SAVE_MILLIS;
+    let is_lowered = |(name, entry): (&String, &Entry)| {
+        let earlier = saved.table.buckets.get(name).and_then(|earlier| saved.table.time_of(earlier));
+        new.table.time_of(entry) < earlier
+    };
+    let has_fallen = new.until < saved.until || new.table.buckets.iter().any(is_lowered);
+    let is_first = saved.until.is_none() && new.until.is_some();
+    new.table != saved.table && (is_first || has_fallen || !has_answered || is_due)
+}

@@ -1,0 +1,165 @@
+//! Summarizes a site's links to one peer. It does no I/O.
+use super::catch_up::Flow;
+use super::table::{Cause, Table};
+use isthmus_drill::is_canary;
+use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_report::{LinkReport, LinkState};
+use isthmus_rule::Rule;
+use serde::{Deserialize, Serialize};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// A lag below this is ordinary, and needs no explanation.
+const NOTABLE_MILLIS: u64 = 5_000;
+/// A change that is committed during a measurement can be dated this much after its beginning.
+const MEASURING_MILLIS: u64 = 1_000;
+
+/// How far a site has got with everything that it sends to one peer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    /// The lowest time in `table`, which is all that an older release sends and reads.
+    pub until: Option<u64>,
+    pub limited_by: Option<String>,
+    pub flow: Flow,
+    pub table: Table,
+    /// Identifies the buckets of `table`, which a caller that has them does not get again. An older release sends none.
+    pub digest: Option<u64>,
+}
+
+impl Progress {
+    /// Returns the progress of a site that has nothing to send.
+    pub fn complete(now: u64) -> Self {
+        let flow = Flow { now, until: Some(now), versions: Some(0), ..Flow::default() };
+        let table = Table { usual: Some(now), listed_at: Some(now), ..Table::default() };
+        Progress { until: Some(now), limited_by: None, flow, table, digest: None }
+    }
+
+    fn is_notable(&self, until: Option<u64>) -> bool {
+        until.is_none_or(|at| self.flow.now.saturating_sub(at) >= NOTABLE_MILLIS)
+    }
+
+    /// Lowers the time of the whole site. An unknown time is the lowest.
+    fn limit(&mut self, until: Option<u64>, why: impl FnOnce() -> String) {
+        if until < self.until {
+            (self.until, self.limited_by) = (until, self.is_notable(until).then(why));
+        }
+    }
+
+    /// Lowers the time of one bucket. Of the causes that its links have, it keeps the worst.
+    fn limit_bucket(&mut self, bucket: &str, until: Option<u64>, cause: Cause) {
+        self.limit(until, || format!("bucket {bucket} {}", cause.phrase()));
+        let is_behind = self.is_notable(until) || !cause.is_ordinary();
+        let entry = self.table.buckets.entry(bucket.into()).or_default();
+        if is_behind {
+            let (other_until, other) = entry.behind.unwrap_or((until, cause));
+            let worst = std::cmp::max_by_key(cause, other, |it| (it.voids_earlier_time(), !it.is_ordinary()));
+            entry.behind = Some((until.min(other_until), worst));
+        } else {
+            self.table.usual = self.table.usual.min(until);
+        }
+    }
+
+    /// Withdraws every time.
+    pub fn withdraw(&mut self, why: &str) {
+        (self.until, self.limited_by) = (None, Some(why.into()));
+        self.table.forget_times();
+    }
+
+    /// Adds a link that writes to `bucket` at the peer. The local store has reported its changes until `reported`.
+    pub fn add_link(&mut self, link: &LinkReport, rule: &Rule, bucket: &str, reported: Option<u64>) {
+        let oldest = link.oldest_pending.unwrap_or(link.measured_at);
+        let until = link.lag_seconds.map(|_| oldest.min(link.measured_at));
+        let certain = until.filter(|_| oldest <= link.measured_at + MEASURING_MILLIS);
+        let only = match self.table.buckets.get(bucket) {
+            Some(entry) => entry.only.as_ref().zip(selection(rule, link)).map(|(a, b)| format!("{a}, and {b}")),
+            None => selection(rule, link),
+        };
+        self.table.buckets.entry(bucket.into()).or_default().only = only;
+        self.limit_bucket(bucket, certain.min(reported), cause(link, certain, reported));
+        let flow = &mut self.flow;
+        flow.links += 1;
+        if is_stopped(link) {
+            return;
+        }
+        let moving = link.backlog_versions.map(|all| all.saturating_sub(link.parked_versions + link.braked_versions));
+        let until = if moving == Some(0) && link.existing_versions == Some(0) { Some(link.measured_at) } else { until };
+        flow.versions = flow.versions.zip(moving).map(|(sum, more)| sum + more);
+        flow.lag_millis = flow.lag_millis.max(until.map_or(0, |at| link.measured_at.saturating_sub(at)));
+        // A link that has not reconnected yet would hold back the next write.
+        flow.until = flow.until.min(until.filter(|_| link.state() != LinkState::PeerDown));
+    }
+
+    /// Adds a bucket whose link has yet to start.
+    pub fn add_pending(&mut self, bucket: &str) {
+        self.limit_bucket(bucket, None, Cause::Pending);
+        self.flow.until = None;
+    }
+
+    /// Adds the buckets that a SiteReplication selects, and that none of the links added so far sends. `is_listed` says whether
+    /// the report has every bucket, and `selects_all` whether the resource sends buckets of any name.
+    pub fn add_member(&mut self, member: &MemberReport, is_listed: bool, selects_all: bool) {
+        let listed_at = (is_listed && member.state == MemberState::Ready).then_some(self.flow.now);
+        for note in &member.conflicts {
+            if !self.table.buckets.contains_key(&note.bucket) {
+                self.limit_bucket(&note.bucket, None, Cause::Conflict);
+            }
+        }
+        for bucket in member.shared.iter().chain(member.pending.iter().map(|note| &note.bucket)) {
+            if !self.table.buckets.contains_key(bucket) {
+                self.add_pending(bucket);
+            }
+        }
+        self.limit(listed_at, || "the sites have not compared their buckets".into());
+        self.flow.until = self.flow.until.min(listed_at);
+        let mut left_out = member.skipped.iter().chain(&member.team_conflicts);
+        self.table.has_all_buckets = selects_all && left_out.all(|note| is_canary(&note.bucket));
+        self.table.listed_at = listed_at;
+    }
+
+    /// Completes the summary once everything is added.
+    pub fn finish(&mut self) {
+        let Table { usual, buckets, .. } = &mut self.table;
+        // A bucket with a time of its own may have another link that only lowered the usual time.
+        for (until, _) in buckets.values_mut().filter_map(|entry| entry.behind.as_mut()) {
+            *until = (*until).min(*usual);
+        }
+        let mut hasher = DefaultHasher::new();
+        buckets.hash(&mut hasher);
+        self.digest = Some(hasher.finish());
+    }
+}
+
+/// Describes what a rule sends, unless that is its whole bucket.
+fn selection(rule: &Rule, link: &LinkReport) -> Option<String> {
+    let (filter, sent) = (&rule.filter, &rule.replicate);
+    let limits = [
+        (!filter.prefix.is_empty()).then(|| format!(" under {}", filter.prefix)),
+        (!filter.tags.is_empty()).then(|| format!(" with the tags {:?}", filter.tags)),
+        (!sent.existing_objects || link.is_of_remade_bucket()).then(|| " written since the rule began".into()),
+        (!sent.delete_markers).then(|| " without their deletes".into()),
+    ];
+    let limits = String::from_iter(limits.into_iter().flatten());
+    (!limits.is_empty()).then(|| format!("objects{limits}"))
+}
+
+/// Whether a link sends nothing until an operator acts.
+fn is_stopped(link: &LinkReport) -> bool {
+    link.suspended.is_some() || link.state() == LinkState::Blocked
+}
+
+fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause {
+    // A link whose own bucket is missing has never started, and so has no traffic.
+    let lacks_bucket = link.traffic.is_some() && link.conditions.iter().any(|it| it.reason == "BucketNotFound");
+    match () {
+        () if until.is_none() && (lacks_bucket || link.refills_peer()) => Cause::Lost,
+        () if is_stopped(link) => Cause::Stopped,
+        () if until.is_none() => Cause::Unknown,
+        () if link.parked_versions > 0 => Cause::Parked,
+        () if link.braked_since.is_some() => Cause::Braked,
+        () if link.state() == LinkState::PeerDown => Cause::Disconnected,
+        () if link.is_late() => Cause::Late,
+        () if link.existing_versions != Some(0) => Cause::Backfill,
+        () if reported < until => Cause::Unscanned,
+        () => Cause::Backlog,
+    }
+}

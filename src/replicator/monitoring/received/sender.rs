@@ -1,0 +1,142 @@
+//! The sending side: tells each peer how far the links to it have got, and whether this site can take its clients.
+use super::catch_up::Offer;
+use super::progress::Progress;
+use crate::monitoring::elsewhere::Elsewhere;
+use crate::monitoring::link_status::LinkStatus;
+use crate::outbound::refill::Refill;
+use crate::sharing::members::Members;
+use isthmus_drill::is_canary;
+use isthmus_peer::channel::Caller;
+use isthmus_peer::frame::store::{StoreMark, StoreNews};
+use isthmus_report::LinkReport;
+use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_rule::site_replication::Member;
+use isthmus_store::Cursor;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// A summary looks at every link, so a site with many links uses it for longer.
+const KEPT_PER_LINK: Duration = Duration::from_millis(1);
+const KEPT_MIN: Duration = Duration::from_millis(100);
+const KEPT_MAX: Duration = Duration::from_secs(10);
+/// How long the store and the journal may take for a part of a summary.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The progress towards each peer to which this site replicates, by Peer name.
+pub(super) type Summary = Arc<BTreeMap<String, Progress>>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Request {
+    pub wants_mark: bool,
+    /// The digest of the buckets that the caller already has.
+    pub digest: Option<u64>,
+    /// The loss, time and end of a new high-water mark of the caller's store. Such a request asks for nothing.
+    pub mark: Option<(u64, u64, Vec<u8>)>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Response {
+    /// `None` if the site replicates nothing to the caller.
+    pub progress: Option<Progress>,
+    pub offer: Offer,
+    /// What the site remembers of the caller's store.
+    pub mark: Option<String>,
+}
+
+pub(crate) struct Sender {
+    pub(super) status: LinkStatus,
+    pub(super) refill: Arc<Refill>,
+    pub(super) members: Arc<Members>,
+    pub(super) offer: Mutex<Offer>,
+    elsewhere: Arc<Elsewhere>,
+    last: tokio::sync::Mutex<Option<(Instant, Summary)>>,
+}
+
+impl Sender {
+    pub fn new(status: LinkStatus, elsewhere: Arc<Elsewhere>, refill: Arc<Refill>, members: Arc<Members>) -> Self {
+        let offer = Mutex::new(Offer::CatchesUp(None));
+        Sender { status, refill, members, offer, elsewhere, last: Default::default() }
+    }
+
+    pub(super) async fn answer(&self, caller: Caller, request: Request) -> Response {
+        // The marks have been read from the journal by then.
+        self.refill.judged().await;
+        if let Some((loss, at, end)) = request.mark {
+            let own = Some(StoreMark { loss, at, end: Cursor(end.into()) });
+            if self.summary().await.contains_key(&caller.peer) {
+                self.refill.hear(&caller.site, "", &StoreNews { own, ..StoreNews::default() }).await;
+            }
+            return Response::default();
+        }
+        let mut progress = self.summary().await.get(&caller.peer).cloned();
+        if let Some(known) = progress.as_mut().filter(|it| it.digest == request.digest) {
+            known.table.buckets.clear();
+        }
+        // An archive sends nothing, but a source without buckets has no link that would tell it of its loss.
+        let has_copies = progress.is_some() || self.members.with(&caller.peer, |it, _| it.receives) == Some(true);
+        let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && has_copies);
+        Response { progress, offer: *self.offer.lock(), mark }
+    }
+
+    pub(super) async fn summary(&self) -> Summary {
+        let mut last = self.last.lock().await;
+        let kept = self.status.links.activity.spread(KEPT_PER_LINK).clamp(KEPT_MIN, KEPT_MAX);
+        if let Some((_, summary)) = last.as_ref().filter(|(at, _)| at.elapsed() < kept) {
+            return summary.clone();
+        }
+        let summary = Arc::new(Box::pin(self.summarize()).await);
+        *last = Some((Instant::now(), summary.clone()));
+        summary
+    }
+
+    async fn summarize(&self) -> BTreeMap<String, Progress> {
+        let now = self.status.clock.now_millis();
+        let listed = timeout(MEASURE_TIMEOUT, self.members.listed()).await.ok().flatten();
+        let is_listed = listed.is_some() && !self.members.is_loading();
+        let members = listed.unwrap_or_else(|| self.members.report()).members;
+        let others = timeout(MEASURE_TIMEOUT, self.elsewhere.reports()).await.unwrap_or_default();
+        let mut links = self.status.reports();
+        LinkReport::complete_all(&mut links, &others);
+        links.retain(|link| !link.is_import && !is_canary(&link.bucket));
+        let mut all = BTreeMap::new();
+        let snapshot = self.status.rules.borrow();
+        for link in &links {
+            let progress = all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now));
+            // The rule may have changed since the link reported.
+            let rule =
+                snapshot.rules.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
+            let destination = rule.and_then(|rule| rule.destinations.iter().find(|to| to.peer == link.peer));
+            let reported = self.status.store.external().map_or(Some(now), |store| store.reported_until(&link.bucket));
+            match rule.zip(destination) {
+                Some((rule, to)) => progress.add_link(link, rule, &to.bucket, reported),
+                None => progress.add_pending(&link.bucket),
+            }
+        }
+        drop(snapshot);
+        for member in members.iter().filter(|member| may_send(member)) {
+            let selects_all = self.members.with(&member.peer, |member, _| sends_any_name(member)) == Some(true);
+            let progress = all.entry(member.peer.clone()).or_insert_with(|| Progress::complete(now));
+            progress.add_member(member, is_listed, selects_all);
+        }
+        if self.refill.open_loss().is_some() {
+            all.values_mut().for_each(|progress| progress.withdraw("that site has lost data"));
+        }
+        all.values_mut().for_each(Progress::finish);
+        all
+    }
+}
+
+fn sends_any_name(member: &Member) -> bool {
+    member.sends && member.buckets.include.iter().any(|pattern| pattern == "*") && member.buckets.exclude.is_empty()
+}
+
+fn may_send(member: &MemberReport) -> bool {
+    let is_declined = matches!(member.state, MemberState::AwaitingConsent | MemberState::Unsupported);
+    member.here.with_classes().sends && member.there.is_none_or(|there| there.with_classes().receives) && !is_declined
+}

@@ -1,0 +1,10 @@
+//! Work that spans links, such as failovers, migrations, jobs and the teams' buckets.
+pub(crate) mod consumers;
+pub(crate) mod coordination;
+pub mod failover;
+pub mod jobs;
+pub mod migration;
+pub(crate) mod protection;
+pub(crate) mod reload;
+pub mod remote_uploads;
+pub mod teams;

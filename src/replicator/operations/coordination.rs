@@ -1,0 +1,199 @@
+//! Connects the local store with other sites for the rules that have `conditionalWrites` or `synchronous`. The store makes
+//! all decisions (`storage_object::coordination`), and this module only carries messages.
+//!
+//! `heartbeat` tells the store how far the links are, `gossip` exchanges the sites' views on the deciding site, `forward`
+//! carries conditional writes there, and `command` moves the role. Without such a rule, nothing runs.
+mod command;
+mod forward;
+mod gossip;
+mod heartbeat;
+
+use crate::outbound::links::Links;
+use crate::outbound::refill::Refill;
+use crate::outbound::resources::SiteResources;
+use crate::outbound::send::far_end::FarEnd;
+use crate::outbound::send::push::link_name;
+use crate::state::destinations;
+use isthmus_peer::client::Connection;
+use isthmus_report::guarantee::{GuaranteeReport, OptionState, without_peers};
+use isthmus_rule::plan::{self, LinkName, LinkView};
+use isthmus_rule::requested::Requested;
+use isthmus_rule::{Rule, RuleSet};
+use isthmus_store::Store;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_object::coordination::{RoleStatus, Status};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long the store's last status is shown. It is renewed several times per second.
+const STATUS_VALID: Duration = Duration::from_secs(5);
+
+/// A link whose rule has one of the options.
+struct OptionLink {
+    name: LinkName,
+    view: LinkView,
+    /// The ID under which the store knows the link's destination.
+    destination: String,
+}
+
+impl OptionLink {
+    fn has_deciding_site(&self) -> bool {
+        self.view.rule.deciding_site.is_some()
+    }
+}
+
+/// The store's answer to the last heartbeat.
+#[derive(Default)]
+enum Known {
+    #[default]
+    Nothing,
+    Status(Instant, Status),
+    StoreTooOld,
+}
+
+/// Carries the messages of one site's store.
+pub(crate) struct Coordination {
+    /// The name of the Site resource.
+    site: String,
+    store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+    links: Arc<Links>,
+    refill: Arc<Refill>,
+    option_links: watch::Sender<Arc<[OptionLink]>>,
+    /// The options that rules ask for, but that are not in effect.
+    unmet: Mutex<Vec<Requested>>,
+    known: Mutex<Known>,
+    /// When the last exchange of views that each link's peer answered began. The peer has heard from this site since then.
+    answered: Mutex<BTreeMap<LinkName, Instant>>,
+}
+
+impl Coordination {
+    pub fn new(site: String, shared: &SiteResources, links: Arc<Links>, refill: Arc<Refill>) -> Self {
+        let (store, clock) = (shared.store.clone(), shared.clock.clone());
+        let (option_links, unmet, known, answered) = Default::default();
+        Coordination { site, store, clock, links, refill, option_links, unmet, known, answered }
+    }
+
+    /// Takes the links with options from a new rule set, and the options that it does not provide.
+    pub fn apply(&self, set: &RuleSet, unmet: Vec<Requested>) {
+        // An external store cannot refuse writes, so its rules are only reported as rejected.
+        *self.unmet.lock() = if self.store.external().is_some() { Vec::new() } else { unmet };
+        let links = set.rules.values().any(Rule::has_guarantees).then(|| plan::links(set, &self.site));
+        let links = links.into_iter().flatten().filter(|(_, view)| view.rule.has_guarantees());
+        let with_id = |(name, view)| OptionLink { destination: destinations::id_of(&view), name, view };
+        self.option_links.send_replace(links.map(with_id).collect());
+    }
+
+    /// Runs until the future is dropped.
+    pub async fn run(&self) {
+        self.links_where(|_| true).await;
+        tokio::join!(self.send_heartbeats(), self.gossip(), self.forward_writes());
+    }
+
+    /// Returns the links with options, as soon as one of them is `wanted`.
+    async fn links_where(&self, wanted: impl Fn(&OptionLink) -> bool) -> Arc<[OptionLink]> {
+        let mut links = self.option_links.subscribe();
+        let links = links.wait_for(|links| links.iter().any(&wanted)).await;
+        links.expect("this value owns the sender").clone()
+    }
+
+    /// Returns the connection of a link to a site, unless it is down or cut by a drill.
+    fn connection(&self, link: &OptionLink) -> Option<Arc<Connection>> {
+        match self.links.destination(&link.name)?.0? {
+            FarEnd::Site(connection) => Some(connection),
+            FarEnd::S3(_) | FarEnd::Import(_) => None,
+        }
+    }
+
+    /// Returns the name by which the peer knows a link, if this process owns the link.
+    fn owned_name(&self, link: &OptionLink) -> Option<String> {
+        let route = self.links.watch(&link.name)?.route.borrow().clone()?;
+        Some(link_name(&route.id))
+    }
+
+    /// Returns the roles in the store's last status, or none if that is outdated.
+    fn roles(&self) -> Vec<RoleStatus> {
+        match &*self.known.lock() {
+            Known::Status(at, status) if at.elapsed() < STATUS_VALID => status.roles.clone(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Reports on each rule that has an option.
+    pub fn reports(&self) -> Vec<GuaranteeReport> {
+        let links = self.option_links.borrow().clone();
+        let mut by_rule: BTreeMap<&str, Vec<&OptionLink>> = BTreeMap::new();
+        for link in links.iter() {
+            by_rule.entry(&link.view.rule.name).or_default().push(link);
+        }
+        let mut reports: BTreeMap<String, GuaranteeReport> =
+            by_rule.into_iter().map(|(name, links)| (name.into(), self.report(&links[0].view.rule, &links))).collect();
+        for unmet in self.unmet.lock().iter() {
+            let report = reports.entry(unmet.rule.clone()).or_insert_with(|| GuaranteeReport {
+                rule: unmet.rule.clone(),
+                bucket: unmet.bucket.clone(),
+                prefix: unmet.filter.prefix.clone(),
+                ..GuaranteeReport::default()
+            });
+            if unmet.is_conditional {
+                report.conditional_writes = Some(OptionState::not_in_effect("conditional writes get 503"));
+            }
+            if let Some(settings) = unmet.synchronous {
+                report.synchronous = Some(OptionState::not_in_effect(without_peers(settings.continues)));
+            }
+        }
+        reports.into_values().collect()
+    }
+
+    /// Describes a role. The store learns of a lost connection only from seconds of silence, but writes fail at once.
+    fn role_state(&self, role: &RoleStatus, links: &[&OptionLink], too_old: &BTreeSet<String>) -> OptionState {
+        let to_decider =
+            role.term.as_ref().and_then(|term| links.iter().find(|it| it.view.peer.site_id() == term.site));
+        match to_decider {
+            Some(link) if link.view.settings().suspend => OptionState::suspended(),
+            Some(link) if self.connection(link).is_none() => OptionState::unreachable(&link.view.peer.site_id()),
+            _ => OptionState::of_role(role, too_old),
+        }
+    }
+
+    fn report(&self, rule: &Rule, links: &[&OptionLink]) -> GuaranteeReport {
+        let lacking = |supports: fn(&Connection) -> bool| -> BTreeSet<String> {
+            let lacks = |link: &&&OptionLink| self.connection(link).is_some_and(|connection| !supports(&connection));
+            links.iter().filter(lacks).map(|link| link.view.peer.site_id()).collect()
+        };
+        let (cannot_decide, cannot_confirm) = (lacking(Connection::decides), lacking(Connection::undeletes));
+        let known = self.known.lock();
+        let (status, otherwise) = match &*known {
+            Known::Status(at, status) if at.elapsed() < STATUS_VALID => {
+                (Some(status), OptionState::unknown("the local store has not applied the option yet"))
+            }
+            Known::StoreTooOld => (None, OptionState::store_too_old()),
+            _ => (None, OptionState::unknown("the local store does not answer")),
+        };
+        let (bucket, prefix) = (&rule.bucket, &rule.filter.prefix);
+        let role = status.and_then(|it| it.roles.iter().find(|it| (&it.bucket, &it.prefix) == (bucket, prefix)));
+        let role = role.filter(|role| Some(&role.named) == rule.deciding_site.as_ref());
+        let synchronous = status.and_then(|it| it.synchronous.iter().find(|it| it.rule == rule.name));
+        let synchronous = synchronous.filter(|_| rule.synchronous.is_some());
+        GuaranteeReport {
+            rule: rule.name.clone(),
+            bucket: bucket.clone(),
+            prefix: prefix.clone(),
+            configured_site: rule.deciding_site.clone(),
+            deciding_site: role.and_then(|role| Some(role.term.as_ref()?.site.clone())),
+            conditional_writes: rule.deciding_site.as_ref().map(|_| match role {
+                Some(role) => self.role_state(role, links, &cannot_decide),
+                None => otherwise.clone(),
+            }),
+            is_degraded: synchronous.filter(|it| it.is_degraded || !it.has_unconfirmed_past).map(|it| it.is_degraded),
+            synchronous: rule.synchronous.map(|settings| match synchronous {
+                Some(status) => OptionState::of_synchronous(status, settings.continues, &cannot_confirm),
+                None => otherwise.clone(),
+            }),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Moves the role of the deciding site between this site and a peer on an operator's command.
+use super::{Coordination, OptionLink};
+use isthmus_report::guarantee::{MovedRole, RoleMove};
+use isthmus_routes::error::AdminError;
+use isthmus_store::Error;
+use storage_object::coordination::{Reply, Request, RoleView};
+use storage_object::site_roles::Term;
+
+/// The states of this site and of its link to the peer that can make a move unsafe.
+#[derive(Clone, Copy, Default)]
+struct Hazards {
+    has_lost_data: bool,
+    is_disconnected: bool,
+    /// Whether some writes of this site cannot reach the peer until an operator acts.
+    cannot_send: bool,
+    /// Whether the deciding site says that its link to this site cannot send.
+    cannot_receive: bool,
+}
+
+impl Hazards {
+    /// Returns why a move would leave no site deciding, or this site deciding without its data.
+    fn obstacle(self, how: RoleMove) -> Option<&'static str> {
+        match how {
+            _ if self.has_lost_data => Some("this site has lost data; wait until it has resynced"),
+            RoleMove::HandOver if self.cannot_send => Some(
+                "the peer needs all writes first, but the link is suspended or blocked, or has parked versions or held deletes",
+            ),
+            RoleMove::HandOver | RoleMove::TakeOver if self.is_disconnected => {
+                Some("the peer is unreachable, and a handover needs all sites")
+            }
+            RoleMove::TakeOver if self.cannot_receive => {
+                Some("this site needs all writes first, but the peer's link to it is down or suspended")
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Coordination {
+    /// Returns the site that decides the conditional writes of a rule, if one does now.
+    pub fn deciding_now(&self, rule: &str) -> Option<String> {
+        let report = self.reports().into_iter().find(|report| report.rule == rule)?;
+        report.deciding_site.filter(|_| report.conditional_writes.is_some_and(|state| state.works == Some(true)))
+    }
+
+    /// Starts to move the role for each rule that replicates to `peer`, or only for `rule`. The move completes in the
+    /// background, and the rules' reports show when the new site decides.
+    ///
+    /// # Errors
+    /// [`AdminError::NotFound`] if no such rule has a deciding site. A refusal for one rule is part of the result.
+    pub async fn move_roles(
+        &self,
+        peer: &str,
+        rule: Option<&str>,
+        how: RoleMove,
+    ) -> Result<Vec<MovedRole>, AdminError> {
+        let links = self.option_links.borrow().clone();
+        let is_meant = |link: &&OptionLink| {
+            link.has_deciding_site() && link.name.peer == peer && rule.is_none_or(|rule| link.view.rule.name == rule)
+        };
+        let mut moved = Vec::new();
+        for link in links.iter().filter(is_meant) {
+            let (own, other) = (link.view.site.site_id.clone(), link.view.peer.site_id());
+            let to = if how == RoleMove::HandOver { other } else { own };
+            let mut role = MovedRole { rule: link.view.rule.name.clone(), to, ..MovedRole::default() };
+            match self.move_role(link, how, &mut role).await {
+                Ok(()) => {}
+                Err(Error::Conflict(why)) => role.refusal = Some(why),
+                Err(error) => return Err(error.into()),
+            }
+            moved.push(role);
+        }
+        if moved.is_empty() {
+            let rules = rule.map_or("no rule".into(), |rule| format!("no rule named {rule}"));
+            return Err(AdminError::NotFound(format!("{rules} with conditionalWrites replicates to peer {peer}")));
+        }
+        Ok(moved)
+    }
+
+    /// Moves the roles for the buckets of a failover group to this site, by force if the failover was forced. Returns whether it
+    /// decides for all of them. It can be repeated.
+    pub async fn take_roles(&self, failover: &Term) -> Result<bool, AdminError> {
+        let links = self.option_links.borrow().clone();
+        let mut result = Ok(true);
+        for link in links.iter() {
+            let rule = &link.view.rule;
+            if !link.has_deciding_site() || !failover.buckets.contains(&rule.bucket) {
+                continue;
+            }
+            let view = self.view(link).await?;
+            if view.is_deciding {
+                continue;
+            }
+            result = result.map(|_| false);
+            let other = link.view.peer.site_id();
+            let is_there = view.term.as_ref().is_none_or(|term| term.site == other);
+            let is_gone =
+                |it: &OptionLink| failover.lost.contains_key(&it.view.peer.site_id()) && self.connection(it).is_none();
+            let how = match (is_there, view.waits_for.contains(&other)) {
+                (true, _) if links.iter().any(|it| it.view.rule.bucket == rule.bucket && is_gone(it)) => {
+                    RoleMove::Force
+                }
+                (true, _) => RoleMove::TakeOver,
+                (false, true) if is_gone(link) => RoleMove::Force,
+                (false, _) => continue,
+            };
+            let mut role = MovedRole { to: link.view.site.site_id.clone(), ..MovedRole::default() };
+            if let Err(why) = self.move_role(link, how, &mut role).await {
+                result = Err(AdminError::Conflict(format!(
+                    "the deciding site of rule {} has not moved yet: {why}",
+                    rule.name
+                )));
+            }
+        }
+        result
+    }
+
+    async fn view(&self, link: &OptionLink) -> Result<RoleView, Error> {
+        let request =
+            Request::View { bucket: link.view.rule.bucket.clone(), prefix: link.view.rule.filter.prefix.clone() };
+        Ok(match self.store.coordinate(request, None).await?.0 {
+            Reply::View(view) => view.unwrap_or_default(),
+            _ => RoleView::default(),
+        })
+    }
+
+    fn hazards(&self, link: &OptionLink) -> Hazards {
+        let rule = &link.view.rule;
+        let role = self.roles().into_iter().find(|it| it.bucket == rule.bucket && it.prefix == rule.filter.prefix);
+        let is_stuck = self.links.report(&link.name).is_some_and(|it| it.parked_versions + it.braked_versions > 0);
+        let is_blocked = self.links.watch(&link.name).is_some_and(|it| it.conditions.borrow().iter().any(|c| c.holds));
+        Hazards {
+            has_lost_data: self.refill.open_loss().is_some(),
+            is_disconnected: self.connection(link).is_none(),
+            cannot_send: is_stuck || is_blocked || link.view.settings().suspend,
+            cannot_receive: role.is_some_and(|role| role.is_unserved),
+        }
+    }
+
+    async fn move_role(&self, link: &OptionLink, how: RoleMove, role: &mut MovedRole) -> Result<(), Error> {
+        let (bucket, prefix) = (link.view.rule.bucket.clone(), link.view.rule.filter.prefix.clone());
+        let view = self.view(link).await?;
+        role.from = view.term.map(|term| term.site);
+        let is_forced = how == RoleMove::Force;
+        // A forced command also frees a site that has the role but waits for a lost one.
+        if role.from.as_ref() == Some(&role.to) && (view.is_deciding || !is_forced) {
+            return Ok(());
+        }
+        let ends = [link.view.site.site_id.clone(), link.view.peer.site_id()];
+        if let Some(third) = role.from.as_ref().filter(|from| !ends.contains(from)) {
+            return Err(Error::Conflict(format!("site {third} decides, which is neither this site nor the peer")));
+        }
+        if let Some(why) = self.hazards(link).obstacle(how) {
+            return Err(Error::Conflict(why.into()));
+        }
+        let request = Request::Move { bucket, prefix, to: role.to.clone(), is_forced };
+        if let Reply::Moved(term) = self.store.coordinate(request, None).await?.0 {
+            role.excused = term.excused.into_iter().collect();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_hazard_refuses_only_the_moves_that_it_endangers() {
+        let moves = [RoleMove::HandOver, RoleMove::TakeOver, RoleMove::Force];
+        let refused = |hazards: Hazards| moves.map(|how| hazards.obstacle(how).is_some());
+        let none = Hazards::default();
+        assert_eq!(refused(none), [false; 3]);
+        assert_eq!(refused(Hazards { has_lost_data: true, ..none }), [true; 3]);
+        assert_eq!(refused(Hazards { is_disconnected: true, ..none }), [true, true, false]);
+        assert_eq!(refused(Hazards { cannot_send: true, ..none }), [true, false, false]);
+        assert_eq!(refused(Hazards { cannot_receive: true, ..none }), [false, true, false]);
+    }
+}

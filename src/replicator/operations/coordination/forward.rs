@@ -1,0 +1,73 @@
+//! Carries the store's conditional writes to the deciding site, and returns each outcome. Any replicator of a site can do
+//! this, because a forwarded write does not depend on the link's position.
+use super::{Coordination, OptionLink};
+use anyhow::{Context, anyhow, ensure};
+use futures::StreamExt;
+use futures::stream;
+use isthmus_peer::{Ack, Outgoing, Portion};
+use isthmus_store::Body;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::Worker;
+use storage_object::coordination::{Outcome, Proposal, Reply, Request};
+use tokio::time::sleep;
+
+/// The writes that are forwarded at once. It is well below the number of versions that a peer receives at once, because a
+/// forwarded write can wait there for a replicated one.
+const AT_ONCE: usize = 64;
+/// How long one request to the store waits for a write.
+const POLL_MILLIS: u64 = 5_000;
+/// The pause after the store has failed to answer.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+impl Coordination {
+    pub(super) async fn forward_writes(&self) {
+        self.links_where(OptionLink::has_deciding_site).await;
+        let worker = &Worker::start("forwarded-writes");
+        let next = async || {
+            self.links_where(OptionLink::has_deciding_site).await;
+            let poll = self.store.coordinate(Request::NextProposal { wait_millis: POLL_MILLIS }, None);
+            match worker.try_pass("Cannot fetch the conditional writes to forward from the store.", poll).await {
+                Some((Reply::Proposal(proposal), data)) => return Some((*proposal, data)),
+                Some(_) => {}
+                None => sleep(RETRY_PAUSE).await,
+            }
+            None
+        };
+        let forward = |(proposal, data): (Proposal, Option<Body>)| async move {
+            let number = proposal.number;
+            let outcome = self.forward(proposal, data).await.unwrap_or_else(|e| Outcome::Failed(e.to_string()));
+            if let Err(error) = self.store.coordinate(Request::Resolve { number, outcome }, None).await {
+                storage_core::warn!(%error, "Cannot return the outcome of a conditional write to the store.");
+            }
+        };
+        stream::repeat(()).filter_map(|()| next()).for_each_concurrent(AT_ONCE, forward).await;
+    }
+
+    /// Sends one write to the deciding site. The error is the reason for the client.
+    async fn forward(&self, proposal: Proposal, data: Option<Body>) -> anyhow::Result<Outcome> {
+        let Proposal { rule, site, version, terms, traceparent, .. } = proposal;
+        let links = self.option_links.borrow().clone();
+        let link = links.iter().find(|link| link.view.rule.name == rule && link.view.peer.site_id() == site);
+        let link = link.with_context(|| format!("rule {rule} no longer replicates to site {site}"))?;
+        ensure!(!link.view.settings().suspend, "replication to site {site} is suspended");
+        let connection = self.connection(link).with_context(|| format!("site {site} is unreachable"))?;
+        let outgoing = Outgoing {
+            link: self.owned_name(link).unwrap_or_default(),
+            epoch: 0,
+            may_send: Arc::new(|| true),
+            bucket: link.view.destination.bucket.clone(),
+            body: data.filter(|_| !version.is_delete_marker()),
+            version: *version,
+            portion: Portion::Whole,
+            traceparent,
+            relayed: false,
+        };
+        match connection.propose(outgoing, terms).await.map_err(|error| anyhow!("site {site}: {error}"))? {
+            Ack::Decided(outcome) => Ok(*outcome),
+            Ack::Refused(why) | Ack::Retry { why, .. } => Err(anyhow!("site {site} refused it: {}", why.message)),
+            Ack::ClockAhead { .. } => Err(anyhow!("the clock of this site is ahead of the clock of site {site}")),
+            _ => Err(anyhow!("site {site} gave an unexpected answer")),
+        }
+    }
+}

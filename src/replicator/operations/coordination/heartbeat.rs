@@ -1,0 +1,90 @@
+//! Tells the store which of this process's links are up and which barriers they have passed, and fetches its status.
+use super::{Coordination, Known, OptionLink};
+use isthmus_report::LinkReport;
+use isthmus_store::Error;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use storage_core::worker::{self, Worker};
+use storage_object::coordination::{Barrier, LinkState, Reply, Request};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The pause between two heartbeats. A barrier is passed after two of them at the earliest.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How long the store may take to answer.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A link with a deciding site counts as down if its peer has not answered for this long. That is well before the peer may
+/// take over by force, so a synchronous rule has stopped committing by then.
+const ANSWER_VALID: Duration = Duration::from_millis(2_500);
+
+/// How far a link has got with the store's barriers.
+#[derive(Default)]
+struct Barriers {
+    /// The barrier that the link is working towards, and when it was received, by this process's clock.
+    next: Option<(Barrier, u64)>,
+    passed: Option<Barrier>,
+}
+
+/// Whether the peer has every change that was committed before a barrier that was received at `received_at`.
+fn has_passed(report: &LinkReport, barrier: &Barrier, received_at: u64) -> bool {
+    let is_measured = report.lag_seconds.is_some() && report.measured_at > received_at;
+    is_measured && report.existing_versions == Some(0) && report.oldest_pending.is_none_or(|at| at > barrier.millis)
+}
+
+impl Coordination {
+    pub(super) async fn send_heartbeats(&self) {
+        let worker = Worker::start("write-coordination");
+        let mut barriers: BTreeMap<String, Barriers> = BTreeMap::new();
+        loop {
+            let links = self.links_where(|_| true).await;
+            barriers.retain(|destination, _| links.iter().any(|link| link.destination == *destination));
+            worker.pass(self.send_heartbeat(&links, &mut barriers)).await;
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn send_heartbeat(&self, links: &[OptionLink], barriers: &mut BTreeMap<String, Barriers>) {
+        let state = |link: &OptionLink| self.link_state(link, barriers.entry(link.destination.clone()).or_default());
+        let request = Request::Report { links: links.iter().filter_map(state).collect() };
+        let status = match timeout(STORE_TIMEOUT, self.store.coordinate(request, None)).await {
+            Ok(Ok((Reply::Status(status), _))) => status,
+            Ok(Ok(_) | Err(Error::Invalid(_))) => {
+                *self.known.lock() = Known::StoreTooOld;
+                return worker::postpone("until the store is upgraded");
+            }
+            Ok(Err(error)) => return worker::fail("Cannot report the state of the links to the store.", error),
+            Err(error) => return worker::fail("Cannot report the state of the links to the store.", error),
+        };
+        let received_at = self.clock.now_millis();
+        for link in barriers.values_mut() {
+            link.next.get_or_insert((status.barrier, received_at));
+        }
+        *self.known.lock() = Known::Status(Instant::now(), status);
+        // Only a measurement from a later millisecond is known to be newer than the barrier.
+        sleep(Duration::from_millis(2)).await;
+        let routes = links.iter().filter_map(|link| self.links.watch(&link.name)?.route.borrow().clone());
+        routes.for_each(|route| route.measure.notify_one());
+    }
+
+    /// Describes a link, or returns `None` if this process does not own it.
+    fn link_state(&self, link: &OptionLink, barriers: &mut Barriers) -> Option<LinkState> {
+        let watch = self.links.watch(&link.name)?;
+        let route = watch.route.borrow().clone().filter(|route| route.claim.is_held())?;
+        let report = self.links.report(&link.name).filter(LinkReport::is_pushed_here)?;
+        let report = report.aged_to(self.clock.now_millis()).for_generation(link.view.rule.generation);
+        // An older peer does not accept the removal of a delete marker, and the link skips it.
+        let is_supported = self.connection(link).is_none_or(|connection| connection.undeletes());
+        let is_connected = watch.far_end.borrow().is_some() && is_supported;
+        let is_complete = !link.has_deciding_site() || self.refill.is_complete_for(&link.view.peer.site_id());
+        if is_connected && is_complete {
+            let passed = barriers.next.take_if(|(barrier, received_at)| has_passed(&report, barrier, *received_at));
+            barriers.passed = passed.map(|(barrier, _)| barrier).or(barriers.passed);
+        }
+        let has_answered = self.answered.lock().get(&link.name).is_some_and(|at| at.elapsed() < ANSWER_VALID);
+        Some(LinkState {
+            destination: link.destination.clone(),
+            is_up: is_connected && !route.held.borrow().all && (has_answered || !link.has_deciding_site()),
+            lag_millis: report.lag_seconds.map(|seconds| (seconds * 1000.0) as u64),
+            passed: barriers.passed,
+        })
+    }
+}

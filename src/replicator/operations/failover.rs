@@ -1,0 +1,193 @@
+//! Runs the switches and forced failovers of a site's failover groups. Without a group, nothing runs.
+//!
+//! The store holds all state and makes every decision (`storage_object::site_roles`), so any replicator can continue a
+//! switch. `groups` is the way to the store, `peers` carries messages, `votes` checks whether this site is ready, and `driver`
+//! repeats these steps. This file has the operators' commands, and `late` lists what a lost site has delivered.
+mod driver;
+mod groups;
+mod late;
+mod obstacles;
+mod peers;
+mod votes;
+
+pub(crate) use groups::Groups;
+pub use groups::{consents, restore};
+pub(crate) use votes::Votes;
+
+use super::coordination::Coordination;
+use crate::monitoring::received::Receipts;
+use driver::Driver;
+use futures::future::join_all;
+use isthmus_drill::is_canary;
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_report::failover::{GroupReport, LateWrites, SwitchRequest};
+use isthmus_routes::error::AdminError;
+use peers::{Ask, Message, Peers, Reply, TOPIC};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use storage_object::site_roles::{Event, Group};
+
+/// The limits of a switch's timeout.
+const TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=3_600_000;
+
+/// The failover groups of one site.
+pub struct Failover {
+    groups: Arc<Groups>,
+    peers: Peers,
+    votes: Votes,
+    coordination: Arc<Coordination>,
+    received: Arc<Receipts>,
+}
+
+impl Failover {
+    /// Creates the service, and lets it answer peers.
+    pub(crate) fn new(
+        votes: Votes,
+        channel: &Arc<SiteChannel>,
+        coordination: Arc<Coordination>,
+        received: Arc<Receipts>,
+    ) -> Arc<Self> {
+        let groups = votes.groups.clone();
+        let peers = Peers { groups: groups.clone(), channel: channel.clone() };
+        let failover = Arc::new(Failover { groups, peers, votes, coordination, received });
+        let serving = failover.clone();
+        channel.serve(TOPIC, move |caller: Caller, message: Message| {
+            let failover = serving.clone();
+            async move {
+                failover.answer(&caller.site, message).await.map_err(|error| match error {
+                    AdminError::Unavailable(why) => CallError::Unavailable(why),
+                    refusal => CallError::Refused(refusal.to_string()),
+                })
+            }
+        });
+        failover
+    }
+
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(&self) {
+        let Failover { groups, peers, votes, coordination, .. } = self;
+        Box::pin(Driver { groups, peers, votes, coordination }.run()).await;
+    }
+
+    /// Describes each group from memory, except those of drills.
+    pub fn reports(&self) -> Vec<GroupReport> {
+        self.groups.reports().into_iter().filter(|report| !is_canary(&report.group)).collect()
+    }
+
+    /// Describes each group after asking the store.
+    pub(crate) async fn fresh_reports(&self) -> Vec<GroupReport> {
+        if self.groups.is_needed() {
+            // A failure appears in the reports.
+            _ = self.groups.configure().await;
+        }
+        self.reports()
+    }
+
+    /// Starts a planned switch at the active site, and returns its ID.
+    pub(crate) async fn switch(&self, request: SwitchRequest) -> Result<u64, AdminError> {
+        check_timeout(request.timeout_millis)?;
+        self.peers.switch(&request).await
+    }
+
+    /// Waits until a switch has taken effect.
+    ///
+    /// # Errors
+    /// [`AdminError::Conflict`] if it was undone.
+    pub(crate) async fn finished(&self, group: &str, id: u64) -> Result<GroupReport, AdminError> {
+        let mut changes = self.groups.changes();
+        loop {
+            let report = self.report(group)?;
+            match report.outcome(id).map(|ended| ended.undone.clone()) {
+                Some(Some(why)) => return Err(AdminError::Conflict(format!("the switch was undone, because {why}"))),
+                Some(None) => return Ok(report),
+                None => _ = changes.changed().await,
+            }
+        }
+    }
+
+    fn report(&self, name: &str) -> Result<GroupReport, AdminError> {
+        self.groups.reports().into_iter().find(|report| report.group == name).ok_or_else(|| groups::not_found(name))
+    }
+
+    /// Activates this site, or with `is_shared` every site, without the `lost` ones. Exactly those must be unreachable.
+    pub(crate) async fn force(
+        &self,
+        name: &str,
+        lost: &BTreeSet<String>,
+        is_shared: bool,
+    ) -> Result<GroupReport, AdminError> {
+        let lost = BTreeSet::from_iter(lost.iter().map(|site| self.groups.site_id(site)));
+        let members = self.groups.current(name).await?.consent.peers;
+        let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
+        let replies = join_all(asking).await;
+        let answering = members.iter().zip(replies).filter(|(_, reply)| reply.is_ok()).map(|(site, _)| site.clone());
+        let answering = BTreeSet::from_iter(answering);
+        let group = self.groups.current(name).await?;
+        if let Some(why) = obstacles::against_force(&group, &lost, &answering) {
+            return Err(AdminError::Conflict(why));
+        }
+        let since =
+            |site: &String| self.received.until(&self.groups.peer_name(site)?, |it| group.buckets().contains(it));
+        let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
+        storage_core::warn!(group = name, ?lost, "Forcing a failover.");
+        self.groups.step(name, Event::Force { lost, is_shared, feed_end: None }).await?;
+        self.report(name)
+    }
+
+    /// Lists a page of the writes that `site` has delivered since a failover was forced without it.
+    pub(crate) async fn late_writes(
+        &self,
+        name: &str,
+        site: &str,
+        after: Option<&str>,
+    ) -> Result<LateWrites, AdminError> {
+        let group = self.groups.current(name).await?;
+        let mut buckets = self.votes.bucket_names(false).await?;
+        buckets.retain(|bucket| group.buckets().contains(bucket));
+        late::page(&*self.groups.store, &group, &self.groups.site_id(site), &buckets, after).await
+    }
+
+    async fn answer(&self, site: &str, Message { group: name, state, ask }: Message) -> Result<Reply, AdminError> {
+        if state.site != site {
+            return Err(AdminError::Denied("the message carries the state of another site".into()));
+        }
+        let is_member = self.groups.get(&name).is_some_and(|own| own.consent.peers.contains(site));
+        if !is_member {
+            match self.groups.current(&name).await {
+                Ok(own) if own.consent.peers.contains(site) => {}
+                // A removed member learns only the term. Otherwise it would stay active, or take this site for lost.
+                Ok(Group { site, term, switch: None, unheard, .. })
+                    if ask == Ask::Nothing && term.active.is_some() && unheard.is_empty() =>
+                {
+                    return Ok(Reply { state: Some(Group { site, term, ..Group::default() }), ..Reply::default() });
+                }
+                // A peer that has lost its state must not conclude that there are no roles.
+                Ok(own) if own.has_roles() => {
+                    return Err(AdminError::Denied(format!("its group {name} does not list {site}")));
+                }
+                Ok(_) | Err(AdminError::NotFound(_)) => return Ok(Reply::default()),
+                Err(error) => return Err(error),
+            }
+        }
+        let mut own = self.groups.hear(&name, site, Some(state)).await?;
+        let obstacle = match ask {
+            Ask::Nothing => None,
+            Ask::Vote => self.votes.obstacle(&name, &own).await,
+            Ask::Delivered => self.votes.undelivered(&name, &own, site).await,
+            Ask::Start(plan) => {
+                check_timeout(plan.timeout_millis)?;
+                own = self.peers.start(&name, plan).await?;
+                None
+            }
+        };
+        Ok(Reply { state: Some(own), obstacle, now: self.groups.clock.now_millis() })
+    }
+}
+
+fn check_timeout(millis: u64) -> Result<(), AdminError> {
+    if TIMEOUT_MILLIS.contains(&millis) {
+        return Ok(());
+    }
+    Err(AdminError::Invalid(format!("invalid timeout of {millis} ms: it must be between 1s and 1h")))
+}

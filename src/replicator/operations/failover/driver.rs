@@ -1,0 +1,177 @@
+//! The background work of failover groups. Every step starts from the store's state, so it can be repeated after a kill, or by
+//! two replicators at once.
+use super::groups::Groups;
+use super::peers::{Ask, Peers};
+use super::votes::Votes;
+use crate::operations::coordination::Coordination;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use isthmus_routes::error::AdminError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use storage_core::worker::Worker;
+use storage_object::site_roles::{Event, Group, Switch};
+use tokio::time::sleep;
+
+/// The pause between two looks at the store, and between two exchanges with a peer.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause while clients may be waiting.
+const HURRIED: Duration = Duration::from_millis(200);
+
+pub(super) struct Driver<'a> {
+    pub groups: &'a Groups,
+    pub peers: &'a Peers,
+    pub votes: &'a Votes,
+    pub coordination: &'a Coordination,
+}
+
+impl Driver<'_> {
+    pub async fn run(self) {
+        if self.groups.store.external().is_none() {
+            tokio::join!(self.follow_store(), self.run_groups());
+        }
+    }
+
+    async fn follow_store(&self) {
+        // The store may have a role whose resource is gone.
+        while matches!(self.groups.configure().await, Err(AdminError::Unavailable(_))) {
+            sleep(INTERVAL).await;
+        }
+        let mut rules = self.groups.rules.clone();
+        let mut changes = self.groups.changes();
+        let mut worker = None;
+        loop {
+            let is_needed = self.groups.is_needed();
+            if is_needed {
+                let worker = worker.get_or_insert_with(|| Worker::start("failover"));
+                worker.try_pass("Cannot apply the failover groups; will retry.", self.groups.configure()).await;
+            }
+            tokio::select! {
+                biased;
+                changed = rules.changed() => if changed.is_err() { return },
+                _ = changes.changed(), if !is_needed => {}
+                () = sleep(INTERVAL), if is_needed => {}
+            }
+        }
+    }
+
+    /// Runs one loop for each group and one for each of its peers, so that a silent peer delays nothing else.
+    async fn run_groups(&self) {
+        let mut changes = self.groups.changes();
+        let mut running = FuturesUnordered::new();
+        let mut started = BTreeSet::new();
+        loop {
+            for (name, group) in self.groups.in_use() {
+                for site in group.consent.peers.into_iter().map(Some).chain([None]) {
+                    if started.insert((name.clone(), site.clone())) {
+                        running.push(self.run_loop(name.clone(), site));
+                    }
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(ended) = running.next() => { started.remove(&ended); }
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    async fn run_loop(&self, name: String, site: Option<String>) -> (String, Option<String>) {
+        match &site {
+            Some(site) => self.gossip(&name, site).await,
+            // With the buckets listed now, a switch needs only their changes.
+            None => _ = tokio::join!(self.votes.bucket_names(false), self.drive(&name)),
+        }
+        (name, site)
+    }
+
+    async fn gossip(&self, name: &str, site: &str) {
+        while let Some(own) = self.groups.get(name).filter(|own| own.consent.peers.contains(site)) {
+            let pause = if self.exchange(name, &own, site).await.is_ok() { INTERVAL } else { HURRIED };
+            self.groups.changed(name, &own, pause).await;
+        }
+    }
+
+    async fn exchange(&self, name: &str, own: &Group, site: &str) -> Result<(), AdminError> {
+        let is_awaited = own.outages.get(site).is_some_and(|outage| outage.returned_at.is_none());
+        let reply = self.peers.exchange(name, site, if is_awaited { Ask::Delivered } else { Ask::Nothing }).await?;
+        if is_awaited && reply.obstacle.is_none() && reply.state.is_some_and(|theirs| theirs.term >= own.term) {
+            self.groups.step(name, Event::Returned { site: site.into(), at: reply.now }).await?;
+        }
+        Ok(())
+    }
+
+    async fn drive(&self, name: &str) {
+        while let Some(own) = self.groups.get(name) {
+            let must_settle = !own.is_settled && own.term.active.as_ref() == Some(&own.site);
+            let result = match own.own_switch() {
+                Some(switch) => self.collect_votes(name, &own, switch).await,
+                None if must_settle => self.settle(name, &own).await.and(self.follow_resource(name, &own).await),
+                None => self.follow_resource(name, &own).await,
+            };
+            self.groups.note_trouble(name, result.err().map(|error| error.to_string()));
+            self.groups.changed(name, &own, if must_settle || own.switch.is_some() { HURRIED } else { INTERVAL }).await;
+        }
+        self.groups.note_trouble(name, None);
+    }
+
+    async fn collect_votes(&self, name: &str, own: &Group, switch: &Switch) -> Result<(), AdminError> {
+        let voting = Vec::from_iter(switch.voters.iter().map(|site| self.vote(name, own, site)));
+        let votes = join_all(voting).await;
+        let mut ready = BTreeMap::new();
+        let mut waits_for = None;
+        for (site, vote) in switch.voters.iter().zip(votes) {
+            match vote {
+                Ok(voted) => _ = ready.insert(site.clone(), voted),
+                Err(why) => _ = waits_for.get_or_insert(why.to_string()),
+            }
+        }
+        self.groups.step(name, Event::Votes { ready, waits_for }).await.map(drop)
+    }
+
+    /// Returns the switch, with its step, for which a site is ready.
+    async fn vote(&self, name: &str, own: &Group, site: &str) -> anyhow::Result<Switch> {
+        let (voted, obstacle) = if site == own.site {
+            (own.switch.clone(), self.votes.obstacle(name, own).await)
+        } else {
+            let reply = self.peers.exchange(name, site, Ask::Vote).await?;
+            (reply.state.and_then(|theirs| theirs.switch), reply.obstacle)
+        };
+        match (voted.filter(|switch| switch.coordinator == own.site), obstacle) {
+            (Some(voted), None) => Ok(voted),
+            (Some(_), Some(why)) => anyhow::bail!("at {site}, {why}"),
+            (None, _) => anyhow::bail!("{site} has not joined the switch"),
+        }
+    }
+
+    /// Makes the new active site decide the group's conditional writes. Until then they are forwarded, or wait.
+    async fn settle(&self, name: &str, own: &Group) -> Result<(), AdminError> {
+        // The links of the first rule set tell which rules have a deciding site.
+        if self.votes.has_rules() && self.coordination.take_roles(&own.term).await? {
+            self.groups.step(name, Event::Settled(own.term.clone())).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the switch that the resource asks for, once.
+    async fn follow_resource(&self, name: &str, own: &Group) -> Result<(), AdminError> {
+        let request =
+            self.groups.declared().iter().find(|it| it.name == name).and_then(|it| it.request(own.term.number));
+        let key = request
+            .as_ref()
+            .map(|it| format!("{}/{}/{}", own.term.number, it.to.as_deref().unwrap_or("*"), it.timeout_millis));
+        if key != own.requested {
+            if let Some(request) = &request {
+                let started = self.peers.switch(request).await;
+                started.map_err(|why| AdminError::Conflict(format!("spec.switch cannot start: {why}")))?;
+            }
+            self.groups.step(name, Event::Requested(key)).await?;
+        } else if key.is_some() && own.switch.is_none() {
+            return Err(AdminError::Conflict(
+                "the switch in spec.switch was undone; change its timeout to try again, or remove it".into(),
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,230 @@
+//! Applies the FailoverGroup resources to the store, and remembers what the store and the peers have said last.
+use super::obstacles;
+use crate::monitoring::link_status::LinkStatus;
+use crate::outbound::links::Links;
+use crate::outbound::refill::Refill;
+use isthmus_drill::is_canary;
+use isthmus_report::failover::{GroupReport, Role};
+use isthmus_routes::error::AdminError;
+use isthmus_rule::extension;
+use isthmus_rule::failover_group::DeclaredGroup;
+use isthmus_rule::watch_directory::Snapshot;
+use isthmus_store::{self as store, Store};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_object::site_roles::{self, Consent, Event, Group, Patterns, Request};
+use tokio::sync::{Mutex, watch};
+use tokio::time::timeout;
+
+/// How long the store may take to answer.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns what each FailoverGroup of a Site agrees to.
+pub fn consents(snapshot: &Snapshot, site: &str) -> BTreeMap<String, Consent> {
+    let declared = extension::accepted::<DeclaredGroup>(snapshot, site);
+    declared.iter().map(|group| (group.name.clone(), group.consent(&snapshot.rules))).collect()
+}
+
+/// Tells a store about the groups before it serves clients. If it has lost its roles, it then waits for its peers.
+pub async fn restore(store: &dyn Store, consents: BTreeMap<String, Consent>) -> Result<(), store::Error> {
+    for (group, consent) in consents {
+        store.failover(Request::Step { group, event: Event::Configure { consent, is_new: false, loss: 0 } }).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn not_found(name: &str) -> AdminError {
+    AdminError::NotFound(format!("failover group {name:?} not found; create it with `isthmus failover allow`"))
+}
+
+/// What this process knows about the groups.
+#[derive(Default)]
+pub(super) struct Known {
+    own: site_roles::Groups,
+    /// The state at each peer that answers, by group and site ID. It is `None` if the peer has not consented.
+    peers: BTreeMap<(String, String), Option<Group>>,
+    /// What has failed in the last pass over a group.
+    troubles: BTreeMap<String, String>,
+    store_error: Option<String>,
+}
+
+/// The groups in the local store.
+pub(crate) struct Groups {
+    /// The name of the Site resource.
+    pub(super) site: String,
+    pub(super) rules: watch::Receiver<Snapshot>,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) refill: Arc<Refill>,
+    links: Arc<Links>,
+    known: watch::Sender<Known>,
+    /// The groups that a store has lost if it lacks them: those that this process found at its start, or has applied. The lock
+    /// is held during each request, so that `known` gets the answers in order.
+    expected: Mutex<BTreeSet<String>>,
+}
+
+impl Groups {
+    pub(crate) fn new(status: &LinkStatus, refill: Arc<Refill>) -> Self {
+        let LinkStatus { site, rules, store, clock, links, .. } = status.clone();
+        let expected = Mutex::new(consents(&rules.borrow(), &site).into_keys().collect());
+        Groups { site, rules, store, clock, refill, links, known: watch::Sender::default(), expected }
+    }
+
+    pub(super) fn declared(&self) -> Vec<DeclaredGroup> {
+        extension::accepted(&self.rules.borrow(), &self.site)
+    }
+
+    /// Returns the ID of the site that an operator has named by its Peer or its ID.
+    pub(super) fn site_id(&self, name: &str) -> String {
+        self.rules.borrow().rules.peers.get(name).map_or_else(|| name.into(), |peer| peer.site_id.clone())
+    }
+
+    pub(super) fn peer_name(&self, site: &str) -> Option<String> {
+        self.rules.borrow().rules.peers.values().find(|peer| peer.site_id == site).map(|peer| peer.name.clone())
+    }
+
+    pub(super) fn changes(&self) -> watch::Receiver<Known> {
+        self.known.subscribe()
+    }
+
+    /// Returns the last known state of a group that is in use.
+    pub(super) fn get(&self, name: &str) -> Option<Group> {
+        self.known.borrow().own.get(name).map(|(group, _)| group.clone()).filter(Group::is_in_use)
+    }
+
+    pub(super) fn in_use(&self) -> Vec<(String, Group)> {
+        let known = self.known.borrow();
+        known.own.iter().filter(|(_, it)| it.0.is_in_use()).map(|(name, it)| (name.clone(), it.0.clone())).collect()
+    }
+
+    /// Whether the resources or the store have a group.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.store.external().is_none() && !(self.declared().is_empty() && self.in_use().is_empty())
+    }
+
+    /// Waits until a group's state differs from `seen`, for at most `limit`.
+    pub(super) async fn changed(&self, name: &str, seen: &Group, limit: Duration) {
+        let mut changes = self.changes();
+        let differs = changes.wait_for(|known| known.own.get(name).is_none_or(|(group, _)| group != seen));
+        drop(timeout(limit, differs).await);
+    }
+
+    pub(super) async fn ask(&self, request: Request) -> Result<site_roles::Groups, AdminError> {
+        let answer = timeout(STORE_TIMEOUT, self.store.failover(request)).await;
+        let answer = answer.map_err(|_| AdminError::Unavailable("the local store does not answer".into()))??;
+        answer.ok_or_else(|| {
+            AdminError::Conflict("failover groups need the bundled store of this release; upgrade it".into())
+        })
+    }
+
+    /// Applies an event in the store, and returns the state afterwards.
+    pub(super) async fn step(&self, name: &str, event: Event) -> Result<Group, AdminError> {
+        let mut expected = self.expected.lock().await;
+        let found = self.ask(Request::Step { group: name.into(), event }).await?.remove(name);
+        let (group, role) = found.ok_or_else(|| not_found(name))?;
+        expected.insert(name.into());
+        self.known.send_modify(|known| drop(known.own.insert(name.into(), (group.clone(), role))));
+        Ok(group)
+    }
+
+    /// Passes a peer's state to the store, or the fact that it has none.
+    pub(super) async fn hear(&self, name: &str, site: &str, state: Option<Group>) -> Result<Group, AdminError> {
+        let event = state.clone().map_or_else(|| Event::NoGroupAt(site.into()), |state| Event::Hear(Box::new(state)));
+        let own = self.step(name, event).await?;
+        self.known.send_modify(|known| drop(known.peers.insert((name.into(), site.into()), state)));
+        Ok(own)
+    }
+
+    pub(super) fn note_silence(&self, name: &str, site: &str) {
+        self.known.send_if_modified(|known| known.peers.remove(&(name.to_owned(), site.to_owned())).is_some());
+    }
+
+    pub(super) fn note_trouble(&self, name: &str, trouble: Option<String>) {
+        self.known.send_modify(|known| {
+            known.troubles.remove(name);
+            known.troubles.extend(trouble.map(|why| (name.to_owned(), why)));
+        });
+    }
+
+    /// Applies the resources, and returns a group's state. The bucket of a drill is a group with the peers of its rules.
+    pub(super) async fn current(&self, name: &str) -> Result<Group, AdminError> {
+        if is_canary(name) {
+            let set = self.links.applied();
+            let links = set.links_of(&self.site).filter(|(rule, _)| rule.bucket == name);
+            let peers = BTreeSet::from_iter(links.filter_map(|(_, to)| Some(set.peers.get(&to.peer)?.site_id.clone())));
+            if !peers.is_empty() {
+                let buckets = Patterns { include: [name.to_owned()].into(), ..Patterns::default() };
+                self.step(name, Event::Configure { consent: Consent { peers, buckets }, is_new: true, loss: 0 })
+                    .await?;
+            }
+        } else if self.is_needed() {
+            self.configure().await?;
+        }
+        self.get(name).ok_or_else(|| not_found(name))
+    }
+
+    /// Reads the groups from the store, and applies the resources that differ.
+    pub(crate) async fn configure(&self) -> Result<(), AdminError> {
+        let result = self.apply_resources().await;
+        self.known.send_modify(|known| known.store_error = result.as_ref().err().map(ToString::to_string));
+        result
+    }
+
+    async fn apply_resources(&self) -> Result<(), AdminError> {
+        let expected = self.expected.lock().await;
+        let stored = self.ask(Request::List).await?;
+        self.known.send_modify(|known| {
+            known.peers.retain(|(name, site), _| stored.get(name).is_some_and(|it| it.0.consent.peers.contains(site)));
+            known.own.clone_from(&stored);
+        });
+        let earlier = expected.clone();
+        drop(expected);
+        let mut wanted = consents(&self.rules.borrow(), &self.site);
+        for name in stored.keys() {
+            if !is_canary(name) {
+                wanted.entry(name.clone()).or_default();
+            } else if matches!(self.store.bucket(name).await, Err(store::Error::NoSuchBucket(_))) {
+                self.ask(Request::Remove { group: name.clone() }).await?;
+                self.expected.lock().await.remove(name);
+            }
+        }
+        let loss = self.refill.open_loss().unwrap_or(0);
+        for (name, consent) in wanted {
+            if stored.get(&name).is_none_or(|(group, _)| group.consent != consent || group.loss < loss) {
+                self.step(&name, Event::Configure { consent, is_new: !earlier.contains(&name), loss }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn reports(&self) -> Vec<GroupReport> {
+        let declared = self.declared();
+        let known = self.known.borrow();
+        let mut reports = Vec::new();
+        for (name, (own, role)) in known.own.iter().filter(|(_, it)| it.0.is_in_use()) {
+            let heard = || known.peers.iter().filter(|((group, _), _)| group == name);
+            let others = Vec::from_iter(heard().flat_map(|(_, state)| state));
+            let mut report = GroupReport::new(name, own, *role, &others, self.clock.now_millis());
+            for ((_, site), state) in heard() {
+                let has_roles = own.has_roles() || state.as_ref().is_some_and(Group::has_roles);
+                let list = if has_roles { &mut report.problems } else { &mut report.notes };
+                list.extend(obstacles::disagreement(name, own, site, state.as_ref()));
+            }
+            let silent = own.consent.peers.iter().filter(|site| heard().all(|((_, other), _)| other != *site));
+            report.notes.extend(silent.map(|site| format!("{site} does not answer")));
+            report.problems.extend(known.troubles.get(name).cloned());
+            reports.push(report);
+        }
+        if let Some(error) = &known.store_error {
+            let unapplied = declared.into_iter().filter(|group| !known.own.contains_key(&group.name));
+            reports.extend(unapplied.map(|group| GroupReport { group: group.name, ..GroupReport::default() }));
+            for report in &mut reports {
+                report.role = Role::Unconfirmed;
+                report.problems.push(format!("the role is unknown: {error}"));
+            }
+        }
+        reports
+    }
+}

@@ -1,0 +1,122 @@
+//! Finds what stands in the way of a switch or a forced failover. Pure.
+use isthmus_drill::is_canary;
+use isthmus_report::LinkReport;
+use isthmus_report::failover::DEFAULT_GROUP;
+use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_rule::{Destination, Rule, RuleSet};
+use isthmus_support::words::some_of;
+use std::collections::{BTreeSet, HashMap};
+use storage_object::site_roles::{Group, Patterns};
+
+/// Writes are held only once every link is within this lag, which keeps the pause short.
+const LAG_MAX_SECONDS: f64 = 2.0;
+
+/// Returns why a peer's consent does not match this site's, and the command that fixes it.
+pub(super) fn disagreement(name: &str, own: &Group, site: &str, theirs: Option<&Group>) -> Option<String> {
+    let mut others = own.consent.peers.clone();
+    others.insert(own.site.clone());
+    others.remove(site);
+    let what = match theirs {
+        None => "has not allowed failovers, or needs an upgrade",
+        Some(theirs) if theirs.buckets() != own.buckets() => "has other buckets in the group",
+        Some(theirs) if theirs.consent.peers != others => "has other members in the group",
+        Some(_) => return None,
+    };
+    let list = |items: &BTreeSet<String>, separator: &str| Vec::from_iter(items.iter().cloned()).join(separator);
+    let Patterns { include, exclude } = own.buckets();
+    let mut command = format!("isthmus failover allow {} --include '{}'", list(&others, " "), list(include, ","));
+    if !exclude.is_empty() {
+        command += &format!(" --exclude '{}'", list(exclude, ","));
+    }
+    if name != DEFAULT_GROUP {
+        command += &format!(" --group {name}");
+    }
+    Some(format!("{site} {what}; to match {}, run there: {command}", own.site))
+}
+
+/// Says how a switch to `to` can go on although `site` is unreachable.
+pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
+    match (to, own.term.active.as_deref()) {
+        (None, _) => format!("If {site} is lost, add --lost {site}"),
+        (Some(to), _) if to == site => format!("Start or reconnect {site} first"),
+        (Some(_), Some(active)) if active != site => format!("To leave out this standby, add --without {site}"),
+        (Some(to), _) => format!("If {site} is lost, run at {to}: isthmus failover force --lost {site}"),
+    }
+}
+
+/// Returns why a failover without the `lost` sites must not be forced.
+pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &BTreeSet<String>) -> Option<String> {
+    let coordinator = own.switch.as_ref().map(|switch| &switch.coordinator);
+    let mut members = BTreeSet::from_iter(own.consent.peers.iter().chain(&own.term.active).chain(coordinator).cloned());
+    members.remove(&own.site);
+    if lost.is_empty() {
+        Some("name the lost sites with --lost".into())
+    } else if let Some(site) = lost.difference(&members).next() {
+        Some(format!("{site} is not another member of the group"))
+    } else if let Some(site) = lost.intersection(answering).next() {
+        Some(format!("{site} still answers; use `isthmus failover switch`, which loses nothing, or stop {site} first"))
+    } else if let Some(site) = members.difference(lost).find(|site| !answering.contains(*site)) {
+        Some(format!("{site} does not answer either; if it is lost too, add --lost {site}"))
+    } else {
+        let active = own.term.active.as_ref().filter(|site| answering.contains(*site))?;
+        Some(format!("the active site {active} still answers; run the command there"))
+    }
+}
+
+/// Names the buckets of which the Site's rules do not send every write to the bucket of the same name at `peer`.
+pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&String]) -> Option<String> {
+    let mut rules: HashMap<&str, Vec<(&Rule, &Destination)>> = HashMap::new();
+    for (rule, to) in set.links_of(site).filter(|(rule, to)| to.peer == peer && !rule.is_import()) {
+        rules.entry(&rule.bucket).or_default().push((rule, to));
+    }
+    let is_whole = |bucket: &str| {
+        let of_bucket = || rules.get(bucket).into_iter().flatten();
+        let unfiltered = of_bucket().filter(|(rule, _)| rule.filter.prefix.is_empty() && rule.filter.tags.is_empty());
+        let Some(lowest) = unfiltered.map(|(rule, _)| rule.priority).max() else { return false };
+        of_bucket().filter(|(rule, _)| rule.priority >= lowest).all(|(rule, to)| {
+            let sent = rule.replicate;
+            to.bucket == bucket && sent.delete_markers && sent.existing_objects && sent.tags && sent.object_lock
+        })
+    };
+    let lacking = Vec::from_iter(buckets.iter().filter(|bucket| !is_whole(bucket.as_str())));
+    let advice = "replicate them, or exclude them with `isthmus failover allow --exclude` at every site";
+    (!lacking.is_empty())
+        .then(|| format!("these buckets are not replicated to {peer} in full: {}; {advice}", some_of(&lacking, ", ")))
+}
+
+/// Returns why the links to `peer` are not nearly caught up or, with `must_be_empty`, have not delivered everything.
+pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must_be_empty: bool) -> Option<String> {
+    // A link that a drill has cut must not hold up the switch of other buckets.
+    let matters =
+        |link: &&LinkReport| !is_canary(&link.bucket) || link.is_running() || buckets.include.contains(&link.bucket);
+    let selected = links.iter().filter(|link| link.peer == peer && !link.is_import && buckets.contains(&link.bucket));
+    selected.filter(matters).find_map(|link| {
+        let what = if link.parked_versions > 0 {
+            "has parked versions"
+        } else if let Some(condition) = link.conditions.first() {
+            return Some(format!("the link of rule {} to {peer} is not ready: {}", link.rule, condition.message));
+        } else if link.is_held() {
+            "is suspended, or holds deletes"
+        } else if link.lag_seconds.is_none() || link.compares {
+            "has an unknown backlog"
+        } else if must_be_empty && link.backlog_versions != Some(0) || link.lag_seconds > Some(LAG_MAX_SECONDS) {
+            "has a backlog"
+        } else {
+            return None;
+        };
+        Some(format!("the link of rule {} to {peer} {what}; see `isthmus rule backlog`", link.rule))
+    })
+}
+
+/// Returns why a member of a SiteReplication may lack this site's buckets, settings or accounts.
+pub(super) fn settings(member: &MemberReport, buckets: &Patterns) -> Option<String> {
+    let peer = &member.peer;
+    if member.state != MemberState::Ready {
+        return Some(format!("site replication with {peer} is not ready; see `isthmus status`"));
+    }
+    if let Some(note) = member.all_conflicts().chain(&member.pending).find(|note| buckets.contains(&note.bucket)) {
+        return Some(format!("bucket {} differs at {peer}: {}", note.bucket, note.message));
+    }
+    let is_late = member.accounts_lag_seconds.is_none_or(|lag| lag > LAG_MAX_SECONDS);
+    (member.agreed().accounts && is_late).then(|| format!("the accounts may differ at {peer}; see `isthmus status`"))
+}

@@ -1,0 +1,122 @@
+//! The messages between the members of a group. Each request and each reply carries its sender's saved state.
+use super::groups::{Groups, not_found};
+use super::obstacles;
+use futures::future::join_all;
+use isthmus_peer::channel::{CallError, SiteChannel};
+use isthmus_report::failover::SwitchRequest;
+use isthmus_routes::error::AdminError;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_object::site_roles::{Event, Group, Plan};
+
+pub(super) const TOPIC: &str = "failover";
+/// How long a peer may take to answer from its store, and how long if it must ask its links or other sites.
+const STATE_TIMEOUT: Duration = Duration::from_secs(4);
+const WORK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most characters of a peer's obstacle that are kept.
+const OBSTACLE_CHARS_MAX: usize = 1_000;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Message {
+    pub group: String,
+    pub state: Group,
+    pub ask: Ask,
+}
+
+/// What the sender wants besides the receiver's state.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) enum Ask {
+    Nothing,
+    /// Whether the receiver is ready for the next step of the switch in its reply.
+    Vote,
+    /// Whether the sender has all of the receiver's writes.
+    Delivered,
+    /// That the receiver, as the active site, coordinates a switch.
+    Start(Plan),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Reply {
+    /// `None` if the site has no such group with the sender.
+    pub state: Option<Group>,
+    /// Why the answer is no.
+    pub obstacle: Option<String>,
+    /// The site's clock, in Unix milliseconds.
+    pub now: u64,
+}
+
+/// The other members of a site's groups.
+pub(super) struct Peers {
+    pub groups: Arc<Groups>,
+    pub channel: Arc<SiteChannel>,
+}
+
+impl Peers {
+    /// Exchanges states with a site, in one round trip.
+    pub async fn exchange(&self, name: &str, site: &str, ask: Ask) -> Result<Reply, AdminError> {
+        let state = self.groups.get(name).ok_or_else(|| not_found(name))?;
+        let peer = self.groups.peer_name(site).filter(|_| state.consent.peers.contains(site));
+        let peer = peer.ok_or_else(|| {
+            AdminError::NotFound(format!("{site} is no longer a member; go on without it with --lost {site}"))
+        })?;
+        let limit = if ask == Ask::Nothing { STATE_TIMEOUT } else { WORK_TIMEOUT };
+        let message = Message { group: name.into(), state, ask };
+        let answer: Result<Reply, CallError> = self.channel.call(&peer, TOPIC, &message, limit).await;
+        let mut reply = match answer {
+            Ok(reply) if reply.state.as_ref().is_none_or(|state| state.site == site) => reply,
+            Ok(_) => return Err(AdminError::Conflict(format!("{site} sent the state of another site"))),
+            Err(CallError::TooOld) => Reply::default(),
+            Err(error) => {
+                self.groups.note_silence(name, site);
+                return Err(match error {
+                    CallError::Refused(why) => AdminError::Conflict(format!("{site} says: {why}")),
+                    error => AdminError::Unavailable(format!("{site} does not answer: {error}")),
+                });
+            }
+        };
+        reply.obstacle = reply.obstacle.map(|text| text.chars().take(OBSTACLE_CHARS_MAX).collect());
+        self.groups.hear(name, site, reply.state.clone()).await?;
+        Ok(reply)
+    }
+
+    /// Has an active site start a switch, and returns its ID.
+    pub async fn switch(&self, request: &SwitchRequest) -> Result<u64, AdminError> {
+        let name = &request.group;
+        let own = self.groups.current(name).await?;
+        let plan = request.plan(|site| self.groups.site_id(site));
+        let started = match own.term.active.as_ref().filter(|site| **site != own.site) {
+            Some(active) => {
+                let advice = obstacles::way_around(&own, plan.to.as_deref(), active);
+                match self.exchange(name, active, Ask::Start(plan)).await {
+                    Err(AdminError::Unavailable(why)) => {
+                        return Err(AdminError::Unavailable(format!("{why}. {advice}")));
+                    }
+                    reply => reply?.state,
+                }
+            }
+            None => Some(self.start(name, plan).await?),
+        };
+        let id = started.and_then(|group| group.switch).map(|switch| switch.id);
+        id.ok_or_else(|| {
+            AdminError::Conflict("the active site has no such group; run `isthmus failover allow` there".into())
+        })
+    }
+
+    /// Starts a switch at this site, if all its voters answer and have consented.
+    pub async fn start(&self, name: &str, plan: Plan) -> Result<Group, AdminError> {
+        let own = self.groups.get(name).ok_or_else(|| not_found(name))?;
+        let voters = Vec::from_iter(own.consent.peers.difference(&plan.without).cloned());
+        let asking = Vec::from_iter(voters.iter().map(|site| self.exchange(name, site, Ask::Nothing)));
+        let replies = join_all(asking).await;
+        for (site, reply) in voters.iter().zip(replies) {
+            let advice = obstacles::way_around(&own, plan.to.as_deref(), site);
+            let reply =
+                reply.map_err(|error| AdminError::Conflict(format!("{error}; nothing was changed. {advice}")))?;
+            if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref()) {
+                return Err(AdminError::Conflict(why));
+            }
+        }
+        self.groups.step(name, Event::Start(plan)).await
+    }
+}

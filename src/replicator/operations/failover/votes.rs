@@ -1,0 +1,163 @@
+//! Checks whether this site is ready for the next step of a switch. An idle bucket costs no request to the store or a peer.
+use super::groups::Groups;
+use super::obstacles;
+use crate::monitoring::elsewhere::Elsewhere;
+use crate::monitoring::link_status::LinkStatus;
+use crate::monitoring::measured_links;
+use crate::outbound::drill_registry::Drills;
+use crate::sharing::members::Members;
+use anyhow::{Context, anyhow, ensure};
+use isthmus_drill::is_canary;
+use isthmus_report::LinkReport;
+use isthmus_routes::error::AdminError;
+use isthmus_store::ProvisionRequest;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_object::site_roles::{Group, Patterns, Request, Role};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long one vote waits for the links to drain, and the pause between its measurements.
+const DRAIN_WAIT: Duration = Duration::from_secs(1);
+const DRAIN_PAUSE: Duration = Duration::from_millis(20);
+/// The limit of a whole vote. The coordinator waits a little longer.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(9);
+
+/// The checks of one site.
+pub(crate) struct Votes {
+    pub(super) groups: Arc<Groups>,
+    status: LinkStatus,
+    elsewhere: Arc<Elsewhere>,
+    members: Arc<Members>,
+    drills: Arc<Drills>,
+    /// A position in the store's list of changed buckets, and at least all buckets that clients could write to then.
+    buckets: Mutex<(String, BTreeSet<String>)>,
+}
+
+fn unless(obstacle: Option<String>) -> anyhow::Result<()> {
+    obstacle.map_or(Ok(()), |why| Err(anyhow!(why)))
+}
+
+impl Votes {
+    pub(crate) fn new(
+        groups: Arc<Groups>,
+        elsewhere: Arc<Elsewhere>,
+        status: LinkStatus,
+        members: Arc<Members>,
+        drills: Arc<Drills>,
+    ) -> Self {
+        Votes { groups, status, elsewhere, members, drills, buckets: Mutex::default() }
+    }
+
+    /// Whether the first rule set has been applied.
+    pub(super) fn has_rules(&self) -> bool {
+        !self.members.is_loading() && !self.status.links.applied().sites.is_empty()
+    }
+
+    /// Returns why this site is not ready for the next step of the group's switch.
+    pub(super) async fn obstacle(&self, name: &str, own: &Group) -> Option<String> {
+        match timeout(VOTE_TIMEOUT, self.check(name, own)).await {
+            Ok(checked) => checked.err().map(|why| why.to_string()),
+            Err(_) => Some("the checks take too long".into()),
+        }
+    }
+
+    /// Returns why `site` may lack writes of this site.
+    pub(super) async fn undelivered(&self, name: &str, own: &Group, site: &str) -> Option<String> {
+        let check = async {
+            let peers = [self.groups.peer_name(site).context("the site is not a peer")?];
+            self.groups.ask(Request::Drain { group: name.into() }).await?;
+            // A bucket that was created just before the outage has no link yet.
+            self.check_settings(own.buckets(), &peers).await?;
+            self.check_links(own.buckets(), &peers, own.role(0) != Role::Active).await
+        };
+        check.await.err().map(|why| why.to_string())
+    }
+
+    async fn check(&self, name: &str, own: &Group) -> anyhow::Result<()> {
+        let switch = own.switch.as_ref().context("it has not joined the switch")?;
+        let is_target = switch.to.as_ref().is_none_or(|to| *to == own.site);
+        ensure!(own.unheard.is_empty(), "it has not heard from all members since it lost its state");
+        ensure!(!is_target || self.groups.refill.open_loss().is_none(), "it is resyncing after a data loss");
+        // The next active site must be able to send to all others, and they must have sent everything to it.
+        let mut peers = Vec::new();
+        for site in
+            switch.voters.iter().filter(|site| **site != own.site && (is_target || switch.to.as_ref() == Some(*site)))
+        {
+            peers.push(self.groups.peer_name(site).with_context(|| format!("{site} is not its peer"))?);
+        }
+        if switch.to.is_none() {
+            return self.check_links(&switch.buckets, &peers, false).await;
+        }
+        if is_target {
+            return if switch.is_fenced { Ok(()) } else { self.check_rules(name, &switch.buckets, &peers).await };
+        }
+        self.groups.ask(Request::Drain { group: name.into() }).await?;
+        let objects = async {
+            // The rules come first, so that the measurements include the link of a bucket that has just been created.
+            self.check_rules(name, &switch.buckets, &peers).await?;
+            self.check_links(&switch.buckets, &peers, switch.is_fenced).await
+        };
+        tokio::try_join!(self.check_settings(&switch.buckets, &peers), objects).map(drop)
+    }
+
+    async fn check_settings(&self, buckets: &Patterns, peers: &[String]) -> anyhow::Result<()> {
+        for peer in peers {
+            unless(self.members.compare(peer).await.and_then(|member| obstacles::settings(&member, buckets)))?;
+        }
+        Ok(())
+    }
+
+    async fn check_rules(&self, name: &str, buckets: &Patterns, peers: &[String]) -> anyhow::Result<()> {
+        let gap = |names: BTreeSet<String>| {
+            let selected = Vec::from_iter(names.iter().filter(|bucket| buckets.contains(bucket) && !is_canary(bucket)));
+            let snapshot = self.groups.rules.borrow();
+            peers.iter().find_map(|peer| obstacles::unreplicated(&snapshot.rules, &self.groups.site, peer, &selected))
+        };
+        if is_canary(name) || gap(self.bucket_names(false).await?).is_none() {
+            return Ok(());
+        }
+        unless(gap(self.bucket_names(true).await?))
+    }
+
+    /// Lists the buckets, except those to which the store itself writes. Unless `is_exact`, deleted ones may be included.
+    pub(super) async fn bucket_names(&self, is_exact: bool) -> Result<BTreeSet<String>, AdminError> {
+        let mut known = self.buckets.lock().await;
+        let changed = self.groups.store.activity(&known.0, Duration::ZERO).await?.unwrap_or_default();
+        if changed.is_complete && !is_exact {
+            known.1.extend(changed.settings);
+        } else {
+            let unsupported = || AdminError::Conflict("the store cannot list its buckets".into());
+            let provisioning = self.drills.grants.provisioning.get().ok_or_else(unsupported)?;
+            let list = provisioning.provision(ProvisionRequest::List).await?.ok_or_else(unsupported)?;
+            known.1 = list.buckets.iter().filter(|name| !list.reserved.contains_key(*name)).cloned().collect();
+        }
+        known.0 = changed.token;
+        Ok(known.1.clone())
+    }
+
+    async fn check_links(&self, buckets: &Patterns, peers: &[String], must_be_empty: bool) -> anyhow::Result<()> {
+        ensure!(self.has_rules(), "it is still loading its rules");
+        let began = Instant::now();
+        loop {
+            let links = self.measure().await;
+            let obstacle = peers.iter().find_map(|peer| obstacles::backlog(&links, buckets, peer, must_be_empty));
+            if obstacle.is_none() || !must_be_empty || began.elapsed() >= DRAIN_WAIT {
+                return unless(obstacle);
+            }
+            sleep(DRAIN_PAUSE).await;
+        }
+    }
+
+    /// Measures all links. Idle ones wait for the store's next list of changed buckets, so that is hurried.
+    async fn measure(&self) -> Vec<LinkReport> {
+        let mut reports = Box::pin(measured_links::reports(&self.status, &self.elsewhere));
+        loop {
+            match timeout(DRAIN_PAUSE, &mut reports).await {
+                Ok(reports) => return reports,
+                Err(_) => drop(self.groups.ask(Request::Wake).await),
+            }
+        }
+    }
+}

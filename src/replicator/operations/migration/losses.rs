@@ -1,0 +1,53 @@
+//! The versions whose data the local drives have lost. Their records still equal the old store's, so no comparison finds them.
+//! Also describes the versions that the old store has lost.
+use isthmus_report::migration::Problem;
+use isthmus_store::{self as store, Store};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most keys that a problem names.
+const EXAMPLES_MAX: usize = 20;
+
+#[derive(Default)]
+pub(super) struct Losses {
+    /// Some of the affected keys, by bucket.
+    keys: BTreeMap<String, Vec<String>>,
+    /// Why there may be more.
+    pub incomplete: Option<String>,
+}
+
+impl Losses {
+    pub async fn read(store: &dyn Store) -> Result<Losses, store::Error> {
+        let mut losses = Losses::default();
+        let mut after: Option<String> = None;
+        loop {
+            let page = store.lost_versions(after.as_deref()).await?.unwrap_or_default();
+            for lost in page.versions {
+                let keys = losses.keys.entry(lost.bucket).or_default();
+                keys.extend((keys.len() < EXAMPLES_MAX).then_some(lost.key));
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(Losses { incomplete: page.incomplete, ..losses });
+            }
+        }
+    }
+
+    /// Fails if a bucket has lost versions.
+    pub fn check(&self, bucket: &str) -> Result<(), Problem> {
+        let message = "the local drives have lost some of the copied data, which is being copied again; see: isthmus storage lost";
+        self.keys
+            .get(bucket)
+            .map_or(Ok(()), |keys| Err(Problem { examples: keys.clone(), ..Problem::new("DataLost", message) }))
+    }
+}
+
+/// Fails if versions of these keys have vanished from the old bucket.
+pub(super) fn check_vanished(bucket: &str, keys: BTreeSet<String>) -> Result<(), Problem> {
+    let message = format!(
+        "versions have vanished from the old store without a known delete, and are kept in the copy; restore them there, or \
+         serve the copy with `isthmus migrate abandon --bucket {bucket} --accept-data-loss`; if they were deleted on \
+         purpose, run: isthmus rule release migration:{bucket}"
+    );
+    let examples = Vec::from_iter(keys.into_iter().take(EXAMPLES_MAX));
+    if examples.is_empty() { Ok(()) } else { Err(Problem { examples, ..Problem::new("VersionsVanished", message) }) }
+}

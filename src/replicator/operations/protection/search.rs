@@ -1,0 +1,152 @@
+//! Reads a bucket, counts the versions that are not sent to a peer, and asks the peer about those of third sites.
+use super::coverage::{Class, Coverage};
+use super::holdings::{self, Answer, Holdings, PAGE_KEYS, Question, VERSIONS_MAX, fingerprint};
+use isthmus_peer::channel::CallError;
+use isthmus_report::protection::{Unsent, UnsentCause};
+use isthmus_report::verification::DifferenceKind;
+use isthmus_report::{LinkVerify, Sample};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use storage_core::worker;
+use storage_model::version::Version;
+use tokio::time::{Instant, sleep};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(50);
+/// The age from which a version that the peer expects from another site is reported.
+const OVERDUE_MILLIS: u64 = 15 * 60_000;
+/// A search in the background pauses this many times as long as it works, within the limit below.
+const PAUSE_FACTOR: u32 = 100;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    Background,
+    Full,
+}
+
+/// Why a search has no result. The messages name no key, because the site's status shows them.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error("the local store cannot list the bucket")]
+    Store,
+    #[error(
+        "the peer is an S3 target or runs an older version, so it cannot be asked about the versions of third sites"
+    )]
+    Unsupported,
+    #[error("{0}")]
+    Peer(CallError),
+}
+
+/// The result of one search.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Findings {
+    /// Each class of versions, with its first one.
+    classes: BTreeMap<Class, (Unsent, Sample)>,
+    /// Whether the rules leave out any version, even one that the peer has.
+    pub leaves_out: bool,
+}
+
+impl Findings {
+    pub fn unsent(&self) -> impl Iterator<Item = &Unsent> {
+        self.classes.values().map(|(unsent, _)| unsent)
+    }
+
+    fn add(&mut self, coverage: &Coverage, class: Class, version: &Version) {
+        let (unsent, _) = self.classes.entry(class).or_insert_with_key(|class| {
+            let (key, version_id) = (version.key.clone(), version.id.to_string());
+            (
+                coverage.entry(class),
+                Sample { kind: DifferenceKind::MissingAtPeer.into(), key, version_id, reason: None },
+            )
+        });
+        unsent.versions += 1;
+        unsent.bytes += version.birth.as_ref().map_or(0, |birth| birth.size_bytes);
+    }
+
+    /// Adds the versions of third sites that the peer lacks to a finished comparison of `rule`.
+    pub fn add_to(&self, rule: &str, link: &mut LinkVerify) {
+        for (unsent, sample) in self.classes.values().filter(|(unsent, _)| unsent.rule == rule) {
+            match unsent.cause {
+                UnsentCause::NotRelayed => link.missing_there += unsent.versions,
+                UnsentCause::Overdue => link.pending += unsent.versions,
+                _ => continue,
+            }
+            link.samples.push(Sample { reason: Some(unsent.message()), ..sample.clone() });
+        }
+        link.conclude(None);
+    }
+}
+
+/// Searches the whole bucket, with one page in memory at a time. It is cancel-safe.
+pub(super) async fn run(site: &Holdings, coverage: &Coverage, now: u64, pace: Pace) -> Result<Findings, Error> {
+    let mut findings = Findings::default();
+    let mut after: Option<String> = None;
+    for number in 1u64.. {
+        let began = Instant::now();
+        let page = site.store.stretch(&coverage.bucket, "", after.as_deref(), PAGE_KEYS).await;
+        let page = page.map_err(|_| Error::Store)?;
+        let mut of_others: BTreeMap<usize, Vec<(Class, Version)>> = BTreeMap::new();
+        for version in page.versions {
+            let Some(class) = coverage.classify(&version) else { continue };
+            findings.leaves_out = true;
+            if class.origin.is_some() {
+                of_others.entry(class.rule).or_default().push((class, version));
+            } else {
+                findings.add(coverage, class, &version);
+            }
+        }
+        for versions in of_others.into_values() {
+            for batch in versions.chunks(VERSIONS_MAX) {
+                add_lacking(site, coverage, batch, now, &mut findings).await?;
+            }
+        }
+        after = page.through;
+        if after.is_none() {
+            break;
+        }
+        if pace == Pace::Background {
+            worker::progress(format!("page {number} of bucket {}", coverage.bucket));
+            sleep(pause_after(began)).await;
+        }
+    }
+    Ok(findings)
+}
+
+/// Returns how long the background search pauses after work that began at this time.
+pub(super) fn pause_after(began: Instant) -> Duration {
+    (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)
+}
+
+/// Asks the peer about versions of third sites, which belong to one rule and are ordered by key.
+async fn add_lacking(
+    site: &Holdings,
+    coverage: &Coverage,
+    batch: &[(Class, Version)],
+    now: u64,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let (Some((class, first)), Some((_, last))) = (batch.first(), batch.last()) else { return Ok(()) };
+    if coverage.peer_site.is_none() {
+        return Err(Error::Unsupported);
+    }
+    let question = Question {
+        bucket: coverage.rules[class.rule].peer_bucket.clone(),
+        keys: (first.key.clone(), last.key.clone()),
+        fingerprints: batch.iter().map(|(_, version)| fingerprint(version)).collect(),
+        origins: batch.iter().filter_map(|(class, _)| class.origin.clone()).collect(),
+    };
+    let answer = site.channel.call(&coverage.peer, holdings::TOPIC, &question, ANSWER_TIMEOUT).await;
+    let Answer { lacking, expected } =
+        answer.map_err(|error| if error == CallError::TooOld { Error::Unsupported } else { Error::Peer(error) })?;
+    for (class, version) in batch.iter().filter(|(_, it)| !lacking.is_empty() && lacking.contains(&fingerprint(it))) {
+        let cause = if !class.origin.as_ref().is_some_and(|origin| expected.contains(origin)) {
+            UnsentCause::NotRelayed
+        } else if now.saturating_sub(version.max_hlc().millis()) > OVERDUE_MILLIS {
+            UnsentCause::Overdue
+        } else {
+            UnsentCause::Awaited
+        };
+        findings.add(coverage, Class { cause, ..class.clone() }, version);
+    }
+    Ok(())
+}

@@ -1,0 +1,246 @@
+//! Applies the teams' Buckets and BucketAccesses to the store, and publishes the result.
+//!
+//! A source, `files` or the Kubernetes controller, delivers all claims. Each pass turns them into one request for the buckets and
+//! one for the keys (`plan`), and the answers into a report (`describe`) and the contents of Secrets (`credentials`). Only the
+//! store has lasting state, so a pass can be repeated or cut short at any point.
+mod credentials;
+mod describe;
+mod files;
+mod plan;
+mod settings;
+
+use crate::monitoring::elsewhere::Elsewhere;
+use crate::monitoring::link_status::LinkStatus;
+use crate::outbound::resources::SiteResources;
+use crate::sharing::members::{Members, Passes};
+use crate::sharing::team_keys::TeamKeys;
+pub use credentials::Credentials;
+pub use files::Directories;
+use isthmus_report::LinkReport;
+use isthmus_report::teams::{ClaimState, TeamsReport};
+use isthmus_rule::bucket_class::Class;
+use isthmus_rule::claims::{ClaimId, Claims};
+use isthmus_rule::extension;
+use isthmus_store as store;
+use plan::{Answers, Input, Verdict};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::team_buckets::{Request, Response, TeamBucket};
+use storage_core::worker::{self, Worker};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// How often unchanged claims are applied again, which also measures their size and lag.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after the store has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a pass waits for the lag of links that another replicator owns.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The result of a pass.
+#[derive(Default, PartialEq)]
+pub struct Outcome {
+    pub report: TeamsReport,
+    /// By BucketAccess. The Secret of one that is absent here is left as it is.
+    pub secrets: BTreeMap<ClaimId, Credentials>,
+}
+
+/// Why a pass has not reached its end.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("teams' buckets need the bundled store of this release; the site's store is external, or needs an upgrade")]
+    Unsupported,
+    #[error("the store has not applied the teams' resources: {0}")]
+    Store(#[from] store::Error),
+}
+
+/// The service for the teams' resources.
+pub struct Teams {
+    /// `None` while the claims are not known, or another replicator applies them. Nothing changes then.
+    pub claims: watch::Sender<Option<Arc<Claims>>>,
+    pub outcome: watch::Sender<Arc<Outcome>>,
+    passes: Passes,
+    shared: SiteResources,
+    status: LinkStatus,
+    elsewhere: Arc<Elsewhere>,
+    members: Arc<Members>,
+}
+
+/// The input of the last pass, if that succeeded, and the buckets that the store had then.
+type Last = Option<(Input, Vec<TeamBucket>)>;
+
+impl Teams {
+    pub(crate) fn new(
+        shared: SiteResources,
+        status: LinkStatus,
+        elsewhere: Arc<Elsewhere>,
+        members: Arc<Members>,
+    ) -> Self {
+        let (claims, outcome, passes) = Default::default();
+        Teams { claims, outcome, passes, shared, status, elsewhere, members }
+    }
+
+    /// Returns the report of the last pass, with the current classes.
+    pub fn report(&self) -> TeamsReport {
+        let classes = self.input().classes.into_iter().map(|(name, class)| (name, class.spec.namespaces)).collect();
+        TeamsReport { classes, ..self.outcome.borrow().report.clone() }
+    }
+
+    /// Returns the report of a pass that begins after this call.
+    pub async fn fresh_report(&self, limit: Duration) -> TeamsReport {
+        if timeout(limit, self.passes.next()).await.is_ok() {
+            return self.report();
+        }
+        TeamsReport { error: Some("the store is still applying the teams' resources".into()), ..self.report() }
+    }
+
+    /// Runs until the future is dropped. Without `files`, the Kubernetes controller delivers the claims.
+    pub async fn run(self: Arc<Self>, keys: Arc<TeamKeys>, files: Option<Directories>) {
+        let read = async {
+            if let Some(files) = &files {
+                files.watch(&self.claims).await;
+            }
+        };
+        tokio::join!(read, self.follow(&keys, files.as_ref()));
+    }
+
+    async fn follow(&self, keys: &TeamKeys, files: Option<&Directories>) {
+        let (mut rules, mut claims) = (self.status.rules.clone(), self.claims.subscribe());
+        let mut last: Last = None;
+        let mut worker = None;
+        loop {
+            let begun = self.passes.begin();
+            let input = self.input();
+            // A site without teams asks its store once, in case it has had some, and then stays idle.
+            let is_used = !input.is_empty() || last.as_ref().is_some_and(|(_, buckets)| !buckets.is_empty());
+            let (outcome, error) = self.pass(&input, &mut last, keys, files).await;
+            let must_retry = matches!(error, Some(Error::Store(_)));
+            if is_used {
+                worker.get_or_insert_with(|| Worker::start("teams")).sync_pass(|| {
+                    if let Some(error) = error.filter(|_| !input.classes.is_empty()) {
+                        worker::fail("Cannot apply the teams' resources; will retry.", error);
+                    }
+                });
+            }
+            let repeats = is_used || must_retry || !outcome.report.buckets.is_empty();
+            let has_changed = **self.outcome.borrow() != outcome;
+            if has_changed {
+                self.outcome.send_replace(Arc::new(outcome));
+            }
+            self.passes.end(begun);
+            let due = Instant::now() + if is_used && must_retry { RETRY_INTERVAL } else { INTERVAL };
+            while self.input() == input {
+                tokio::select! {
+                    () = sleep_until(due), if repeats => break,
+                    () = self.passes.wanted() => break,
+                    _ = claims.changed() => {}
+                    changed = rules.changed() => if changed.is_err() { return },
+                }
+            }
+        }
+    }
+
+    fn input(&self) -> Input {
+        let claims = self.claims.borrow().clone();
+        let (snapshot, site) = (self.status.rules.borrow(), &self.status.site);
+        let classes = extension::accepted::<Class>(&snapshot, site);
+        Input {
+            is_listed: claims.is_some(),
+            claims: claims.unwrap_or_default(),
+            classes: classes.into_iter().map(|class| (class.name.clone(), class)).collect(),
+            may_lack_classes: plan::may_lack_classes(&snapshot),
+            store_host: snapshot.rules.sites.get(site).map(credentials::store_host).unwrap_or_default(),
+        }
+    }
+
+    async fn pass(
+        &self,
+        input: &Input,
+        last: &mut Last,
+        keys: &TeamKeys,
+        files: Option<&Directories>,
+    ) -> (Outcome, Option<Error>) {
+        let (before, buckets) = last.take().unzip();
+        let failed = |verdict: Verdict| Outcome { report: describe::failure(input, &verdict), ..Outcome::default() };
+        if !input.is_listed {
+            let why = match files {
+                Some(_) => "the directory teams in the rules directory has not been read; check its permissions",
+                None => {
+                    "this replicator is not the leader, or has not listed the teams' resources; use kubectl get buckets"
+                }
+            };
+            return (failed(Verdict::new(ClaimState::Pending, "NotListed", why)), None);
+        }
+        let is_repeat = before.as_ref() == Some(input);
+        // Another replicator of the site may have newer files, whose additions and rotations this one must not keep undoing.
+        let removes = !(is_repeat && files.is_some() && self.shared.claims.has_other_holders());
+        let answers = match self.apply(input, buckets, removes, keys).await {
+            Ok(answers) => answers,
+            Err(error) => {
+                let verdict = match &error {
+                    Error::Unsupported => Verdict::new(ClaimState::Refused, "Unsupported", &error),
+                    Error::Store(_) => Verdict::new(ClaimState::Pending, "StoreUnavailable", &error),
+                };
+                return (failed(verdict), Some(error));
+            }
+        };
+        let links = self.links(input).await;
+        let mut report = describe::buckets(input, &answers, &self.members.report(), &links);
+        let (accesses, secrets) = credentials::describe(input, &answers);
+        report.accesses = accesses;
+        if let Some(files) = files {
+            files.publish(&input.claims, &secrets, &mut report.accesses).await;
+        }
+        *last = Some((input.clone(), answers.buckets));
+        (Outcome { report, secrets }, None)
+    }
+
+    async fn apply(
+        &self,
+        input: &Input,
+        known: Option<Vec<TeamBucket>>,
+        removes: bool,
+        keys: &TeamKeys,
+    ) -> Result<Answers, Error> {
+        let store = self.members.provisioning.get().ok_or(Error::Unsupported)?;
+        let before = match known.filter(|_| removes && !input.is_empty()) {
+            Some(known) => known,
+            None => store.team_buckets(Request::List).await?.ok_or(Error::Unsupported)?.buckets,
+        };
+        let mut held = BTreeSet::from_iter(input.claims.unreadable.keys().cloned());
+        if !removes {
+            held.extend(before.iter().map(|bucket| bucket.team.namespace.clone()));
+        }
+        let (request, planned) = plan::buckets(input, &before, &held);
+        let response = if input.is_empty() && before.is_empty() {
+            Response::default()
+        } else {
+            store.team_buckets(request).await?.ok_or(Error::Unsupported)?
+        };
+        let mut desired = plan::keys(input, &response.buckets, held);
+        if !removes {
+            plan::leave_granted(&mut desired, &self.outcome.borrow().report.accesses);
+        }
+        let granted = keys.apply(desired).await?.ok_or(Error::Unsupported)?.accesses;
+        let endpoint = if input.claims.accesses.is_empty() { None } else { store.endpoint_settings().await? };
+        Ok(Answers {
+            refusals: planned.refusals(response.outcomes),
+            buckets: response.buckets,
+            site: response.site,
+            maybe_public: response.maybe_public,
+            granted,
+            endpoint: endpoint.unwrap_or_default(),
+        })
+    }
+
+    async fn links(&self, input: &Input) -> Vec<LinkReport> {
+        if input.classes.values().all(|class| class.peers.is_empty()) {
+            return Vec::new();
+        }
+        let others = timeout(OTHERS_TIMEOUT, self.elsewhere.reports()).await.unwrap_or_default();
+        let mut links = self.status.reports();
+        LinkReport::complete_all(&mut links, &others);
+        links
+    }
+}

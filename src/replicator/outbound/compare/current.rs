@@ -1,0 +1,239 @@
+//! Compares the current objects of a bucket with a peer's, one page of keys at a time. `link/current.rs` judges each key.
+//!
+//! An equal page costs one digest. Otherwise the peer lists its keys, and those that differ are read again, so that a write in
+//! flight is not taken for a difference.
+use isthmus_link::current::{Cause, Current, KeyState, Mismatch, Sending, Terms};
+use isthmus_link::hiding::History;
+use isthmus_link::reconcile::KeyRange;
+use isthmus_peer::channel::{self, CallError};
+use isthmus_peer::client::Connection;
+use isthmus_store::{self as store, Store};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_model::version::{Order, Version};
+use storage_object::DocumentKind;
+
+pub(crate) const TOPIC: &str = "current";
+const PAGE_KEYS: usize = 1_000;
+/// The size of an answer, by an estimate that allows for the worst escaping.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+/// The pauses before a page is read again while changes may be in flight.
+pub(crate) const PAUSES_MILLIS: &[u64] = &[100, 400, 1_000, 1_500];
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Question {
+    /// The bucket's names at the site that answers, and at the one that asks.
+    pub bucket: String,
+    pub own_bucket: String,
+    prefix: String,
+    after: Option<String>,
+    upto: Option<String>,
+    digest: Option<[u8; 32]>,
+    /// The caller's current versions of the keys that differed.
+    named: BTreeMap<String, Current>,
+    /// Leaves out the keys that have no hiding marker.
+    only_hidden: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Answer {
+    /// The end of the answer, which may come before that of the question.
+    upto: Option<String>,
+    /// Absent if the digest matches.
+    keys: Option<BTreeMap<String, KeyState>>,
+    rules: Vec<Sending>,
+}
+
+/// Why a page was not compared.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("cannot read the local store: {0}")]
+    Store(#[from] store::Error),
+    #[error(transparent)]
+    Peer(#[from] CallError),
+}
+
+/// Reads the first page of a range, and returns where it ends.
+pub(super) async fn read(
+    store: &dyn Store,
+    bucket: &str,
+    prefix: &str,
+    range: &KeyRange,
+) -> Result<(BTreeMap<String, History>, Option<String>), store::Error> {
+    let stretch = store.stretch(bucket, prefix, range.after.as_deref(), PAGE_KEYS).await?;
+    let mut keys: BTreeMap<String, Vec<Version>> = BTreeMap::new();
+    for version in stretch.versions.into_iter().filter(|version| range.contains(&version.key)) {
+        keys.entry(version.key.clone()).or_default().push(version);
+    }
+    let end = stretch.through.into_iter().chain(range.upto.clone()).min();
+    Ok((keys.into_iter().map(|(key, versions)| (key, History::new(versions))).collect(), end))
+}
+
+/// Hashes the current objects. Returns `None` if the site's own history shows that one of them is deleted.
+fn digest(keys: &BTreeMap<String, KeyState>) -> Option<[u8; 32]> {
+    let mut hash = Sha256::new();
+    for (key, state) in keys {
+        if state.hiding.as_ref().is_some_and(|hiding| state.needs(hiding)) {
+            return None;
+        }
+        if let Some(Current { order, .. }) = state.object() {
+            hash.update(format!("{} {key} {} {}\n", key.len(), order.hlc.bits(), order.origin));
+        }
+    }
+    Some(hash.finalize().into())
+}
+
+/// Answers a peer about the keys of which it `may_know`. That function also learns whether the peer has named the key.
+pub(crate) async fn answer(
+    store: &dyn Store,
+    question: &Question,
+    rules: Vec<Sending>,
+    may_know: &(dyn Fn(&Version, bool) -> bool + Sync),
+) -> Result<Answer, store::Error> {
+    let mut rest = KeyRange { after: question.after.clone(), upto: question.upto.clone() };
+    let (mut keys, mut bytes) = (BTreeMap::new(), 0);
+    let upto = 'pages: loop {
+        let (page, end) = read(store, &question.bucket, &question.prefix, &rest).await?;
+        for (key, history) in page {
+            let named = question.named.get(&key);
+            if !history.versions().iter().any(|version| may_know(version, named.is_some())) {
+                continue;
+            }
+            let state = KeyState::of(&history, named);
+            let tags = state.current.iter().flat_map(|it| &it.tags).map(|(name, value)| name.len() + value.len());
+            bytes += 1_000 + 6 * (key.len() + tags.sum::<usize>());
+            if !question.only_hidden || state.hiding.is_some() {
+                keys.insert(key.clone(), state);
+            }
+            if bytes > ANSWER_BYTES_MAX {
+                break 'pages Some(key);
+            }
+        }
+        if end == rest.upto {
+            break end;
+        }
+        rest.after = end;
+    };
+    let is_equal = upto == question.upto && question.digest.is_some() && question.digest == digest(&keys);
+    Ok(Answer { upto, keys: (!is_equal).then_some(keys), rules })
+}
+
+/// A local bucket and its copy at a peer.
+pub(crate) struct Copies {
+    pub store: Arc<dyn Store>,
+    pub connection: Arc<Connection>,
+    pub bucket: String,
+    pub peer_bucket: String,
+    /// Each answer brings the peer's rules up to date.
+    pub terms: Terms,
+    /// Whether the bucket has the same expiry rules at both sites.
+    pub shares_expiry: bool,
+    /// How long to wait for changes in flight. It is emptied once that was in vain, so a backlog delays only one page.
+    pub pauses_millis: &'static [u64],
+    /// Whether the peer may learn of the keys that only this site has, as it does if a rule sends them to it.
+    pub names_keys: bool,
+}
+
+/// What both sites have under the keys of one page.
+pub(crate) struct Listing {
+    pub upto: Option<String>,
+    pub here: BTreeMap<String, History>,
+    /// Absent if the sites have the same current objects.
+    pub there: Option<BTreeMap<String, KeyState>>,
+}
+
+/// The result of comparing one page.
+pub(crate) struct Compared {
+    pub upto: Option<String>,
+    /// The number of current objects at this site.
+    pub objects: u64,
+    pub mismatches: Vec<Mismatch>,
+}
+
+impl Copies {
+    /// Lists the first page of a range, with only those of the peer's keys that have a hiding marker.
+    pub async fn hidden(&mut self, range: &KeyRange) -> Result<Listing, Error> {
+        self.list(range, None).await
+    }
+
+    async fn list(&mut self, range: &KeyRange, suspects: Option<&[String]>) -> Result<Listing, Error> {
+        let prefix = self.terms.filter.prefix.clone();
+        let (mut here, upto) = read(&*self.store, &self.bucket, &prefix, range).await?;
+        let states = BTreeMap::from_iter(here.iter().map(|(key, history)| (key.clone(), KeyState::of(history, None))));
+        let name =
+            |key: &String| Some((key.clone(), Current { tags: BTreeMap::new(), ..states.get(key)?.current.clone()? }));
+        let question = Question {
+            bucket: self.peer_bucket.clone(),
+            own_bucket: self.bucket.clone(),
+            prefix,
+            after: range.after.clone(),
+            upto,
+            digest: suspects.and_then(|_| digest(&states)),
+            named: suspects.into_iter().flatten().filter_map(name).collect(),
+            only_hidden: suspects.is_none(),
+        };
+        let answer: Answer = channel::call_on(&self.connection, TOPIC, &question, ANSWER_TIMEOUT).await?;
+        let asked = KeyRange { after: question.after, upto: question.upto };
+        let is_within = answer.upto == asked.upto || answer.upto.as_ref().is_some_and(|key| asked.contains(key));
+        let answered = KeyRange { upto: answer.upto, ..asked };
+        let is_asked = |key: &String| answered.contains(key) && key.starts_with(&question.prefix);
+        if !is_within || !answer.keys.iter().flat_map(BTreeMap::keys).all(is_asked) {
+            return Err(CallError::Refused("the peer has answered for other keys than those requested".into()).into());
+        }
+        here.retain(|key, _| answered.contains(key));
+        self.terms.there.rules = answer.rules;
+        if self.shares_expiry && answer.keys.as_ref().is_some_and(|keys| !keys.is_empty()) {
+            let documents = self.store.bucket(&self.bucket).await?.documents;
+            self.terms.expiries_until =
+                documents.iter().find(|it| it.kind == DocumentKind::Lifecycle).map(|it| it.stamp.hlc);
+        }
+        Ok(Listing { upto: answered.upto, here, there: answer.keys })
+    }
+
+    /// Returns each difference, with the current versions of both sites in ascending order.
+    fn judge(&self, listing: &Listing) -> Vec<(Mismatch, [Option<Order>; 2])> {
+        let Some(there) = &listing.there else { return Vec::new() };
+        let (no_history, no_state) = (History::default(), KeyState::default());
+        let judge = |key: &String| {
+            let theirs = there.get(key).unwrap_or(&no_state);
+            let ours = KeyState::of(listing.here.get(key).unwrap_or(&no_history), theirs.current.as_ref());
+            let mut orders = [ours.order().cloned(), theirs.order().cloned()];
+            orders.sort();
+            Some((self.terms.compare(key, &ours, theirs)?, orders))
+        };
+        BTreeSet::from_iter(listing.here.keys().chain(there.keys())).into_iter().filter_map(judge).collect()
+    }
+
+    /// Compares the first page of a range.
+    pub async fn compare(&mut self, range: &KeyRange) -> Result<Compared, Error> {
+        let mut listing = self.list(range, Some(&[])).await?;
+        let suspects = BTreeMap::from_iter(self.judge(&listing).into_iter().map(|(it, [_, newest])| (it.key, newest)));
+        let is_known =
+            |key: &&String| self.names_keys || listing.there.as_ref().is_some_and(|it| it.contains_key(*key));
+        let named = Vec::from_iter(suspects.keys().filter(is_known).cloned());
+        let (mut mismatches, mut pauses) = (Vec::new(), self.pauses_millis.iter());
+        let mut is_settled = suspects.is_empty();
+        while !is_settled {
+            listing = self.list(&KeyRange { after: range.after.clone(), upto: listing.upto }, Some(&named)).await?;
+            // A key that is written all the time is replicated if both sites have what one of them had at first.
+            let remains = |(it, [oldest, _]): (Mismatch, [Option<Order>; 2])| {
+                (oldest < *suspects.get(&it.key)? || it.cause == Cause::Revived).then_some(it)
+            };
+            mismatches = self.judge(&listing).into_iter().filter_map(remains).collect();
+            is_settled =
+                !mismatches.iter().any(|it| matches!(it.cause, Cause::Pending | Cause::NotRelayed | Cause::OneWay));
+            match pauses.next() {
+                _ if is_settled => {}
+                Some(millis) => tokio::time::sleep(Duration::from_millis(*millis)).await,
+                None => (self.pauses_millis, is_settled) = (&[], true),
+            }
+        }
+        let objects = listing.here.values().filter_map(History::current).filter(|it| !it.is_delete_marker()).count();
+        Ok(Compared { upto: listing.upto, objects: objects as u64, mismatches })
+    }
+}

@@ -1,0 +1,167 @@
+//! The journal entries of ReplicationJobs: the request of each job, and the progress of each of its links.
+//! `replicator/jobs.rs` reads and writes them.
+//!
+//! Progress is stored with the link's epoch, a number that increases with each new owner of the link. The progress with the
+//! highest epoch wins. A replicator never reports progress for a link that another process owns.
+use isthmus_report::job::JobRequest;
+use isthmus_report::verification::Outcome;
+use isthmus_report::{LinkVerify, VerifyReport};
+use isthmus_rule::plan::{LinkName, LinkView};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Prefix of the jobs among the command states of the journal: `job/<uid>` is the request, `job/<uid>/<peer>/<epoch>`
+/// the progress of one link.
+const ROOT: &str = "job/";
+/// A link without progress for this long has no owner. Moving a claim and starting a replicator take less.
+const QUIET_MAX_MS: u64 = 60_000;
+
+/// The journal key of a job's request.
+pub(crate) fn request_key(job: &str) -> String {
+    format!("{ROOT}{job}")
+}
+
+/// The journal key of the progress of a job on the link to `peer`, under the link's `epoch`.
+pub(crate) fn progress_key(job: &str, peer: &str, epoch: u64) -> String {
+    format!("{ROOT}{job}/{peer}/{epoch}")
+}
+
+/// The progress of a job on one link.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LinkProgress {
+    /// When it was written, in Unix milliseconds by the clock of the writer.
+    pub at: u64,
+    pub link: LinkVerify,
+}
+
+/// A cache of the ReplicationJob entries in the journal, as last read or written by this process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct JobEntries(BTreeMap<String, String>);
+
+impl JobEntries {
+    /// Extracts the ReplicationJob entries from `states`, the key-value entries saved in the journal.
+    pub(crate) fn of(states: &[(String, String)]) -> Self {
+        JobEntries(states.iter().filter(|(subject, _)| subject.starts_with(ROOT)).cloned().collect())
+    }
+
+    /// Sets the entry under `key`, or removes it with `None`.
+    pub(crate) fn set(&mut self, key: &str, state: Option<String>) {
+        match state {
+            Some(state) => drop(self.0.insert(key.into(), state)),
+            None => drop(self.0.remove(key)),
+        }
+    }
+
+    /// The keys of all entries of a job. The request comes before the progress.
+    pub(crate) fn keys(&self, job: &str) -> impl Iterator<Item = &String> {
+        let (request, progress) = (request_key(job), format!("{ROOT}{job}/"));
+        self.0.keys().filter(move |key| **key == request || key.starts_with(&progress))
+    }
+
+    pub(crate) fn request(&self, job: &str) -> Option<JobRequest> {
+        serde_json::from_str(self.0.get(&request_key(job))?).ok()
+    }
+
+    /// Every job with its request.
+    pub(crate) fn all(&self) -> BTreeMap<String, JobRequest> {
+        self.uids().into_iter().filter_map(|uid| Some((uid.to_string(), self.request(uid)?))).collect()
+    }
+
+    /// Every job that has an entry, be it a request or progress.
+    pub(crate) fn uids(&self) -> BTreeSet<&str> {
+        self.0.keys().filter_map(|subject| subject[ROOT.len()..].split('/').next()).collect()
+    }
+
+    /// The latest progress of one link: the one under the highest epoch.
+    pub(crate) fn progress(&self, job: &str, peer: &str) -> Option<LinkProgress> {
+        let part = format!("{ROOT}{job}/{peer}/");
+        let epochs = self.0.range(part.clone()..).take_while(|(subject, _)| subject.starts_with(&part));
+        let parsed = epochs.filter_map(|(subject, state)| {
+            Some((subject[part.len()..].parse::<u64>().ok()?, serde_json::from_str::<LinkProgress>(state).ok()?))
+        });
+        parsed.max_by_key(|(epoch, _)| *epoch).map(|(_, progress)| progress)
+    }
+
+    /// Combines the progress of these links into one report, as of `now`.
+    pub(crate) fn report(
+        &self,
+        job: &str,
+        request: &JobRequest,
+        links: &[(LinkName, LinkView)],
+        now: u64,
+    ) -> VerifyReport {
+        let part = |(name, view): &(LinkName, LinkView)| {
+            let progress = self.progress(job, &name.peer);
+            let last_sign_at = progress.as_ref().map_or(request.asked_at, |progress| progress.at.max(request.asked_at));
+            let is_quiet = now.saturating_sub(last_sign_at) > QUIET_MAX_MS;
+            let mut link = progress.map(|progress| progress.link).unwrap_or_else(|| LinkVerify {
+                peer: name.peer.clone(),
+                bucket: view.rule.bucket.clone(),
+                verdict: Outcome::Running.word().into(),
+                ..LinkVerify::default()
+            });
+            if link.outcome() == Outcome::Running && is_quiet && !request.is_suspended {
+                link.verdict = Outcome::Unknown.word().into();
+                let seconds = QUIET_MAX_MS / 1000;
+                link.error = Some(format!(
+                    "no replicator has reported progress on this job for {seconds}s; run isthmus status to check that \
+                     the link has an owner"
+                ));
+            }
+            link
+        };
+        VerifyReport {
+            rule: request.rule.clone(),
+            repair: request.repair,
+            existing: request.existing,
+            links: links.iter().map(part).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use isthmus_rule::request::job::narrow_prefix;
+
+    #[test]
+    fn a_job_looks_at_no_more_than_its_rule() {
+        assert_eq!(narrow_prefix("", "a/"), Ok("a/".into()));
+        assert_eq!(narrow_prefix("a/", ""), Ok("a/".into()));
+        assert_eq!(narrow_prefix("a/", "a/b"), Ok("a/b".into()));
+        assert!(narrow_prefix("a/", "b/").is_err());
+    }
+
+    #[test]
+    fn the_highest_epoch_speaks_for_a_link() {
+        let progress = |verdict: &str| {
+            let link = LinkVerify { verdict: verdict.into(), ..LinkVerify::default() };
+            serde_json::to_string(&LinkProgress { at: 7, link }).unwrap()
+        };
+        let states = [
+            ("job/u/b/10", progress("equal")),
+            ("job/u/b/9", progress("running")),
+            ("job/u/bb/11", progress("different")),
+            ("job/uu/b/12", progress("unknown")),
+            ("rule/u", "{}".into()),
+        ];
+        let jobs = JobEntries::of(&states.map(|(subject, state)| (subject.to_string(), state)));
+        assert_eq!(jobs.progress("u", "b").unwrap().link.verdict, "equal");
+        assert_eq!(jobs.progress("u", "c"), None);
+        assert_eq!(jobs.uids(), ["u", "uu"].into());
+        assert_eq!(jobs.request("u"), None);
+    }
+
+    #[test]
+    fn a_limit_changes_under_way_and_another_prefix_is_other_work() {
+        let request = JobRequest { rule: "r".into(), ..JobRequest::default() };
+        assert!(request.is_same_work(&JobRequest {
+            bytes_per_second: Some(1),
+            is_suspended: true,
+            asked_at: 9,
+            ..request.clone()
+        }));
+        assert!(!request.is_same_work(&JobRequest { prefix: "a/".into(), ..request.clone() }));
+        assert!(!request.is_same_work(&JobRequest { repair: true, ..request.clone() }));
+    }
+}

@@ -1,0 +1,173 @@
+//! Completes a link's comparison with that of the current objects, and repairs the differences that no link would.
+use super::{Comparison, REPAIRS_AT_ONCE, Update};
+use crate::outbound::compare::current::{self, Compared, Copies, PAUSES_MILLIS};
+use crate::outbound::compare::reconcile::Error;
+use crate::outbound::send::far_end::FarEnd;
+use crate::outbound::send::foreign::{self, End};
+use crate::outbound::send::push::Pushed;
+use futures::{FutureExt, StreamExt, stream};
+use isthmus_link::Outcome;
+use isthmus_link::current::{Cause, Mismatch, Party, Sending, Side, Terms};
+use isthmus_link::reconcile::KeyRange;
+use isthmus_peer::channel::CallError;
+use isthmus_peer::client::Connection;
+use isthmus_report::contents::{Names, Tally};
+use isthmus_store::Applied;
+use std::sync::Arc;
+
+impl Comparison {
+    fn terms(&self) -> Terms {
+        let (scope, report) = (self.settings.scope(), self.watch.report.borrow().clone());
+        let rule = Sending {
+            rule: report.rule,
+            bucket: self.bucket.clone(),
+            destination: self.peer_bucket.clone(),
+            filter: scope.filter.clone(),
+            delete_markers: scope.delete_markers,
+            version_deletes: scope.version_deletes,
+            relays: scope.forward_all,
+            since: report.copies_since,
+            is_held: false,
+        };
+        Terms {
+            filter: scope.filter,
+            yields_to: scope.yields_to,
+            here: Party { site: self.settings.own_origin.clone(), rules: vec![rule] },
+            there: Party { site: self.settings.peer_origin.clone(), rules: Vec::new() },
+            expiries_until: None,
+        }
+    }
+
+    /// Returns the link's two buckets, for a comparison over this connection.
+    pub(crate) fn copies(&self, connection: Arc<Connection>) -> Copies {
+        let (bucket, peer_bucket, terms) = (self.bucket.clone(), self.peer_bucket.clone(), self.terms());
+        let route = self.watch.route.borrow().clone();
+        Copies {
+            shares_expiry: route
+                .is_some_and(|it| it.limits.clearance.as_ref().is_some_and(|it| it.shares_expiry(&self.bucket))),
+
+            store: self.store.clone(),
+            connection,
+            bucket,
+            peer_bucket,
+            terms,
+            pauses_millis: PAUSES_MILLIS,
+            names_keys: true,
+        }
+    }
+
+    pub(super) fn names(&self) -> Names<'_> {
+        Names {
+            site: self.settings.own_origin.as_str(),
+            peer: &self.peer,
+            bucket: &self.bucket,
+            peer_bucket: &self.peer_bucket,
+        }
+    }
+
+    /// Adds the current objects that differ to the report.
+    pub(super) async fn verify_current(&self, update: &Update<'_>) -> Result<(), Error> {
+        let destination = self.watch.far_end.borrow().clone();
+        let tally = match destination {
+            _ if self.watch.importer.is_some() => return Ok(()),
+            Some(FarEnd::S3(end)) => Some(self.compare_target(&end).await?),
+            _ => self.compare_current(KeyRange::default(), PAUSES_MILLIS).await?,
+        };
+        update(&mut |report| match &tally {
+            Some(tally) => tally.add_to(report, self.names()),
+            None => report.note_unchecked(),
+        });
+        Ok(())
+    }
+
+    async fn compare_target(&self, end: &End) -> Result<Tally, Error> {
+        let (terms, prefix) = (self.terms(), &self.settings.prefix);
+        let (mut after, mut tally) = (None, Tally::default());
+        loop {
+            self.wait_while_paused().await;
+            let mut range = KeyRange { after, upto: None };
+            range.upto = current::read(&*self.store, &self.bucket, prefix, &range).await?.1;
+            let listing = foreign::current::Listing::read(end, prefix, &range).await?;
+            let (keys, upto) = current::read(&*self.store, &self.bucket, prefix, &range).await?;
+            keys.iter()
+                .filter_map(|(key, history)| listing.compare(end, &terms, key, history))
+                .for_each(|it| tally.add(it));
+            after = upto;
+            if after.is_none() {
+                return Ok(tally);
+            }
+        }
+    }
+
+    /// Compares the current objects of a range. Returns `None` if the destination cannot do that.
+    pub(crate) async fn compare_current(
+        &self,
+        mut rest: KeyRange,
+        pauses_millis: &'static [u64],
+    ) -> Result<Option<Tally>, Error> {
+        let destination = self.watch.far_end.borrow().clone().ok_or(Error::PeerDown)?;
+        let FarEnd::Site(connection) = destination else { return Ok(None) };
+        let (mut copies, mut tally) = (Copies { pauses_millis, ..self.copies(connection) }, Tally::default());
+        loop {
+            self.wait_while_paused().await;
+            // Connections are renewed, and a large bucket outlasts one.
+            if let Some(FarEnd::Site(connection)) = &*self.watch.far_end.borrow() {
+                copies.connection = connection.clone();
+            }
+            let Compared { upto, mismatches, .. } = match copies.compare(&rest).await {
+                Ok(page) => page,
+                Err(current::Error::Peer(CallError::TooOld)) => return Ok(None),
+                Err(current::Error::Peer(CallError::Refused(why))) => return Err(Error::Refused(why)),
+                Err(current::Error::Peer(error)) => return Err(Error::NoAnswer(error.to_string())),
+                Err(current::Error::Store(error)) => return Err(error.into()),
+            };
+            self.repair_or_count(&copies.connection, mismatches, &mut tally).await;
+            if upto == rest.upto {
+                return Ok(Some(tally));
+            }
+            rest.after = upto;
+        }
+    }
+
+    /// Repairs what it can if that was requested, and counts the rest.
+    pub(crate) async fn repair_or_count(&self, connection: &Connection, mismatches: Vec<Mismatch>, tally: &mut Tally) {
+        let repair = |it: Mismatch| {
+            async move { (self.repair && self.repair_current(connection, &it).await.is_some(), it) }.boxed()
+        };
+        let mut results = stream::iter(mismatches).map(repair).buffered(REPAIRS_AT_ONCE);
+        while let Some((is_repaired, mismatch)) = results.next().await {
+            if is_repaired {
+                tally.repaired += 1;
+            } else {
+                tally.add(mismatch);
+            }
+        }
+    }
+
+    /// Returns `None` if the difference remains. Its report then names a command that repairs it.
+    async fn repair_current(&self, connection: &Connection, mismatch: &Mismatch) -> Option<()> {
+        let Mismatch { key, side, cause, version, hiding, .. } = mismatch;
+        let route = self.watch.route.borrow().clone().filter(|route| !route.held.borrow().all)?;
+        let is_braked = route.held.borrow().deletes;
+        let pushed = match (side, hiding) {
+            (Side::There, Some(hiding)) if !is_braked => {
+                route.hide(connection, &self.settings, key, hiding.clone()).await
+            }
+            // Only the site's own history counts here. What a peer says must pass its grant and its brake.
+            (Side::Here, Some(hiding)) if route.history(key).await.ok()?.hiding().as_ref() == Some(hiding) => {
+                let applied = self.store.apply_version(&self.bucket, hiding.marker(key), None, None).await;
+                return matches!(applied, Ok(Applied::Applied | Applied::AlreadyPresent)).then_some(());
+            }
+            (Side::There, None) if *cause == Cause::Lost && self.settings.forward_all => {
+                let version = route.current(key, version.version_id).await.ok().filter(|it| !it.is_expiry_marker())?;
+                if let Some(limit) = &self.limit {
+                    limit.pass(isthmus_link::weight_of(&version)).await;
+                }
+                let version = route.prepared(&self.settings, &version).await.ok()??;
+                route.push(connection, &self.settings, &version, None).await
+            }
+            _ => return None,
+        };
+        matches!(pushed, Pushed::Done(Outcome::Applied | Outcome::AlreadyPresent)).then_some(())
+    }
+}

@@ -1,0 +1,458 @@
+//! Detects that a store has lost data, and resyncs it from its peers.
+//!
+//! Each site saves high-water marks ([`StoreMark`]) of its own and its peers' change feeds in the journal, and
+//! exchanges them with every bucket check. A store whose feed is behind one of its marks was wiped or restored from an
+//! older copy. Then:
+//! - every link to and from that site compares all keys and sends the missing versions (`links`);
+//! - the site fetches the versions that it wrote itself, which no link would send back (`replicator/recovery.rs`).
+//!
+//! This state is saved in the journal under [`ROOT`], so the resync continues after a restart or on another replicator.
+mod links;
+mod marks;
+mod remembered;
+
+pub use super::send::losses::{LinkLosses, Losses};
+use crate::state::observations::{Observations, check_round};
+use isthmus_journal::Journal;
+use isthmus_peer::frame::store::{StoreMark, StoreNews};
+use isthmus_report::{RefillReport, StoreReport};
+use isthmus_store::{self as store, Cursor, Store};
+use marks::{OwnStore, StoreEnds, is_newer, judge};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_core::worker;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Prefix of the states in the journal: `own`, `peer/<siteID>`, `compared/<link>` and `fetched/<link>`.
+const ROOT: &str = "refill/";
+/// How old the mark of the own store may be. What was written since may be lost without being noticed.
+const MARK_EVERY: Duration = Duration::from_secs(5);
+/// How far the clocks of two replicators of a site may differ, milliseconds.
+const SKEW_MS: u64 = 10_000;
+/// A link of a peer that has not asked for this long does not run any more.
+const LINK_SILENT: Duration = Duration::from_secs(30);
+
+/// Tracks data loss and resync progress at this site and its peers.
+pub struct Refill {
+    store: Arc<dyn Store>,
+    journal: Arc<dyn Journal>,
+    clock: Arc<dyn Clock>,
+    memory: Mutex<Memory>,
+    /// Held while the own store is judged.
+    judging: tokio::sync::Mutex<()>,
+    /// The start is over: what the journal knows of a loss is known.
+    is_started: watch::Sender<bool>,
+    /// The last loss of the own store; see [`Refill::last_loss`].
+    last_loss: Arc<AtomicU64>,
+    /// What else the bucket checks of incoming links reveal, for status reports.
+    pub(crate) observations: Arc<Observations>,
+}
+
+#[derive(Default)]
+struct Memory {
+    own: Option<OwnStore>,
+    /// When the own store was judged last.
+    judged_at: Option<Instant>,
+    /// Whether a bucket check has asked for the mark. An earlier mark may be that of an empty store, which can lose nothing.
+    has_told: bool,
+    /// When this process first saw the own store, Unix milliseconds, and where it ended then.
+    first_end: Option<(u64, Cursor)>,
+    /// The marks of the peers' stores, by siteID.
+    peers: BTreeMap<String, StoreMark>,
+    /// Peers whose memory of the own store was taken into account, by siteID.
+    heard: BTreeSet<String>,
+    /// By link: the last losses after which it has compared everything.
+    compared: BTreeMap<String, Losses>,
+    /// By link: the last loss after which this site's own versions were fetched from its peer.
+    fetched: BTreeMap<String, u64>,
+    /// By incoming link: the last loss here after which it has compared everything, and when its peer said so.
+    incoming: BTreeMap<String, (u64, Instant)>,
+    /// Own versions fetched since the process started.
+    versions: u64,
+    /// What the end of the refill waits for.
+    waits_for: Vec<String>,
+}
+
+/// A mark in the journal. Cursors are opaque bytes.
+#[derive(Serialize, Deserialize)]
+struct MarkRow {
+    loss: u64,
+    at: u64,
+    end: Vec<u8>,
+    #[serde(default)]
+    is_refilled: bool,
+}
+
+impl MarkRow {
+    fn text(own: &OwnStore) -> String {
+        let OwnStore { mark, is_refilled } = own;
+        let row = MarkRow { loss: mark.loss, at: mark.at, end: mark.end.0.to_vec(), is_refilled: *is_refilled };
+        serde_json::to_string(&row).expect("the value serializes to JSON")
+    }
+    fn parse(text: &str) -> Option<OwnStore> {
+        let row: MarkRow = serde_json::from_str(text).ok()?;
+        let mark = StoreMark { loss: row.loss, at: row.at, end: Cursor(row.end.into()) };
+        Some(OwnStore { mark, is_refilled: row.is_refilled })
+    }
+}
+
+/// Whether `states`, the key-value entries saved in the journal, record a change feed position of the local store. If so,
+/// this site has had a store before.
+pub fn knows_store(states: &[(String, String)]) -> bool {
+    states.iter().any(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"))
+}
+
+impl Refill {
+    /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
+    pub fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
+        let (memory, judging, is_started, last_loss) = Default::default();
+        Refill { observations: Arc::default(), store, journal, clock, memory, judging, is_started, last_loss }
+    }
+
+    /// Records the position at which the local change feed ended before the store accepted writes. Data loss is detected from
+    /// this position, because new writes would move the end forward and hide the loss.
+    pub(crate) fn store_ended_at(&self, end: Cursor) {
+        self.memory.lock().first_end = Some((self.clock.now_millis(), end));
+    }
+
+    /// Checks the local store for data loss at startup. Data was lost if its change feed ends before the last position
+    /// recorded in the journal. The check is skipped if the feed's end at startup is unknown.
+    pub(crate) async fn evaluate_start(&self) {
+        let _judging = self.judging.lock().await;
+        let first_end = self.memory.lock().first_end.clone();
+        if let Some((_, end)) = first_end {
+            self.evaluate_at(end, None).await;
+        }
+        self.is_started.send_replace(true);
+    }
+
+    /// Waits until the local store has been checked for data loss at startup.
+    pub(crate) async fn judged(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.is_started.subscribe().wait_for(|is_started| *is_started).await;
+    }
+
+    /// Checks the local store for data loss now. Returns whether that was possible. `bucket` is needed for a store that does not
+    /// track its completeness.
+    pub(crate) async fn check_now(&self, bucket: Option<&str>) -> bool {
+        let _judging = self.judging.lock().await;
+        self.evaluate_current_end(bucket, None).await
+    }
+
+    /// Starts a resync, although no high-water mark shows a loss. Returns whether that is durable.
+    pub(crate) async fn assume_loss(&self, end: Cursor) -> bool {
+        let _judging = self.judging.lock().await;
+        let now = self.clock.now_millis();
+        let mark = StoreMark { loss: now.max(self.last_loss.load(Ordering::Relaxed) + 1), at: now, end };
+        self.evaluate_at(mark.end.clone(), Some(&mark)).await
+    }
+
+    /// Whether the local store has been compared with what the peer with this site ID remembers of it.
+    pub(crate) fn has_heard(&self, site: &str) -> bool {
+        self.memory.lock().heard.contains(site)
+    }
+
+    /// Whether the local store has lost no data, as far as the peer with this site ID can tell.
+    pub(crate) fn is_complete_for(&self, site: &str) -> bool {
+        self.has_heard(site) && self.open_loss().is_none()
+    }
+
+    /// Merges the data loss state saved in the journal, which another replicator of the site may have updated. Values only
+    /// increase, so an older state has no effect.
+    pub(crate) fn learn(&self, states: &[(String, String)]) {
+        let mut memory = self.memory.lock();
+        for (subject, state) in states {
+            let Some(subject) = subject.strip_prefix(ROOT) else { continue };
+            let (kind, name) = subject.split_once('/').unwrap_or((subject, ""));
+            match (kind, MarkRow::parse(state)) {
+                ("own", Some(own)) => {
+                    let known = memory.own.get_or_insert_with(|| own.clone());
+                    match known.mark.loss.cmp(&own.mark.loss) {
+                        std::cmp::Ordering::Less => *known = own,
+                        std::cmp::Ordering::Equal => known.is_refilled &= own.is_refilled,
+                        std::cmp::Ordering::Greater => {}
+                    }
+                }
+                ("peer", Some(told)) => {
+                    let known = memory.peers.entry(name.into()).or_insert_with(|| told.mark.clone());
+                    if is_newer(known, &told.mark) {
+                        *known = told.mark;
+                    }
+                }
+                ("compared", _) => {
+                    let known = memory.compared.entry(name.into()).or_default();
+                    *known = known.join(serde_json::from_str(state).unwrap_or_default());
+                }
+                ("fetched", _) => {
+                    let known = memory.fetched.entry(name.into()).or_default();
+                    *known = state.parse::<u64>().unwrap_or_default().max(*known);
+                }
+                _ => {}
+            }
+        }
+        self.show_loss(&memory);
+    }
+
+    /// Returns the change feed positions to send to the peer `site` with a bucket check. The two sites use them to detect
+    /// that a store has lost data.
+    pub(crate) async fn updates_for(&self, site: &str, bucket: &str) -> StoreNews {
+        {
+            let mut memory = self.memory.lock();
+            if !std::mem::replace(&mut memory.has_told, true) {
+                memory.judged_at = None;
+            }
+        }
+        self.evaluate_store(bucket, None).await;
+        let memory = self.memory.lock();
+        StoreNews {
+            own: memory.own.as_ref().map(|own| own.mark.clone()),
+            remembered: memory.peers.get(site).cloned(),
+            compared_after: None,
+            is_refilled: memory.own.as_ref().is_some_and(|own| own.is_refilled),
+        }
+    }
+
+    /// Checks for data loss using two change feed positions that a peer sent: the end of the peer's own feed, and the end of
+    /// this site's feed as the peer last saw it.
+    pub(crate) async fn hear(&self, site: &str, bucket: &str, news: &StoreNews) {
+        // Only while no process ran could a store be replaced, so what one peer remembers counts once. A loss in the
+        // future is none: it would hide all later ones.
+        let is_possible = |told: &&StoreMark| told.loss <= self.clock.now_millis();
+        if let Some(told) =
+            news.remembered.as_ref().filter(is_possible).filter(|_| !self.memory.lock().heard.contains(site))
+            && self.evaluate_store(bucket, Some(told)).await
+        {
+            self.memory.lock().heard.insert(site.into());
+        }
+        let Some(told) = &news.own else { return };
+        if self.memory.lock().peers.get(site).is_some_and(|known| !is_newer(known, told)) {
+            return;
+        }
+        if self
+            .keep(&format!("peer/{site}"), &MarkRow::text(&OwnStore { mark: told.clone(), ..OwnStore::default() }))
+            .await
+        {
+            self.memory.lock().peers.insert(site.into(), told.clone());
+        }
+    }
+
+    /// Records that a peer's link has compared all keys since this site lost data. `compared_after` is the time of that loss,
+    /// in Unix milliseconds. It is `None` for older releases, which do not run the comparison.
+    pub(crate) fn hear_link(&self, site: &str, link: &str, compared_after: Option<u64>) {
+        let loss = compared_after.unwrap_or_default();
+        self.memory.lock().incoming.insert(format!("{site}/{link}"), (loss, Instant::now()));
+    }
+
+    /// Returns the times of the latest data losses, at this site and at the peer, after which `link` has compared all keys.
+    pub(crate) fn compared(&self, link: &str) -> Losses {
+        self.memory.lock().compared.get(link).copied().unwrap_or_default()
+    }
+
+    /// Returns the times of the latest known data losses at this site and at the peer with the site ID `site`.
+    pub(crate) fn losses(&self, site: &str) -> Losses {
+        let there = self.memory.lock().peers.get(site).map_or(0, |mark| mark.loss);
+        Losses { here: self.last_loss.load(Ordering::Relaxed), there }
+    }
+
+    /// Returns a value that changes whenever a loss at any site becomes known.
+    pub(crate) fn all_losses(&self) -> u64 {
+        self.memory
+            .lock()
+            .peers
+            .values()
+            .map(|mark| mark.loss)
+            .fold(self.last_loss.load(Ordering::Relaxed), u64::wrapping_add)
+    }
+
+    /// A link has compared everything after these losses.
+    async fn set_compared(&self, link: &str, losses: Losses) {
+        let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
+        if self.keep(&format!("compared/{link}"), &state).await {
+            self.memory.lock().compared.insert(link.into(), losses);
+        }
+    }
+
+    /// When the local store last lost data, in Unix milliseconds, or 0 if never. Versions written before then are probably
+    /// already at the peers.
+    pub(crate) fn last_loss(&self) -> Arc<AtomicU64> {
+        self.last_loss.clone()
+    }
+
+    /// Returns the time of the data loss from which the local store is still resyncing, or `None` if no resync is in
+    /// progress.
+    pub(crate) fn open_loss(&self) -> Option<u64> {
+        self.memory.lock().own.as_ref().filter(|own| own.is_refilled).map(|own| own.mark.loss)
+    }
+
+    /// Returns the progress of the local store's resync, or `None` if no resync is in progress.
+    pub(crate) fn report(&self) -> Option<RefillReport> {
+        let since = self.open_loss()?;
+        let memory = self.memory.lock();
+        Some(RefillReport { since, versions: memory.versions, waits_for: memory.waits_for.clone() })
+    }
+
+    /// Compares the own store with what is remembered of it, and remembers how far it has come. Returns whether it could.
+    async fn evaluate_store(&self, bucket: &str, told: Option<&StoreMark>) -> bool {
+        let _judging = self.judging.lock().await;
+        if self.is_judged(told) {
+            return true;
+        }
+        self.evaluate_current_end(Some(bucket), told).await
+    }
+
+    /// Reads the end of the local change feed, or returns `None` if the store tells it only for a bucket and has no such bucket.
+    async fn read_end(&self, bucket: Option<&str>) -> Result<Option<Cursor>, store::Error> {
+        // Its feeds are in the journal, one per bucket, and say nothing about the loss of data.
+        if self.store.external().is_some() {
+            return Ok(None);
+        }
+        if let Some(bucket) = bucket {
+            match self.store.head(bucket).await {
+                Err(store::Error::NoSuchBucket(_)) => {}
+                head => return head.map(Some),
+            }
+        }
+        match self.store.completeness(None).await? {
+            Some((_, end)) => Ok(Some(end)),
+            None => Ok(self.store.serving(None).await?.map(|serving| Cursor(serving.end.into()))),
+        }
+    }
+
+    /// Checks the store at its current end. The caller holds `judging`, or a newer mark could make that end look like a loss.
+    async fn evaluate_current_end(&self, bucket: Option<&str>, told: Option<&StoreMark>) -> bool {
+        match self.read_end(bucket).await {
+            Ok(Some(end)) => self.evaluate_at(end, told).await,
+            Ok(None) => false,
+            Err(e) => {
+                storage_core::debug!(bucket, error = %e, "Cannot read the latest change feed position of the local store.");
+                worker::fail_quietly(e);
+                false
+            }
+        }
+    }
+
+    /// The same for a store that ends here now. The caller holds `judging`.
+    async fn evaluate_at(&self, now: Cursor, told: Option<&StoreMark>) -> bool {
+        // The cursors of some stores tell nothing of the order of their ends.
+        if !now.has_passed(&now) {
+            return true;
+        }
+        let now_millis = self.clock.now_millis();
+        let (known, ends) = {
+            let mut memory = self.memory.lock();
+            let first = || (now_millis.saturating_sub(SKEW_MS), now.clone());
+            let (first_at, first) = memory.first_end.get_or_insert_with(first).clone();
+            (memory.own.clone(), StoreEnds { first_at, first, now })
+        };
+        let own = judge(known.as_ref(), told, &ends, now_millis);
+        let known_loss = known.as_ref().map_or(0, |known| known.mark.loss);
+        let is_unheard_of = own.mark.loss > told.map_or(known_loss, |told| told.loss.max(known_loss));
+        if is_unheard_of && !self.has_most_drives().await {
+            storage_core::warn!("Too few drives are online to determine whether the store has lost data.");
+            return false;
+        }
+        let is_news = known.as_ref().is_none_or(|known| {
+            (known.mark.loss, &known.mark.end, known.is_refilled) != (own.mark.loss, &own.mark.end, own.is_refilled)
+        });
+        // A loss is durable before any peer hears of it.
+        if is_news && !self.keep("own", &MarkRow::text(&own)).await {
+            return false;
+        }
+        if own.is_refilled && own.mark.loss > known_loss {
+            storage_core::warn!(
+                "The local store has lost data: it was replaced or restored from an older copy. Resyncing from peers."
+            );
+        }
+        let mut memory = self.memory.lock();
+        (memory.own, memory.judged_at) = (Some(own), Some(Instant::now()));
+        self.show_loss(&memory);
+        true
+    }
+
+    /// Whether the last judgement is recent, and covers what a peer has told.
+    fn is_judged(&self, told: Option<&StoreMark>) -> bool {
+        let memory = self.memory.lock();
+        let (Some(own), Some((first_at, first))) = (&memory.own, &memory.first_end) else { return false };
+        let ends = StoreEnds { first_at: *first_at, first: first.clone(), now: own.mark.end.clone() };
+        let is_covered =
+            |told: &StoreMark| told.loss < own.mark.loss || told.loss == own.mark.loss && !ends.have_lost(told);
+        memory.judged_at.is_some_and(|at| at.elapsed() < MARK_EVERY) && told.is_none_or(is_covered)
+    }
+
+    /// Whether the own store can be judged: the ends of drives that are away are not known.
+    async fn has_most_drives(&self) -> bool {
+        match self.store.health().await {
+            Ok(Some(health)) => {
+                let store = StoreReport::from(health);
+                store.pools_problem.is_none() && store.sets().iter().all(|set| set.online() > set.drives.len() / 2)
+            }
+            Ok(None) => true,
+            Err(_) => false,
+        }
+    }
+
+    /// What peers have yet to do: their links that have not compared everything after this loss.
+    pub(crate) fn incoming_behind(&self, loss: u64) -> Vec<String> {
+        let incoming = &self.memory.lock().incoming;
+        let silence_max = LINK_SILENT + check_round(incoming.len());
+        let behind = incoming.iter().filter(|(_, (after, at))| *after < loss && at.elapsed() < silence_max);
+        behind.map(|(link, _)| link.clone()).collect()
+    }
+
+    /// Returns the last loss after which a fetch was completed, or 0.
+    pub(crate) fn fetched_after(&self, link: &str) -> u64 {
+        self.memory.lock().fetched.get(link).copied().unwrap_or_default()
+    }
+
+    pub(crate) async fn set_fetched(&self, link: &str, loss: u64) {
+        if self.keep(&format!("fetched/{link}"), &loss.to_string()).await {
+            self.memory.lock().fetched.insert(link.into(), loss);
+        }
+    }
+
+    pub(crate) fn count_fetched(&self) {
+        self.memory.lock().versions += 1;
+    }
+
+    pub(crate) fn set_waiting(&self, waits_for: Vec<String>) {
+        self.memory.lock().waits_for = waits_for;
+    }
+
+    /// The own store has back what its peers hold, unless there was another loss meanwhile.
+    pub(crate) async fn end(&self, loss: u64) {
+        let _judging = self.judging.lock().await;
+        let own = self.memory.lock().own.clone().filter(|own| own.mark.loss == loss && own.is_refilled);
+        let Some(own) = own else { return };
+        let own = OwnStore { is_refilled: false, ..own };
+        if self.keep("own", &MarkRow::text(&own)).await {
+            let mut memory = self.memory.lock();
+            memory.own = Some(own);
+            storage_core::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
+            (memory.versions, memory.waits_for) = Default::default();
+        }
+    }
+
+    /// Writes one state to the journal; returns whether it is durable.
+    async fn keep(&self, subject: &str, state: &str) -> bool {
+        let kept = self.journal.set_verb_state(&format!("{ROOT}{subject}"), Some(state)).await;
+        if let Err(e) = &kept {
+            storage_core::warn!(error = %e, "Cannot save the change feed positions used to detect data loss in the journal; will retry.");
+            worker::fail_quietly(e);
+        }
+        kept.is_ok()
+    }
+
+    fn show_loss(&self, memory: &Memory) {
+        let loss = memory.own.as_ref().map_or(0, |own| own.mark.loss);
+        self.last_loss.store(loss, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests;

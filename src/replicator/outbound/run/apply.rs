@@ -1,0 +1,225 @@
+//! Translates each input of a link's event loop into a state machine event. It never blocks: slow work is only started
+//! here, and its result arrives as a later input.
+use super::batch::changes;
+use super::existing::{self, Surveyed};
+use super::feed::{BackfillError, FeedError, FeedRead, PAUSE};
+use super::next::LinkInput;
+use super::perform::Landed;
+use super::{Command, Ended, RunningLink};
+use crate::outbound::send::push::Pushed;
+use futures::stream::FuturesUnordered;
+use isthmus_journal as journal;
+use isthmus_link::{Event, Failure, Reason, Scope};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Pause after a page could not be compared, in spite of several attempts.
+const COMPARE_PAUSE: Duration = Duration::from_secs(5);
+
+impl RunningLink<'_> {
+    /// Passes an input to the link's state machine.
+    ///
+    /// # Errors
+    /// Returns the reason why the link must stop immediately.
+    pub(super) fn apply(&mut self, input: LinkInput) -> Result<(), Ended> {
+        if matches!(input, LinkInput::Read(_) | LinkInput::DataLost(_) | LinkInput::Command(Some(Command::Alter(_)))) {
+            self.idle.wake();
+        }
+        if !matches!(input, LinkInput::Measured(_)) {
+            self.end_sleep();
+        }
+        let event = match input {
+            LinkInput::LeaseLost => {
+                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
+                return Err(Ended::Lost);
+            }
+            LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
+            LinkInput::Landed(landed) => self.push_landed(landed)?,
+            LinkInput::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
+            LinkInput::Reported => return Ok(()),
+            LinkInput::Read(read) => self.feed_read(read),
+            LinkInput::Surveyed(surveyed) => self.surveyed(surveyed),
+            LinkInput::Counted(size) => {
+                self.link.objects_counted(size.objects);
+                Event::Counted { versions: size.versions }
+            }
+            LinkInput::FarEnd { is_up } => {
+                // Pushes over the old connection will never be answered.
+                self.under_way.flights = FuturesUnordered::new();
+                if is_up { Event::PeerUp } else { Event::PeerDown }
+            }
+            LinkInput::DestinationGone => return Err(Ended::Drained),
+            LinkInput::Conditions => self.refresh_settings(),
+            LinkInput::Covered(scope) => self.covered(scope),
+            // What the far end lacks now lies anywhere in the feed: only a comparison finds it.
+            LinkInput::DataLost(head) => head.map_or(Event::Tick, |head| Event::Expired { head }),
+            LinkInput::Command(command) => self.command(command),
+            LinkInput::Woken => {
+                self.under_way.wake_at = None;
+                Event::Tick
+            }
+            LinkInput::Updates => {
+                self.idle.take_updates();
+                self.measures.wake();
+                return Ok(());
+            }
+            LinkInput::Turn(turn) => {
+                self.idle.begin_turn(turn);
+                self.idle.wake();
+                self.measures.wake();
+                return Ok(());
+            }
+            LinkInput::FiguresWanted => {
+                self.measures.request();
+                return Ok(());
+            }
+            LinkInput::Measured(measurement) => {
+                self.measured(measurement);
+                self.report_progress();
+                self.begin_sleep();
+                Event::Tick
+            }
+        };
+        if event != Event::Tick {
+            self.measures.wake();
+        }
+        self.step(event);
+        Ok(())
+    }
+
+    fn start_draining(&mut self, ends_as: Ended) -> Event {
+        self.ending.drains_as = Some(ends_as);
+        Event::Drain
+    }
+
+    fn push_landed(&mut self, Landed { id, pushed, brought }: Landed) -> Result<Event, Ended> {
+        match pushed {
+            Pushed::Done(outcome) => {
+                self.brought = brought;
+                Ok(Event::Pushed { id, outcome })
+            }
+            Pushed::Failed(failure) => {
+                self.count_failure(&failure);
+                Ok(Event::PushFailed { id, failure })
+            }
+            Pushed::Fenced { highest } => {
+                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer reports a newer owner of this link; this process stops sending.");
+                Err(Ended::Fenced { highest })
+            }
+        }
+    }
+
+    fn count_failure(&mut self, failure: &Failure) {
+        let reason = match failure {
+            Failure::Retryable(why) | Failure::Refused(why) | Failure::Denied(why) => why.reason,
+            Failure::ClockAhead { .. } => Reason::ClockAhead,
+            Failure::PeerGone => return,
+        };
+        self.metrics.failed(&self.labels, reason);
+        self.measures.traffic.failed(self.clock.now_millis());
+    }
+
+    fn checkpoint_recorded(&mut self, seq: u64, result: Result<(), journal::Error>) -> Result<Event, Ended> {
+        match result {
+            Ok(()) => {
+                self.errors.journal = None;
+                self.errors.journal_failure.send_if_modified(|failure| failure.take().is_some());
+                Ok(Event::Recorded { seq })
+            }
+            Err(journal::Error::Fenced { current, .. }) => Err(Ended::Fenced { highest: current }),
+            Err(e) => {
+                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Cannot write a checkpoint to the journal; reading of the change feed is paused.");
+                self.errors.journal = Some(e.to_string());
+                self.errors.journal_failure.send_replace(e.failure());
+                Ok(Event::RecordFailed { seq })
+            }
+        }
+    }
+
+    fn feed_read(&mut self, read: FeedRead) -> Event {
+        match read {
+            Ok(batch) => {
+                self.errors.feed = None;
+                self.place.cursor = Some(batch.cursor.clone());
+                self.measures.dates.note(batch.events.iter().map(|event| event.pending_since));
+                Event::Changed { changes: changes(batch.events), cursor: batch.cursor }
+            }
+            Err(last_error) => {
+                self.place.pause = PAUSE;
+                self.feed_error(last_error)
+            }
+        }
+    }
+
+    /// The own store returned no batch of its feed.
+    fn feed_error(&mut self, last_error: FeedError) -> Event {
+        match last_error {
+            FeedError::BucketGone => {
+                self.place.is_bucket_gone = true;
+                Event::Tick
+            }
+            FeedError::PlaceLost { head } => {
+                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The link's position in the change feed is no longer available; comparing all keys with the peer.");
+                self.place.pause = Duration::ZERO;
+                Event::Expired { head }
+            }
+            FeedError::Error(e) => {
+                storage_core::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
+                self.errors.feed = Some((e.to_string(), Instant::now()));
+                Event::Tick
+            }
+        }
+    }
+
+    fn surveyed(&mut self, surveyed: Result<Surveyed, BackfillError>) -> Event {
+        match surveyed {
+            Ok(Surveyed { changes, cursor, is_last }) => {
+                let Some(backfill) = &mut self.place.backfill else { return Event::Tick };
+                backfill.cursor = Some(cursor.clone());
+                self.errors.backfill = None;
+                Event::Existing { changes, cursor, is_last }
+            }
+            Err(BackfillError::Feed(last_error)) => {
+                self.restart_backfill(PAUSE);
+                self.feed_error(last_error)
+            }
+            Err(BackfillError::Compare(e)) => {
+                let e = existing::Error::Compare(e);
+                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
+                self.errors.backfill = Some(e.to_string());
+                self.restart_backfill(COMPARE_PAUSE);
+                Event::Tick
+            }
+        }
+    }
+
+    fn restart_backfill(&mut self, after: Duration) {
+        self.under_way.backfill_read = self.place.backfill.clone().map(|backfill| self.read_backfill(backfill, after));
+    }
+
+    fn covered(&mut self, scope: Option<Scope>) -> Event {
+        if let (Some(scope), Some(_)) = (scope, self.link.remade()) {
+            self.step(Event::Covered { scope });
+        }
+        self.refresh_settings()
+    }
+
+    fn command(&mut self, command: Option<Command>) -> Event {
+        match command {
+            Some(Command::Alter(view)) => {
+                *self.view = *view;
+                // The lag is unknown until it has been measured under the changed rule.
+                self.measures.request();
+                self.refresh_settings()
+            }
+            Some(Command::Ask(question)) => question.answer(&self.link, self.clock.now_millis()),
+            Some(Command::Drain) => self.start_draining(Ended::Drained),
+            Some(Command::Remove) => self.start_draining(Ended::Removed),
+            None => {
+                self.ending.is_abandoned = true;
+                self.ending.drains_as.get_or_insert(Ended::Drained);
+                Event::Drain
+            }
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The size and conversion of a batch of changes, shared by reads of the change feed and of the backfill.
+use isthmus_link::Change;
+use std::sync::Arc;
+use storage_core::feed::FeedEvent;
+
+/// The maximum number of changes per read of the change feed.
+pub const BATCH: usize = 256;
+
+/// Converts a batch of change feed events into changes for the link's state machine.
+pub(super) fn changes(events: Vec<FeedEvent>) -> Vec<Change> {
+    let change = |e: FeedEvent| Change {
+        version: Arc::new(e.version),
+        pending_since: e.pending_since,
+        traceparent: e.traceparent,
+    };
+    events.into_iter().map(change).collect()
+}

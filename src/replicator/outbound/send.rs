@@ -1,0 +1,16 @@
+//! Sends versions to a peer site (`push`, `line`) or to an external S3 target (`foreign`). An import sends them
+//! from an external bucket to the local store (`import`). Sending is subject to shared
+//! rate limits (`limits`) and requires the link's lease (`claim`).
+pub(crate) mod any_node;
+pub mod attempts;
+pub mod claim;
+pub mod endpoint;
+pub mod far_end;
+pub mod foreign;
+pub mod import;
+pub mod limits;
+pub mod line;
+pub(crate) mod link_watch;
+pub(crate) mod losses;
+pub(crate) mod open_reads;
+pub mod push;

@@ -1,0 +1,154 @@
+//! Creates trace spans for a link's transfer attempts. Each attempt is a child of the span for the preceding wait, and
+//! retries refer to the first attempt. Nothing is stored for versions that are not sampled.
+use super::push::Pushed;
+use isthmus_link::{Change, Failure};
+use isthmus_report::labels::LinkLabels;
+use isthmus_telemetry::trace::span::{self, Transfer, Work};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage_model::version::VersionId;
+
+/// Most sampled versions whose first attempt is remembered. Beyond it one of them is forgotten, and its later
+/// attempts are not traced.
+const REMEMBERED_MAX: usize = 1024;
+
+/// Key and id of a version in the link's bucket.
+type VersionKey = (String, VersionId);
+
+/// Remembers the earlier traced attempts of versions that have not replicated yet, so that retries can refer to them.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts(Mutex<BTreeMap<VersionKey, EarlierAttempts>>);
+
+/// The earlier attempts of one version.
+#[derive(Clone, Debug)]
+struct EarlierAttempts {
+    /// Traceparent of the wait.
+    under: String,
+    /// Traceparent of the first attempt.
+    first: String,
+    attempts: u32,
+}
+
+/// The trace span of a transfer attempt in progress. Dropping it records the attempt as interrupted.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    of: Arc<Attempts>,
+    name: VersionKey,
+    tried: EarlierAttempts,
+    work: Option<Work>,
+}
+
+impl Attempts {
+    /// Starts tracing an attempt to replicate a change. `now` is in Unix milliseconds.
+    pub(crate) fn push(self: &Arc<Self>, labels: &LinkLabels, change: &Change, now: u64) -> Option<Attempt> {
+        let cause = change.traceparent.as_deref()?;
+        let version = &change.version;
+        let way = way(labels, &version.key, version.id);
+        // If the peer was away, the feed yields a change again.
+        let tried = self.known(&version.key, version.id);
+        let under = match &tried {
+            Some(tried) => tried.under.clone(),
+            None => span::wait(cause, &way, change.pending_since, now)?,
+        };
+        let bytes = version.birth.as_ref().map_or(0, |b| b.size_bytes);
+        self.begin(&way, under, bytes, tried)
+    }
+
+    /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. `cause` is used if the version failed
+    /// before this process started. It comes from the journal and holds the original request's `traceparent` and the time
+    /// since which the version has been pending.
+    pub(crate) fn again(
+        self: &Arc<Self>,
+        labels: &LinkLabels,
+        (key, version): (&str, VersionId),
+        cause: Option<(&str, u64)>,
+        now: u64,
+    ) -> Option<Attempt> {
+        let way = way(labels, key, version);
+        let tried = self.known(key, version);
+        let under = match &tried {
+            Some(tried) => tried.under.clone(),
+            None => {
+                let (cause, since) = cause?;
+                span::wait(cause, &way, since, now)?
+            }
+        };
+        self.begin(&way, under, 0, tried)
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        way: &Transfer<'_>,
+        under: String,
+        bytes: u64,
+        tried: Option<EarlierAttempts>,
+    ) -> Option<Attempt> {
+        let attempts = tried.as_ref().map_or(0, |t| t.attempts) + 1;
+        let work = span::push(&under, way, bytes, attempts, tried.as_ref().map(|t| t.first.as_str()))?;
+        let first = tried.map_or_else(|| work.traceparent(), |t| t.first);
+        let tried = EarlierAttempts { under, first, attempts };
+        Some(Attempt { of: self.clone(), name: (way.key.into(), way.version), tried, work: Some(work) })
+    }
+
+    fn known(&self, key: &str, version: VersionId) -> Option<EarlierAttempts> {
+        let known = self.0.lock();
+        if known.is_empty() { None } else { known.get(&(key.to_owned(), version)).cloned() }
+    }
+}
+
+impl Attempt {
+    /// Returns the W3C `traceparent` with which the peer continues this trace.
+    pub(crate) fn traceparent(&self) -> String {
+        self.work.as_ref().expect("the attempt has not ended yet").traceparent()
+    }
+
+    /// Returns the tracing span to use for log lines during this attempt to send a version.
+    pub(crate) fn in_log(&self) -> tracing::Span {
+        self.work.as_ref().expect("the attempt has not ended yet").in_log()
+    }
+
+    /// Ends the attempt's span with its result. Returns the trace ID if the attempt succeeded.
+    pub(crate) fn ended(mut self, pushed: &Pushed) -> Option<String> {
+        let work = self.work.take().expect("the attempt has not ended yet");
+        let (outcome, failure) = match pushed {
+            Pushed::Done(outcome) => {
+                let trace = work.trace_id();
+                work.ended(outcome.word(), None);
+                self.of.0.lock().remove(&self.name);
+                return Some(trace);
+            }
+            Pushed::Failed(Failure::Retryable(why)) => ("retryable", why.to_string()),
+            Pushed::Failed(Failure::Refused(why) | Failure::Denied(why)) => ("refused", why.to_string()),
+            Pushed::Failed(Failure::ClockAhead { .. }) => {
+                ("clock_ahead", "the version's timestamp is too far ahead of the peer's clock".into())
+            }
+            Pushed::Failed(Failure::PeerGone) => ("peer_gone", "the connection to the peer was lost".into()),
+            Pushed::Fenced { .. } => ("fenced", "the peer reports a newer owner of the link".into()),
+        };
+        work.ended(outcome, Some(failure));
+        self.remember();
+        None
+    }
+
+    fn remember(&self) {
+        let mut known = self.of.0.lock();
+        if known.len() >= REMEMBERED_MAX && !known.contains_key(&self.name) {
+            known.pop_first();
+        }
+        known.insert(self.name.clone(), self.tried.clone());
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(work) = self.work.take() {
+            work.ended("cut", Some("the connection to the peer was lost, or the link stopped".into()));
+            self.remember();
+        }
+    }
+}
+
+fn way<'a>(labels: &'a LinkLabels, key: &'a str, version: VersionId) -> Transfer<'a> {
+    Transfer { rule: &labels.rule, bucket: &labels.bucket, peer: &labels.peer, key, version }
+}

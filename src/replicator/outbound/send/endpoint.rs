@@ -1,0 +1,55 @@
+//! Reads the credentials and the CA that a resource names for an external store.
+use isthmus_rule::refs::{CREDENTIALS, Refs};
+use isthmus_rule::{FileRef, ForeignDoc};
+use isthmus_store::s3::{Endpoint, Keys};
+
+/// Reads the credentials and the CA of a Peer of type S3.
+///
+/// # Errors
+/// Returns a message that names the file that cannot be read.
+pub async fn endpoint(refs: &Refs, doc: &ForeignDoc) -> Result<Endpoint, String> {
+    let mut keys = None;
+    if let Some(secret) = &doc.credentials_secret {
+        let file = |key: &str| FileRef { is_secret: true, name: secret.clone(), key: key.into() };
+        keys = Some(Keys {
+            access_key_id: read(refs, &file(CREDENTIALS[0])).await?,
+            secret_access_key: read(refs, &file(CREDENTIALS[1])).await?,
+            // Only temporary credentials have one.
+            session_token: read(refs, &file("sessionToken")).await.ok(),
+        });
+    }
+    let ca = match &doc.ca {
+        Some(reference) => Some(read(refs, reference).await?.into_bytes()),
+        None => None,
+    };
+    Ok(Endpoint { url: doc.endpoint.clone(), region: doc.region.clone(), path_style: doc.path_style, keys, ca })
+}
+
+async fn read(refs: &Refs, reference: &FileRef) -> Result<String, String> {
+    let path = refs.file(reference).map_err(|error| error.to_string())?;
+    match tokio::fs::read_to_string(&path).await {
+        Ok(text) => match text.trim_start_matches('\u{feff}').trim() {
+            "" => Err(format!("{} is empty; write the value into it", path.display())),
+            value => Ok(value.into()),
+        },
+        Err(error) => Err(format!("cannot read {}: {error}; create the file", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_key_file_may_come_from_windows_but_must_not_be_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let refs = Refs::new(dir.path());
+        let file = FileRef { is_secret: true, name: "keys".into(), key: "accessKeyId".into() };
+        let path = refs.file(&file).unwrap();
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, "\u{feff}key\r\n").unwrap();
+        assert_eq!(read(&refs, &file).await.unwrap(), "key");
+        std::fs::write(&path, "\n").unwrap();
+        assert!(read(&refs, &file).await.unwrap_err().contains("accessKeyId is empty"));
+    }
+}

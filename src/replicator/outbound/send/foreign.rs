@@ -1,0 +1,297 @@
+//! Replicates to a bucket at an external S3 target. It sends missing versions oldest first, and records the mapping
+//! from local to target version IDs (the "map") in the journal.
+//!
+//! Such a target orders a key's versions by arrival and usually assigns its own version IDs, so a resend would create a
+//! duplicate. An unmapped version is therefore first looked up at the target, using the source version ID stored in
+//! each object's metadata. This also resolves requests with an unknown outcome. Only one version per key is in flight
+//! at a time (`link/window.rs`, `key_locks.rs`).
+pub mod align;
+pub mod compare;
+pub(crate) mod current;
+pub mod gate;
+pub(super) mod key_locks;
+mod known;
+mod map_writer;
+mod newest;
+mod parts;
+mod send;
+mod slices;
+mod unused_keys;
+mod window;
+
+pub use send::give_up;
+
+use super::push::{Pushed, Route};
+use isthmus_journal::{self as journal, Journal, LinkId};
+use isthmus_link::project::Projection;
+use isthmus_link::{Failure, Outcome, Reason, Settings, Why, includes, to_send};
+use isthmus_store as store;
+use isthmus_store::s3::{self, Identity, Target};
+use key_locks::KeyLocks;
+use known::Known;
+use map_writer::MapWriter;
+use newest::NewestSent;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use storage_core::clock::Clock;
+use storage_model::version::Version;
+use tokio::sync::Notify;
+
+/// What the head of a version counts in bandwidth limits, in bytes: deletes are not free.
+const HEAD_BYTES: u64 = 256;
+
+/// A bucket at an external S3 target that has passed a link's health checks and is ready to receive versions.
+pub struct End {
+    pub target: Target,
+    pub link: LinkId,
+    pub journal: Arc<dyn Journal>,
+    pub clock: Arc<dyn Clock>,
+    /// Triggers an immediate health check after a request fails in a way that suggests the target is down.
+    pub suspect: Notify,
+    /// What a request found out about the whole target that a probe cannot see.
+    found: Mutex<Option<s3::Error>>,
+    /// Whether uploads left over from before the last start were checked.
+    is_tidy: AtomicBool,
+    map: MapWriter,
+    newest: NewestSent,
+    keys: KeyLocks,
+    unused: unused_keys::UnusedKeys,
+    window: window::Window,
+}
+
+/// Why a version could not be sent.
+#[derive(Debug, thiserror::Error)]
+enum Failed {
+    #[error(transparent)]
+    S3(#[from] s3::Error),
+    #[error(transparent)]
+    Journal(#[from] journal::Error),
+    #[error("cannot read the local store: {0}")]
+    Store(#[from] store::Error),
+    /// The claim on the link has ended.
+    #[error("this process no longer owns the link")]
+    NotOwned,
+}
+
+impl End {
+    pub fn new(target: Target, link: LinkId, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
+        let (suspect, found, is_tidy, map, newest, keys, unused, window) = Default::default();
+        End { target, link, journal, clock, suspect, found, is_tidy, map, newest, keys, unused, window }
+    }
+
+    /// Adapts the link's window to the network path, and says whether it has changed. Many uploads fit in memory only if
+    /// the store can read ranges.
+    pub(crate) fn resize_window(&self, route: &Route) -> bool {
+        route.store.pieces().is_some() && self.window.resize(self.target.plan_uploads())
+    }
+
+    /// Replaces the default window in a link's settings with the current one.
+    pub(crate) fn apply_window(&self, settings: &mut Settings) {
+        self.window.apply(settings);
+    }
+}
+
+impl End {
+    /// Has the target probed at once, since a request failed for this reason.
+    fn suspect(&self, error: &s3::Error) {
+        if matches!(error, s3::Error::Unfit { .. } | s3::Error::Denied(_)) {
+            *self.found.lock() = Some(error.clone());
+        }
+        self.suspect.notify_one();
+    }
+
+    /// What requests found out since the last call.
+    fn take_found(&self) -> Option<s3::Error> {
+        self.found.lock().take()
+    }
+}
+
+/// Replicates the current state of a version to the external S3 target.
+pub async fn push(end: &End, route: &Route, settings: &Settings, version: &Version) -> Pushed {
+    let _key = end.keys.lock(&version.key).await;
+    let _attempt = end.unused.attempt(&version.key);
+    let _flight = route.limits.take_off().await;
+    match send_or_update(end, route, settings, version).await {
+        Ok(outcome) => Pushed::Done(outcome),
+        Err(Failed::S3(e)) if e.is_of_target() => {
+            storage_core::debug!(key = version.key, error = %e, "A request to the S3 target failed; checking whether the target is available.");
+            end.suspect(&e);
+            match e {
+                // Perhaps only the answer for this version gets lost, every time. So it counts as an attempt.
+                s3::Error::Silent(_) => Pushed::Failed(Failure::Retryable(why(Reason::Unavailable, &e))),
+                _ => Pushed::Failed(Failure::PeerGone),
+            }
+        }
+        Err(Failed::S3(e @ s3::Error::Denied(_))) => {
+            end.suspect(&e);
+            Pushed::Failed(Failure::Denied(why(Reason::Rejected, &e)))
+        }
+        Err(Failed::S3(e @ s3::Error::Refused(_))) => Pushed::Failed(Failure::Refused(why(Reason::Rejected, &e))),
+        Err(Failed::Journal(journal::Error::Fenced { current, .. })) => Pushed::Fenced { highest: current },
+        // Neither counts as an attempt: the link's loop ends with the claim, and it waits for the journal anyway.
+        Err(Failed::NotOwned | Failed::Journal(_)) => Pushed::Failed(Failure::PeerGone),
+        Err(e @ Failed::Store(_)) => Pushed::Failed(Failure::Retryable(why(Reason::OwnStore, &e))),
+        Err(e) => Pushed::Failed(Failure::Retryable(why(Reason::Unavailable, &e))),
+    }
+}
+
+fn why(reason: Reason, e: &impl std::error::Error) -> Why {
+    Why::new(reason, e.to_string())
+}
+
+/// Whether another isthmus wrote this version here through S3. It is never sent to a foreign target: two sites that
+/// see each other as foreign targets would send copies back and forth for ever.
+fn is_copy(version: &Version) -> bool {
+    Identity::of_version(version).is_some()
+}
+
+/// Whether the link sends the bytes or the marker of a version.
+fn sends_birth(settings: &Settings, version: &Version) -> bool {
+    version.is_live()
+        && !is_copy(version)
+        && includes(settings, version)
+        && to_send(settings, version).is_some_and(|part| part.birth.is_some())
+}
+
+/// The hash of what the target should hold of a version, as comparisons use it.
+fn state(settings: &Settings, version: &Version) -> u128 {
+    Projection::of(settings).item(version).and_then(|item| item.hash).unwrap_or(0)
+}
+
+async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: &Version) -> Result<Outcome, Failed> {
+    if !end.is_tidy.swap(true, Ordering::Relaxed) {
+        send::reap(end, route).await?;
+    }
+    if is_copy(version) {
+        return Ok(Outcome::Superseded);
+    }
+    if !end.target.can_store(&version.key, &settings.prefix, end.clock.now_millis()).await? {
+        let is_needed = sends_birth(settings, version) && !version.is_delete_marker();
+        return if is_needed {
+            Err(s3::Error::Refused(s3::key::UNSUPPORTED.into()).into())
+        } else {
+            Ok(Outcome::Superseded)
+        };
+    }
+    route.limits.pass(HEAD_BYTES).await;
+    let mut known = match end.newest.take_before(route.claim.epoch, version) {
+        Some(before) => Known::after(end, route, before),
+        None => Known::load(end, route, &version.key).await?,
+    };
+    // A purge is sent whoever made it, since nobody else tells the target.
+    if version.purged().is_some_and(|purge| settings.sends_purge(purge)) {
+        return purge(end, &mut known, version).await;
+    }
+    let Some(part) = to_send(settings, version) else { return Ok(Outcome::Superseded) };
+    if !version.is_live() || known.of(version.id).is_none() && part.birth.is_none() {
+        // Not born here yet, purged elsewhere, or born at another site whose versions are not sent.
+        return Ok(Outcome::Superseded);
+    }
+    if known.of(version.id).is_none() {
+        known.look_unless_unused(&settings.prefix).await?;
+    }
+    if known.of(version.id).is_some() {
+        return update(end, settings, &mut known, version, &part).await;
+    }
+    in_order(end, route, settings, &mut known, version).await?;
+    if let Some(row) = known.settled_newest() {
+        end.newest.keep(route.claim.epoch, row.clone());
+    }
+    Ok(Outcome::Applied)
+}
+
+/// Sends a version after those that were born before it. If it came late, the later ones at the target are sent
+/// again, so that it ends up below them.
+async fn in_order(
+    end: &End,
+    route: &Route,
+    settings: &Settings,
+    known: &mut Known<'_>,
+    version: &Version,
+) -> Result<(), Failed> {
+    let birth = version.birth.as_ref().expect("a live version has a creation record");
+    let follows = birth.base.as_ref().is_none_or(|base| known.of(base.version_id).is_some());
+    // If the rule leaves existing objects where they are, they must not be sent as predecessors either.
+    if follows && known.is_newest(birth.order.hlc.bits()) || !settings.existing_objects {
+        return send::version(end, route, settings, known, version).await;
+    }
+    let order = |v: &Version| v.birth.as_ref().map(|b| b.order.clone());
+    let mut all = route.store.versions_of(&route.bucket, &version.key).await?;
+    all.retain(|v| sends_birth(settings, v));
+    all.sort_by_key(order);
+    for earlier in all.iter().filter(|v| order(v) < order(version)) {
+        if known.of(earlier.id).is_none() {
+            send::version(end, route, settings, known, earlier).await?;
+        }
+    }
+    send::version(end, route, settings, known, version).await?;
+    if end.target.dialect().orders_by_time() {
+        return Ok(());
+    }
+    for later in all.iter().filter(|v| order(v) > order(version)) {
+        if let Some(former) = known.of(later.id).cloned() {
+            send::version(end, route, settings, known, later).await?;
+            // Where ids are kept it took the place of the former one.
+            if known.of(later.id).is_some_and(|row| row.remote_id != former.remote_id) {
+                known.allow()?;
+                end.target.purge(later, &former.remote_id).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Updates what may have changed since a version was sent.
+async fn update(
+    end: &End,
+    settings: &Settings,
+    known: &mut Known<'_>,
+    version: &Version,
+    part: &Version,
+) -> Result<Outcome, Failed> {
+    let row = known.of(version.id).cloned().expect("the caller checked that the version is mapped");
+    let state = state(settings, version);
+    let mut outcome = Outcome::AlreadyPresent;
+    let sent = Version { tags: version.tags.clone().filter(|_| settings.object_tags), ..version.clone() };
+    let sends_tags = part.tags.is_some() && settings.object_tags;
+    if row.state != state
+        && (sends_tags || sent.tags.is_none())
+        && let tags = end.target.tags_to_send(&sent)?
+        // A version without tags may still need the one with its identity.
+        && (sends_tags || !tags.is_empty())
+        && end.target.tags(&version.key, &row.remote_id).await? != tags
+    {
+        known.allow()?;
+        end.target.set_tags(&version.key, &row.remote_id, &tags).await?;
+        outcome = Outcome::Applied;
+    }
+    // A guard set by another site is not part of our state hash, but must be set at the target all the same.
+    let guards = version.guards();
+    if settings.object_lock && !guards.is_empty() && end.target.has_lock() {
+        known.allow()?;
+        end.target.guard(&version.key, &row.remote_id, &guards, end.clock.now_millis()).await?;
+        outcome = Outcome::Applied;
+    }
+    if row.state != state {
+        known.set(journal::Mapped { state, ..row }).await?;
+    }
+    Ok(outcome)
+}
+
+async fn purge(end: &End, known: &mut Known<'_>, version: &Version) -> Result<Outcome, Failed> {
+    send::forget_upload(end, known, version).await?;
+    if known.of(version.id).is_none() {
+        known.look().await?;
+    }
+    known.sweep(version, "").await?;
+    let remote_id = match known.of(version.id) {
+        Some(row) => Some(row.remote_id.clone()),
+        None => known.hidden_id(version.id).await?,
+    };
+    let Some(remote_id) = remote_id else { return Ok(Outcome::AlreadyPresent) };
+    known.allow()?;
+    end.target.purge(version, &remote_id).await?;
+    known.remove(version.id).await?;
+    Ok(Outcome::Applied)
+}

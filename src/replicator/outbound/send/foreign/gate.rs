@@ -1,0 +1,284 @@
+//! A health check that decides whether a link may send to an external S3 target. It checks the bucket, detects the S3
+//! dialect and probes periodically. If the bucket is missing or incompatible, it pauses the link and reports a
+//! condition. Each link has its own cancel-safe task, so one bad bucket does not affect other links.
+use super::End;
+use crate::outbound::send::endpoint::endpoint;
+use crate::outbound::send::far_end::FarEnd;
+use isthmus_journal::{Journal, LinkId};
+use isthmus_report::ConditionReport;
+use isthmus_report::cause::{Failure, PeerCause};
+use isthmus_rule::kms_key::KmsKeys;
+use isthmus_rule::plan::LinkView;
+use isthmus_rule::refs::Refs;
+use isthmus_rule::{Dialect as DialectSetting, FarDoc, ForeignDoc};
+use isthmus_store::s3::probe::{self, CANARY_MILLIS, Canary};
+use isthmus_store::s3::{Dialect, Endpoint, Error};
+use isthmus_store::{self as store, Store};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_model::version::VersionId;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Pause before an endpoint that could not be reached is tried again: short, so that it is used within seconds of its
+/// return.
+const PAUSE: Duration = Duration::from_secs(3);
+/// Pause before refused credentials are tried again, unless their files change. Many servers lock an access key after
+/// wrong signatures, which would hit its other users too.
+const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+/// Pause before rights are tried again, which take a while to count.
+const DENIED_PAUSE: Duration = Duration::from_secs(10);
+/// While versions are denied, a canary tells this often whether that concerns the whole link.
+const DENIED_EVERY: Duration = Duration::from_secs(10);
+/// Number of requests that checking a bucket takes; its time limit is that of a probe times this.
+const REQUESTS: u32 = 12;
+
+/// The task that health-checks a link's target bucket and allows or pauses sending. `E` is the form in which errors
+/// are published.
+pub struct Gate<E = String> {
+    pub store: Arc<dyn Store>,
+    pub journal: Arc<dyn Journal>,
+    pub clock: Arc<dyn Clock>,
+    pub refs: Refs,
+    /// The link's current configuration.
+    pub view: watch::Receiver<LinkView>,
+    pub far: watch::Sender<Option<FarEnd>>,
+    pub trouble: watch::Sender<Option<E>>,
+    /// Conditions that an operator must fix.
+    pub unfit: watch::Sender<Vec<ConditionReport>>,
+}
+
+/// The settings a gate was opened with. If one of them changes, it is opened again.
+#[derive(Clone, PartialEq)]
+struct GateSettings {
+    doc: ForeignDoc,
+    endpoint: Endpoint,
+    bucket: String,
+    prefix: String,
+    kms_key: Option<String>,
+    link: LinkId,
+}
+
+/// The condition for a target that is unsuitable; `None` if it is merely unreachable.
+fn condition(last_error: &Error) -> Option<ConditionReport> {
+    let Error::Unfit { reason, message } = last_error else { return None };
+    Some(ConditionReport { reason: (*reason).into(), message: message.clone(), holds: true })
+}
+
+/// The cause to report for a failed health check.
+pub fn cause_of(error: &Error) -> PeerCause {
+    match error {
+        Error::Unfit { reason: "AccessDenied", .. } => PeerCause::AccessDenied,
+        Error::Unfit { .. } if error.is_about_credentials() => PeerCause::AccessDenied,
+        Error::Unfit { reason: "TargetNotVersioned", .. } => PeerCause::Unversioned,
+        Error::Unfit { reason: "ClockSkewed", .. } => PeerCause::ClockSkewed,
+        // The server, the AWS SDK or the TLS library worded these.
+        Error::Unfit { reason: "EndpointInvalid", message }
+        | Error::Unreachable(message)
+        | Error::Silent(message)
+        | Error::Busy(message)
+        | Error::Unreadable(message)
+        | Error::Denied(message)
+        | Error::Refused(message) => PeerCause::of_message(message),
+        Error::Unfit { .. } | Error::NotFound | Error::Body(_) => PeerCause::Unreachable,
+    }
+}
+
+impl Gate {
+    /// Runs the health checks until the future is dropped.
+    pub async fn keep(self) {
+        self.check_forever(watch::Sender::default().subscribe()).await;
+    }
+}
+
+impl<E> Gate<E> {
+    /// Runs the health checks like [`Gate::keep`], and publishes errors with or without their cause.
+    pub(crate) async fn check_forever(mut self, keys: watch::Receiver<KmsKeys>)
+    where
+        E: From<Failure<PeerCause>> + PartialEq,
+    {
+        loop {
+            let last_error = match self.open(&keys).await {
+                Ok((settings, end)) => {
+                    let rule = self.view.borrow().rule.name.clone();
+                    storage_core::info!(
+                        rule,
+                        peer = settings.doc.name,
+                        bucket = settings.bucket,
+                        dialect = end.target.dialect().name(),
+                        "The S3 target passed its checks and is ready for replication."
+                    );
+                    self.trouble.send_replace(None);
+                    self.unfit.send_replace(Vec::new());
+                    self.far.send_replace(Some(FarEnd::S3(end.clone())));
+                    let closed = self.probe(&settings, &end, &keys).await;
+                    self.far.send_replace(None);
+                    match closed {
+                        Some(last_error) => last_error,
+                        // The settings have changed.
+                        None => continue,
+                    }
+                }
+                Err(last_error) => last_error,
+            };
+            let text = last_error.to_string();
+            let failure = Some(Failure::new(cause_of(&last_error), &text).into());
+            if *self.trouble.borrow() != failure {
+                let view = self.view.borrow();
+                storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
+            }
+            self.trouble.send_replace(failure);
+            self.unfit.send_replace(condition(&last_error).into_iter().collect());
+            if !self.wait(&last_error, &keys).await {
+                return;
+            }
+        }
+    }
+
+    /// Waits until it may try again; `false` if the link is gone.
+    async fn wait(&mut self, last_error: &Error, keys: &watch::Receiver<KmsKeys>) -> bool {
+        let pause = match last_error {
+            _ if last_error.is_about_credentials() => REFUSED_PAUSE,
+            // Each try writes and deletes a canary.
+            Error::Unfit { reason: "AccessDenied", .. } => DENIED_PAUSE,
+            _ => PAUSE,
+        };
+        let tried = self.settings(keys).await.ok();
+        let again = Instant::now() + pause;
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(PAUSE) => {}
+                changed = self.view.changed() => return changed.is_ok(),
+            }
+            if Instant::now() >= again || self.settings(keys).await.ok() != tried {
+                return true;
+            }
+        }
+    }
+
+    /// The settings it would open with at present.
+    async fn settings(&self, keys: &watch::Receiver<KmsKeys>) -> Result<GateSettings, Error> {
+        let view = self.view.borrow().clone();
+        let FarDoc::S3(doc) = view.peer.clone() else {
+            return Err(Error::Unreachable("the Peer is not of type S3".into()));
+        };
+        let bucket = match self.store.bucket(&view.rule.bucket).await {
+            Ok(bucket) => bucket,
+            Err(store::Error::NoSuchBucket(name)) => {
+                let message = format!("bucket {name} does not exist at this site");
+                return Err(Error::Unfit { reason: "BucketNotFound", message });
+            }
+            Err(e) => return Err(Error::Body(e.to_string())),
+        };
+        let missing = |message: String| Error::Unfit { reason: "CredentialsMissing", message };
+        let kms_key = keys.borrow().get(&view.rule.name).cloned();
+        Ok(GateSettings {
+            kms_key,
+            endpoint: endpoint(&self.refs, &doc).await.map_err(missing)?,
+            bucket: view.destination.bucket.clone(),
+            prefix: view.rule.filter.prefix.clone(),
+            link: LinkId { rule: view.rule.uid.clone(), bucket: bucket.id, peer: view.far_end() },
+            doc,
+        })
+    }
+
+    async fn open(&mut self, keys: &watch::Receiver<KmsKeys>) -> Result<(GateSettings, Arc<End>), Error> {
+        self.view.mark_unchanged();
+        let settings = self.settings(keys).await?;
+        let want = match settings.doc.dialect {
+            DialectSetting::Auto => None,
+            DialectSetting::Aws => Some(Dialect::Aws),
+            DialectSetting::MinIO => Some(Dialect::MinIO),
+            DialectSetting::RustFS => Some(Dialect::RustFs),
+            DialectSetting::Ceph => Some(Dialect::Ceph),
+        };
+        let canary = self.canary(&settings);
+        let time_limit = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
+        let open = probe::open_with_key(&settings.endpoint, &settings.bucket, want, &canary, settings.kms_key.clone());
+        let opened = tokio::time::timeout(time_limit, open).await;
+        let target =
+            opened.map_err(|_| Error::Unreachable(format!("no response within {}s", time_limit.as_secs())))??;
+        self.fits(target.has_lock()).await?;
+        target.sweep(&settings.prefix, canary.now_millis).await;
+        let end = End::new(target, settings.link.clone(), self.journal.clone(), self.clock.clone());
+        Ok((settings, Arc::new(end)))
+    }
+
+    fn canary(&self, settings: &GateSettings) -> Canary {
+        let id = VersionId::from_uuid(storage_drive::entropy::id());
+        Canary { prefix: settings.prefix.clone(), id, now_millis: self.clock.now_millis() }
+    }
+
+    /// If the rule replicates retention and legal hold, the target needs Object Lock if the local bucket has it.
+    async fn fits(&self, has_lock_there: bool) -> Result<(), Error> {
+        let rule = self.view.borrow().rule.clone();
+        if !rule.replicate.object_lock || has_lock_there {
+            return Ok(());
+        }
+        let here = self.store.bucket(&rule.bucket).await.map_err(|e| Error::Body(e.to_string()))?;
+        if !here.object_lock {
+            return Ok(());
+        }
+        let message = "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
+                       be lost; create the target bucket with Object Lock, or set replicate.objectLock: Disabled";
+        Err(Error::Unfit { reason: "ObjectLockMismatch", message: message.into() })
+    }
+
+    /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
+    async fn probe(&mut self, opened: &GateSettings, end: &End, keys: &watch::Receiver<KmsKeys>) -> Option<Error> {
+        let interval = Duration::from_millis(opened.doc.probe_interval_millis);
+        let time_limit = Duration::from_millis(opened.doc.probe_timeout_millis);
+        let (mut failures, mut tried_at) = (0, Instant::now());
+        // Where the bucket has object lock the canary may have to stay until then.
+        let mut sweeps_at = Some(Instant::now() + 2 * Duration::from_millis(CANARY_MILLIS));
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                () = end.suspect.notified() => {}
+                changed = self.view.changed() => if changed.is_err() { return None },
+            }
+            if sweeps_at.take_if(|at| *at <= Instant::now()).is_some() {
+                end.target.sweep(&opened.prefix, self.clock.now_millis()).await;
+            }
+            match end.take_found() {
+                Some(Error::Denied(_)) if tried_at.elapsed() >= DENIED_EVERY => {
+                    tried_at = Instant::now();
+                    if let Err(unfit @ Error::Unfit { .. }) = end.target.try_again(&self.canary(opened)).await {
+                        return Some(unfit);
+                    }
+                }
+                Some(unfit @ Error::Unfit { .. }) => return Some(unfit),
+                _ => {}
+            }
+            match self.settings(keys).await {
+                Ok(settings) if settings == *opened => {}
+                Ok(_) => return None,
+                // Errors of the own store do not concern the target. Missing files are reported as `Unfit`.
+                Err(e @ Error::Unfit { .. }) => return Some(e),
+                Err(_) => continue,
+            }
+            let checked = tokio::time::timeout(time_limit, end.target.check()).await;
+            let checked = checked.unwrap_or_else(|_| Err(Error::Unreachable("the health check timed out".into())));
+            match checked {
+                Ok(has_lock) if has_lock == end.target.has_lock() => {
+                    if let Err(e @ Error::Unfit { .. }) = self.fits(has_lock).await {
+                        return Some(e);
+                    }
+                    failures = 0;
+                }
+                Ok(_) => return None,
+                Err(e @ Error::Unfit { .. }) => return Some(e),
+                Err(e) => {
+                    failures += 1;
+                    if failures >= opened.doc.probe_failures {
+                        return Some(e);
+                    }
+                    // A failed probe is repeated soon, so that an outage is known within seconds.
+                    end.suspect.notify_one();
+                    tokio::time::sleep(time_limit / 3).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The known state of one key at an external S3 target. It consists of the key's entries in the journal's map of local to
+//! target version IDs and, once fetched, the target's version listing. All updates to the map go through this module, and
+//! require the link's lease.
+use super::align::{self, Ours, Theirs};
+use super::{End, Failed};
+use crate::outbound::send::claim::LinkClaim;
+use crate::outbound::send::push::Route;
+use isthmus_journal::Mapped;
+use isthmus_store::Store;
+use isthmus_store::s3::Identity;
+use isthmus_store::s3::list::RemoteVersion;
+use isthmus_store::s3::send::NULL;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage_model::version::{Version, VersionId, VersionKind};
+
+/// Most versions of one key read from the map at once. If a key has more, the rest are looked up at the target.
+const ROWS_MAX: usize = 100_000;
+
+/// The known versions of one key at an external S3 target.
+pub struct Known<'a> {
+    end: &'a End,
+    claim: Arc<LinkClaim>,
+    store: Arc<dyn Store>,
+    bucket: String,
+    key: String,
+    rows: BTreeMap<VersionId, Mapped>,
+    /// Copies of our versions that do not count: the next write replaces them, or they hold other bytes. By version, with their id
+    /// there.
+    strays: Vec<(VersionId, String)>,
+    has_looked: bool,
+}
+
+impl<'a> Known<'a> {
+    /// Loads a key's entries from the journal's map of local to target version IDs.
+    pub(crate) async fn load(end: &'a End, route: &Route, key: &str) -> Result<Known<'a>, Failed> {
+        Known::under(end, route.claim.clone(), route.store.clone(), &route.bucket, key).await
+    }
+
+    /// Creates the key's state from only its newest version at the target, which is enough to send the next version.
+    pub(crate) fn after(end: &'a End, route: &Route, newest: Mapped) -> Known<'a> {
+        Known {
+            end,
+            claim: route.claim.clone(),
+            store: route.store.clone(),
+            bucket: route.bucket.clone(),
+            key: newest.key.clone(),
+            rows: BTreeMap::from([(newest.version_id, newest)]),
+            strays: Vec::new(),
+            has_looked: true,
+        }
+    }
+
+    /// Returns the key's newest version at the target. Returns `None` if the target has not been listed yet, or if it holds
+    /// copies of local versions that the journal does not record.
+    pub(crate) fn settled_newest(&self) -> Option<&Mapped> {
+        self.rows.values().max_by_key(|row| row.born).filter(|_| self.has_looked && self.strays.is_empty())
+    }
+
+    pub(crate) async fn under(
+        end: &'a End,
+        claim: Arc<LinkClaim>,
+        store: Arc<dyn Store>,
+        bucket: &str,
+        key: &str,
+    ) -> Result<Known<'a>, Failed> {
+        let rows = end.journal.mapped(&end.link, Some(key), Some(key), ROWS_MAX).await?;
+        let rows = rows.into_iter().map(|row| (row.version_id, row)).collect();
+        Ok(Known {
+            end,
+            claim,
+            store,
+            bucket: bucket.into(),
+            key: key.into(),
+            rows,
+            strays: Vec::new(),
+            has_looked: false,
+        })
+    }
+
+    pub(crate) fn of(&self, id: VersionId) -> Option<&Mapped> {
+        self.rows.get(&id)
+    }
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &Mapped> {
+        self.rows.values()
+    }
+    /// Whether a version with the creation timestamp `born` is newer than every version of the key that the journal records
+    /// at the target.
+    pub(crate) fn is_newest(&self, born: u64) -> bool {
+        self.rows.values().all(|row| row.born < born)
+    }
+    /// Returns the epoch (ownership counter) of this process's lease on the link. Journal writes carry it, so that the
+    /// journal can reject those of a former owner.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.claim.epoch
+    }
+    /// Checks that this process still holds the link's lease. Nothing may be sent without it.
+    pub(crate) fn allow(&self) -> Result<(), Failed> {
+        if self.claim.is_held() { Ok(()) } else { Err(Failed::NotOwned) }
+    }
+
+    pub(crate) async fn set(&mut self, row: Mapped) -> Result<(), Failed> {
+        self.end.map.write(&*self.end.journal, &self.end.link, self.claim.epoch, &row).await?;
+        self.rows.insert(row.version_id, row);
+        Ok(())
+    }
+    pub(crate) async fn remove(&mut self, id: VersionId) -> Result<(), Failed> {
+        self.end.journal.remap(&self.end.link, self.claim.epoch, &[], &[(self.key.clone(), id)]).await?;
+        self.rows.remove(&id);
+        Ok(())
+    }
+
+    /// Lists the key's versions at the target, unless that was already done, and updates the journal's map of local to target
+    /// version IDs. Versions that no longer exist at the target are removed from the map, and replicas found there are added.
+    pub(crate) async fn look(&mut self) -> Result<(), Failed> {
+        if self.has_looked {
+            return Ok(());
+        }
+        let before: BTreeSet<VersionId> = self.rows.keys().copied().collect();
+        let listed = self.end.target.versions_of(&self.key).await?;
+        self.learn(&listed, &before).await?;
+        self.has_looked = true;
+        Ok(())
+    }
+
+    /// Works like [`Known::look`], but needs no request of its own for a key that is new to the target.
+    pub(crate) async fn look_unless_unused(&mut self, prefix: &str) -> Result<(), Failed> {
+        if self.rows.is_empty() && !self.has_looked {
+            let end = self.end;
+            let lowest = end.keys.lowest_of_at_least(super::unused_keys::BUSY_KEYS);
+            let list = |after: String| async move { end.target.keys_after(prefix, &after).await };
+            self.has_looked = end.unused.contains(self.epoch(), prefix, &self.key, lowest, list).await;
+        }
+        self.look().await
+    }
+
+    /// Returns a version's ID at the target if the version exists there but is missing from the target's listings. Deletes
+    /// need this check: without it a permanent delete would miss the version, and a delete marker that is sent twice would be
+    /// removed.
+    pub(crate) async fn hidden_id(&self, id: VersionId) -> Result<Option<String>, Failed> {
+        let remote_id = self.end.target.dialect().remote_id(id);
+        Ok((!id.is_null() && self.end.target.hides(&self.key, &remote_id).await?).then_some(remote_id))
+    }
+
+    /// Updates the journal's map of local to target version IDs from `listed`, the key's complete version listing, newest
+    /// first. `before` describes the map when the listing was requested. Only a version in `before` can count as deleted,
+    /// because one sent later cannot be in the listing yet.
+    pub(crate) async fn learn(&mut self, listed: &[RemoteVersion], before: &BTreeSet<VersionId>) -> Result<(), Failed> {
+        let there: BTreeSet<&String> = listed.iter().map(|s| &s.remote_id).collect();
+        let is_there = |row: &Mapped| !before.contains(&row.version_id) || there.contains(&row.remote_id);
+        let gone: Vec<VersionId> = self.rows.values().filter(|row| !is_there(row)).map(|row| row.version_id).collect();
+        for id in gone {
+            if self.end.target.hides(&self.key, &self.rows[&id].remote_id).await? {
+                continue;
+            }
+            self.rows.remove(&id);
+            self.forget(id).await?;
+        }
+        let mut added = Vec::new();
+        let (markers, objects): (Vec<_>, Vec<_>) = self.unknown(listed).into_iter().partition(|s| s.is_marker);
+        for object in objects {
+            let Some(head) = self.end.target.head(&self.key, &object.remote_id).await? else { continue };
+            let identity = if head.identity.is_some() { head.identity } else { self.by_id(object).await? };
+            let Some(identity) = identity else { continue };
+            if self.is_stray(object, identity.version_id).await? {
+                self.strays.push((identity.version_id, object.remote_id.clone()));
+            } else if !self.rows.contains_key(&identity.version_id) {
+                // If there are two copies of a version, the newer one counts.
+                added.push(self.add_found(identity.version_id, &object.remote_id, identity.born));
+            }
+        }
+        if !markers.is_empty() {
+            added.extend(self.markers(listed).await?);
+        }
+        if !added.is_empty() {
+            self.end.journal.remap(&self.end.link, self.claim.epoch, &added, &[]).await?;
+        }
+        Ok(())
+    }
+
+    /// Which of our versions an object without our metadata is, at a target that keeps ids.
+    async fn by_id(&self, object: &RemoteVersion) -> Result<Option<Identity>, Failed> {
+        let id = self.end.target.dialect().own_id(&object.remote_id).filter(|id| !id.is_null());
+        let Some(id) = id else { return Ok(None) };
+        let version = self.store.stat(&self.bucket, &self.key, id).await?;
+        Ok(version.and_then(|version| version.birth.as_ref().map(Identity::of)))
+    }
+
+    /// Whether an object that says it is this version of ours is none that counts.
+    async fn is_stray(&self, object: &RemoteVersion, id: VersionId) -> Result<bool, Failed> {
+        if object.remote_id == NULL && !id.is_null() {
+            // It was written while the bucket kept no versions.
+            return Ok(true);
+        }
+        let version = self.store.stat(&self.bucket, &self.key, id).await?;
+        Ok(version.is_some_and(|version| version.is_live() && self.end.target.differs(object, &version)))
+    }
+
+    /// Deletes the duplicate copies of a version at the target, except the one with the version ID `but`.
+    pub(crate) async fn sweep(&mut self, version: &Version, but: &str) -> Result<(), Failed> {
+        let (of_it, others) = std::mem::take(&mut self.strays).into_iter().partition(|(id, _)| *id == version.id);
+        self.strays = others;
+        for (_, remote_id) in of_it.into_iter().filter(|(_, remote_id)| remote_id != but) {
+            self.allow()?;
+            self.end.target.purge(version, &remote_id).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds our delete markers: by their ids where the target keeps those, else among the versions of the key that are known on both sides.
+    async fn markers(&mut self, listed: &[RemoteVersion]) -> Result<Vec<Mapped>, Failed> {
+        let mut versions: Vec<Version> = self.store.versions_of(&self.bucket, &self.key).await?;
+        versions.sort_by_key(|v| v.birth.as_ref().map(|b| b.order.clone()));
+        let born = |id: VersionId| versions.iter().find(|v| v.id == id).map_or(0, |v| v.max_hlc().bits());
+        if self.end.target.dialect().keeps_ids() {
+            let unknown = self.unknown(listed).into_iter().filter(|s| s.is_marker);
+            let ids = unknown.filter_map(|s| Some((self.end.target.dialect().own_id(&s.remote_id)?, s)));
+            let pairs: Vec<_> = ids.filter(|(id, _)| versions.iter().any(|v| v.id == *id)).collect();
+            return Ok(pairs.into_iter().map(|(id, s)| self.add_found(id, &s.remote_id, born(id))).collect());
+        }
+        let ours: Vec<Ours> = versions.iter().map(|v| self.ours(v)).collect();
+        let theirs: Vec<Theirs> =
+            listed.iter().rev().map(|s| Theirs { remote_id: s.remote_id.clone(), is_marker: s.is_marker }).collect();
+        let pairs = align::markers(&ours, &theirs);
+        Ok(pairs.into_iter().map(|(id, remote_id)| self.add_found(id, &remote_id, born(id))).collect())
+    }
+
+    fn ours(&self, version: &Version) -> Ours {
+        let birth = version.birth.as_ref();
+        let mapped = self.rows.get(&version.id).map(|row| row.remote_id.clone());
+        // A version that came from that target through S3 names its id there.
+        let copied = Identity::of_version(version).map(|source| source.version_id.to_string());
+        let is_marker = birth.is_some_and(|b| b.kind == VersionKind::DeleteMarker);
+        Ours { id: version.id, is_marker, remote_id: mapped.or(copied) }
+    }
+
+    /// Adds a version to the map. Its state at the target is not known, so it is compared before it counts as sent.
+    fn add_found(&mut self, version_id: VersionId, remote_id: &str, born: u64) -> Mapped {
+        let row = Mapped { key: self.key.clone(), version_id, remote_id: remote_id.into(), born, state: 0 };
+        self.rows.insert(version_id, row.clone());
+        row
+    }
+
+    /// The listed versions that the map lacks.
+    fn unknown<'l>(&self, listed: &'l [RemoteVersion]) -> Vec<&'l RemoteVersion> {
+        let known: BTreeSet<&String> = self.rows.values().map(|row| &row.remote_id).collect();
+        listed.iter().filter(|s| !known.contains(&s.remote_id)).collect()
+    }
+
+    async fn forget(&self, id: VersionId) -> Result<(), Failed> {
+        Ok(self.end.journal.remap(&self.end.link, self.claim.epoch, &[], &[(self.key.clone(), id)]).await?)
+    }
+}

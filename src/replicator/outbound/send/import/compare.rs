@@ -1,0 +1,136 @@
+//! Compares the catalog of an import's source with the local bucket, in both directions and one page of keys at a time. It
+//! changes nothing, so any replicator can do it.
+use super::plan::{Policy, Step, live};
+use super::{Error, Importer};
+use isthmus_link::{Settings, is_delete};
+use isthmus_store::Stretch;
+use std::collections::BTreeMap;
+use storage_model::version::{Order, Version, VersionId};
+
+/// The keys that are read from each side at once.
+const PAGE_KEYS: usize = 1_000;
+
+/// The result of a comparison.
+#[derive(Clone, Debug, Default)]
+pub struct Proof {
+    /// The number of versions at the source, including delete markers.
+    pub versions: u64,
+    pub bytes: u64,
+    /// The number of differences.
+    pub count: u64,
+    /// The differences, or the first of them.
+    pub differences: Vec<Difference>,
+    /// The number of versions that differ as configured, and do not count as differences.
+    pub excluded: u64,
+}
+
+/// Which sides have a version that differs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    OnlyAtSource,
+    OnlyLocal,
+    Both,
+}
+
+/// A version that differs between the source and the local bucket.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Difference {
+    pub key: String,
+    pub version_id: VersionId,
+    pub kind: Kind,
+    /// How the version differs.
+    pub what: String,
+    /// The catalog's record, if it has one.
+    pub(crate) wanted: Option<Version>,
+}
+
+impl Difference {
+    /// Whether the mass-delete brake applies to the repair.
+    pub(crate) fn is_delete(&self) -> bool {
+        self.wanted.as_ref().is_some_and(is_delete)
+    }
+}
+
+impl Importer {
+    /// Compares the next keys after `after`. Also returns the last key compared, or `None` at the end of both buckets.
+    pub(crate) async fn compare_page(
+        &self,
+        settings: &Settings,
+        after: Option<&str>,
+    ) -> Result<(Proof, Option<String>), Error> {
+        let sides = self.read(&settings.prefix, after, PAGE_KEYS).await?;
+        let end = sides.iter().filter_map(|side| side.through.clone()).min();
+        Ok((compare(&self.policy(settings), &sides, end.as_deref(), self.clock.now_millis()), end))
+    }
+
+    /// Compares the versions of one key.
+    pub(crate) async fn compare_key(&self, settings: &Settings, key: &str) -> Result<Proof, Error> {
+        let sides = self.read(key, None, 1).await?;
+        Ok(compare(&self.policy(settings), &sides, Some(key), self.clock.now_millis()))
+    }
+
+    async fn read(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<[Stretch; 2], Error> {
+        let external = self.remote.open().await.map_err(Error::Source)?;
+        // The local side is read first, so that everything imported into it is in the catalog's page too.
+        let local = self.store.stretch(&self.bucket, prefix, after, limit).await.map_err(Error::Local)?;
+        let source = external.stretch(&self.source_bucket, prefix, after, limit).await.map_err(Error::Source)?;
+        Ok([source, local])
+    }
+}
+
+/// Compares the source's records with the local ones, up to and including the key `end`.
+fn compare(policy: &Policy, sides: &[Stretch; 2], end: Option<&str>, now_millis: u64) -> Proof {
+    let mut pairs: BTreeMap<(&str, VersionId), [Option<&Version>; 2]> = BTreeMap::new();
+    for (side, stretch) in sides.iter().enumerate() {
+        for version in stretch.versions.iter().filter(|version| end.is_none_or(|end| version.key.as_str() <= end)) {
+            pairs.entry((version.key.as_str(), version.id)).or_default()[side] = Some(version);
+        }
+    }
+    let mut proof = Proof::default();
+    let mut orders: Vec<(&str, &Order, &Order)> = Vec::new();
+    for ((key, version_id), [wanted, held]) in pairs {
+        let (theirs, ours) = (live(wanted).map(|(_, birth)| birth), live(held).map(|(_, birth)| birth));
+        proof.versions += u64::from(theirs.is_some());
+        proof.bytes += theirs.map_or(0, |birth| birth.size_bytes);
+        let kind = match (theirs, ours) {
+            (Some(_), Some(_)) => Kind::Both,
+            (Some(_), None) => Kind::OnlyAtSource,
+            (None, _) => Kind::OnlyLocal,
+        };
+        let what = match policy.plan(wanted, held, now_millis) {
+            Step::Equal => {
+                orders.extend(theirs.zip(ours).map(|(theirs, ours)| (key, &theirs.order, &ours.order)));
+                continue;
+            }
+            Step::Excluded => {
+                proof.excluded += 1;
+                continue;
+            }
+            Step::Copy(_) if kind == Kind::Both => "it was overwritten at the source",
+            Step::Copy(_) => "it has not been copied",
+            Step::Change(_, what) | Step::Stuck(what) => what,
+        };
+        proof.differences.push(Difference {
+            key: key.into(),
+            version_id,
+            kind,
+            what: what.into(),
+            wanted: wanted.cloned(),
+        });
+    }
+    orders.sort();
+    for ((key, _, older), (next_key, _, newer)) in orders.iter().zip(orders.iter().skip(1)) {
+        if key == next_key && older > newer {
+            let what = "the key's versions are in a different order".into();
+            proof.differences.push(Difference {
+                key: (*key).into(),
+                version_id: newer.version_id,
+                kind: Kind::Both,
+                what,
+                wanted: None,
+            });
+        }
+    }
+    proof.count = proof.differences.len() as u64;
+    proof
+}

@@ -1,0 +1,150 @@
+//! Maintains the connection to one peer: connects, reconnects indefinitely, and notifies the links of each change. An
+//! unreachable peer is retried every few seconds. Certificate files are reloaded while connected, so the next attempt
+//! uses the newest ones.
+use super::far_end::FarEnd;
+use backon::{BackoffBuilder, ExponentialBuilder};
+use isthmus_peer::client::{Dial, DialError, Target};
+use isthmus_report::cause::{Failure, PeerCause};
+use isthmus_rule::refs::{is_about_revocation_list, unusable};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_core::worker::Worker;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// First pause between two attempts to connect.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Longest pause. Short enough that a returning peer is noticed well within 10 s.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The sending end of a watch channel that holds the connection to a peer, or `None` while it is disconnected.
+pub type ConnectionState = watch::Sender<Option<FarEnd>>;
+/// The former name of [`ConnectionState`].
+#[deprecated(note = "use `ConnectionState`")]
+pub type Standing = ConnectionState;
+
+/// Everything needed to keep the connection to one peer. `E` is the form in which errors are published.
+pub struct Line<E = String> {
+    pub peer: String,
+    pub target: Target,
+    pub dial: Arc<dyn Dial>,
+    /// The certificate shown to the peer, and the CA that the peer's certificate must chain to.
+    pub files: IdentityFiles,
+    /// Tracks the tasks of the connection.
+    pub tasks: TaskTracker,
+    pub standing: Arc<ConnectionState>,
+    /// Publishes the error that explains why the peer is not connected.
+    pub trouble: watch::Sender<Option<E>>,
+    /// When the last connection ended.
+    pub ended: watch::Sender<Option<Instant>>,
+}
+
+/// Keeps the connection open until `stop`. Dropping the future closes it.
+pub async fn keep(connection: Line, stop: CancellationToken) {
+    maintain(connection, stop).await;
+}
+
+/// Keeps the connection open like [`keep`], and publishes errors with or without their cause.
+pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(connection: Line<E>, stop: CancellationToken) {
+    if let Some(identity) = stop.run_until_cancelled(load(&connection)).await {
+        let identity = Arc::new(identity);
+        let worker = Worker::start_temporary(format!("certificate/peer/{}", connection.peer));
+        tokio::select! {
+            () = dial(&connection, &identity, &stop) => {}
+            () = identity.clone().keep_fresh_as(worker, stop.clone()) => {}
+        }
+    }
+    connection.standing.send_replace(None);
+}
+
+/// Reads the certificates, repeatedly until they are usable.
+async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identity {
+    loop {
+        match Identity::load(line.files.clone()).await {
+            Ok(identity) => return identity,
+            Err(e) => {
+                let is_list = is_about_revocation_list(&line.files, &e);
+                let cause = if is_list { PeerCause::RevocationList } else { PeerCause::CertificateFile };
+                if publish(line, Failure::new(cause, format!("{}: {e}", unusable(&line.files, &e)))) {
+                    storage_core::error!(peer = line.peer, error = %e, "Cannot load the certificates for a peer; fix the certificate files.");
+                }
+                tokio::time::sleep(PAUSE_MAX).await;
+            }
+        }
+    }
+}
+
+async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
+    line: &Line<E>,
+    identity: &Arc<Identity>,
+    stop: &CancellationToken,
+) {
+    let Line { peer, target, tasks, standing, trouble, ended: ended_at, .. } = line;
+    let mut pauses = backoff();
+    let mut loaded = modified(&line.files);
+    loop {
+        // Either site may have just replaced its key. The periodic reload reports unusable files.
+        let present = modified(&line.files);
+        if present != loaded && identity.reload().await.is_ok() {
+            loaded = present;
+        }
+        let dialled = tokio::select! {
+            () = stop.cancelled() => break,
+            dialled = line.dial.dial_with_cause(target, identity, tasks) => dialled,
+        };
+        match dialled {
+            Ok(connection) => {
+                pauses = backoff();
+                let connection = Arc::new(connection.with_pool(target.clone(), identity.clone(), tasks.clone()));
+                trouble.send_replace(None);
+                standing.send_replace(Some(FarEnd::Site(connection.clone())));
+                storage_core::info!(peer, endpoint = connection.endpoint(), "Connected.");
+                let ended = tokio::select! {
+                    () = stop.cancelled() => break,
+                    ended = connection.closed() => ended,
+                };
+                standing.send_replace(None);
+                ended_at.send_replace(Some(Instant::now()));
+                if connection.ended_as_announced() {
+                    storage_core::info!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed as planned; reconnecting.");
+                } else {
+                    storage_core::warn!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
+                }
+                publish(line, Failure::new(ended.cause(), ended));
+            }
+            Err(DialError { cause, error }) => {
+                if publish(line, Failure::new(cause, &error)) {
+                    storage_core::warn!(peer, %error, "Cannot reach the peer; changes are queued in the change feed.");
+                }
+            }
+        }
+        let pause = pauses.next().unwrap_or(PAUSE_MAX);
+        if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            break;
+        }
+    }
+}
+
+/// Returns when the certificate and the CAs were last written.
+fn modified(files: &IdentityFiles) -> Vec<Option<SystemTime>> {
+    let paths = files.authorities.iter().map(|bundle| &bundle.authorities).chain([&files.certificate]);
+    paths.map(|path| path.metadata().and_then(|metadata| metadata.modified()).ok()).collect()
+}
+
+/// Publishes why the peer is not connected. Returns whether that has changed, so that each error is logged once.
+fn publish<E: From<Failure<PeerCause>> + PartialEq>(connection: &Line<E>, failure: Failure<PeerCause>) -> bool {
+    let before = connection.trouble.send_replace(Some(failure.into()));
+    before != *connection.trouble.borrow()
+}
+
+fn backoff() -> backon::ExponentialBackoff {
+    ExponentialBuilder::default()
+        .with_min_delay(PAUSE_MIN)
+        .with_max_delay(PAUSE_MAX)
+        .with_jitter()
+        .without_max_times()
+        .build()
+}

@@ -1,0 +1,344 @@
+//! Sends one version to a peer site: reads it from the local store, sends it over the peer connection, and converts the
+//! response into a result for the link. Normal replication and repairs both use it.
+mod chunks;
+pub(crate) mod erasure;
+mod shared_bucket;
+
+use super::claim::LinkClaim;
+use super::limits::LinkLimits;
+use super::losses::LinkLosses;
+use super::open_reads::holding;
+use isthmus_journal::LinkId;
+use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_send};
+use isthmus_peer::client::{Connection, Error, Priority};
+use isthmus_peer::connection::INLINE_BYTES_MAX;
+use isthmus_peer::{Ack, Outgoing, Portion};
+use isthmus_store::source::Source;
+use isthmus_store::{self as store, Cursor, FeedBatch, Store};
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_model::version::{Version, VersionId, VersionKind};
+use tokio::sync::{Notify, watch};
+
+/// A read of the feed that waits this long has reached the store, and the link has time for one more question.
+const CHECK_BUCKET_AFTER: Duration = Duration::from_millis(100);
+
+/// The context shared by all transfers of a link.
+pub struct Route {
+    /// The link's ID. The receiving site uses it to track which process currently owns the link.
+    pub id: LinkId,
+    /// This process's lease on the link. Nothing is sent after it ends.
+    pub claim: Arc<LinkClaim>,
+    /// The name of the local bucket.
+    pub bucket: String,
+    /// Name of the bucket at the peer.
+    pub peer_bucket: String,
+    pub store: Arc<dyn Store>,
+    /// The side that the link reads: the local store or, for an import, the external bucket.
+    pub source: Arc<dyn Source>,
+    pub is_import: bool,
+    /// The rate limits that this link shares with others.
+    pub limits: LinkLimits,
+    /// The changes that the link is holding back because it is suspended or stopping, or its mass-delete brake is engaged.
+    /// Repairs sent over the link must hold them back too.
+    pub held: watch::Sender<Holdback>,
+    /// Requests an immediate backlog measurement, because an idle link is rarely measured.
+    pub measure: Notify,
+    /// The set of the bucket's changes that the peer is known to have, as confirmed by a comparison of all keys.
+    pub covered: watch::Sender<Option<Scope>>,
+    /// Tracks reports that either site lost stored data, which require a full comparison on this link.
+    pub losses: LinkLosses,
+}
+
+impl Route {
+    /// Reads up to `limit` changes after `cursor` from the source bucket's change feed.
+    ///
+    /// # Errors
+    /// Returns the store's errors, including [`store::Error::NoSuchBucket`] if the bucket was recreated.
+    pub async fn changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
+        // If the bucket was made again between two reads, this one waits at the new bucket and would not tell before
+        // something is written there.
+        let check = async {
+            tokio::time::sleep(CHECK_BUCKET_AFTER).await;
+            self.check_bucket().await
+        };
+        tokio::select! {
+            biased;
+            batch = self.next_changes(cursor, limit) => batch,
+            Err(gone @ store::Error::NoSuchBucket(_)) = check => Err(gone),
+        }
+    }
+
+    /// Like [`Route::changes`], but may go on waiting at a bucket that was recreated and is empty.
+    pub(crate) async fn next_changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
+        let batch = self.source.changes(&self.bucket, cursor, limit).await?;
+        // An older store does not say which bucket the batch belongs to.
+        if batch.bucket.is_empty() || batch.bucket == self.id.bucket { Ok(batch) } else { Err(self.bucket_gone()) }
+    }
+
+    /// Returns the end of the change feed of the link's bucket. The bucket is checked afterwards, so that the link never adopts
+    /// a position in a store that has replaced its own.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Route::changes`].
+    pub(crate) async fn head(&self) -> Result<Cursor, store::Error> {
+        let head = self.source.head(&self.bucket).await?;
+        self.check_bucket().await.map(|()| head)
+    }
+
+    /// Checks that the link's bucket still exists.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Route::changes`].
+    pub async fn check_bucket(&self) -> Result<(), store::Error> {
+        let bucket = self.source.bucket(&self.bucket).await?;
+        if bucket.id == self.id.bucket { Ok(()) } else { Err(self.bucket_gone()) }
+    }
+
+    fn bucket_gone(&self) -> store::Error {
+        store::Error::NoSuchBucket(self.bucket.clone())
+    }
+}
+
+/// What the head of a version counts in bandwidth limits, in bytes: deletes are not free.
+const HEAD_BYTES: u64 = 256;
+
+/// The result of one attempt to send a version.
+#[derive(Debug)]
+pub enum Pushed {
+    Done(Outcome),
+    Failed(Failure),
+    /// This process no longer owns the link: the receiving site has seen a newer owner, with a higher epoch.
+    Fenced {
+        highest: u64,
+    },
+}
+
+impl Route {
+    /// Reads a version's current record from the local store. If that fails, `Err` holds the result to report for the
+    /// transfer.
+    pub(crate) async fn current(&self, key: &str, id: VersionId) -> Result<Version, Pushed> {
+        match self.source.stat(&self.bucket, key, id).await {
+            Ok(Some(version)) => Ok(version),
+            // The catalog was built again. If the source still has the version, the new change feed brings it.
+            Ok(None) if self.is_import => Err(Pushed::Done(Outcome::Superseded)),
+            Ok(None) => Err(not_found()),
+            Err(e) => Err(Pushed::Failed(Failure::Retryable(own_store_error(&e)))),
+        }
+    }
+
+    /// Returns the final record of a version that is about to leave the site. Returns `None` if the version was deleted or
+    /// overwritten meanwhile, which the change feed reports next.
+    pub(crate) async fn prepared<'a>(
+        &self,
+        settings: &Settings,
+        version: &'a Version,
+    ) -> Result<Option<Cow<'a, Version>>, store::Error> {
+        let birth =
+            version.birth.as_ref().filter(|birth| settings.forward_all || birth.order.origin == settings.own_origin);
+        let Some(birth) = birth.filter(|_| version.is_live()) else { return Ok(Some(Cow::Borrowed(version))) };
+        let is_same = |now: &Version| now.is_live() && now.birth.as_ref().is_some_and(|now| now.order == birth.order);
+        match self.source.prepare(&self.bucket, version).await? {
+            None => Ok(Some(Cow::Borrowed(version))),
+            now => Ok(now.filter(is_same).map(Cow::Owned)),
+        }
+    }
+
+    /// Sends a version to a peer site. Object data is included, except for delete markers, permanently deleted versions and
+    /// records that hold only later changes, such as tags.
+    pub async fn push(
+        &self,
+        connection: &Connection,
+        settings: &Settings,
+        version: &Version,
+        traceparent: Option<String>,
+    ) -> Pushed {
+        self.push_with(connection, settings, version, traceparent, Priority::Bulk).await
+    }
+
+    /// Sends a version like [`Route::push`], with a priority.
+    pub(crate) async fn push_with(
+        &self,
+        connection: &Connection,
+        settings: &Settings,
+        version: &Version,
+        traceparent: Option<String>,
+        priority: Priority,
+    ) -> Pushed {
+        let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
+        // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
+        // the peer is upgraded.
+        if is_too_old_for(connection, settings, &version) {
+            return Pushed::Done(Outcome::Superseded);
+        }
+        let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.encryption.is_some());
+        if is_encrypted && !connection.encrypts() {
+            let message =
+                "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
+            return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
+        }
+        if let Some(clearance) = &self.limits.clearance
+            && clearance.applies(&self.id, &self.bucket)
+            && let Some(pushed) = Box::pin(self.offer(clearance, connection, settings, &version, priority)).await
+        {
+            return pushed;
+        }
+        let has_bytes = version.is_live()
+            && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);
+        let mut body = None;
+        if let Some(whole) = has_bytes.then(|| self.in_chunks(connection, &version, priority)).flatten() {
+            return whole.push(&version, traceparent, settings.forward_all).await;
+        }
+        let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
+        if has_bytes && self.losses.may_have_returned(written_at) {
+            // The peer probably has it, since it was there when this site had lost it.
+            self.limits.pass(HEAD_BYTES).await;
+            match connection.push_with(self.outgoing(version.clone(), settings.forward_all), priority).await {
+                Ok(Ack::NeedsBody) => {}
+                answered => return answered.map_or_else(push_error, push_result),
+            }
+        }
+        // This comes before the permit to read, as for chunked transfers, so that neither waits for the other.
+        let _flight = self.limits.take_off().await;
+        if has_bytes {
+            let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+            let permit = self.limits.open_reads.admit(size, priority).await;
+            let _reading = connection.reading();
+            match self.source.read_version(&self.bucket, &version.key, version.id).await {
+                Ok(bytes) => body = Some(holding(bytes, permit)),
+                // Purged since the event was read: send its present state, without bytes.
+                Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => {
+                    match self.source.stat(&self.bucket, &version.key, version.id).await {
+                        Ok(Some(now)) => match to_send(settings, &now) {
+                            Some(now) => version = now,
+                            None => return Pushed::Done(Outcome::Superseded),
+                        },
+                        Ok(None) => return not_found(),
+                        Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
+                    }
+                }
+                Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
+            }
+        }
+        let size = if body.is_some() { version.birth.as_ref().map_or(0, |b| b.sent_bytes()) } else { 0 };
+        if size > INLINE_BYTES_MAX {
+            body = body.map(|body| self.limits.pace(body));
+        } else {
+            self.limits.pass(HEAD_BYTES + size).await;
+        }
+        let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
+        connection.push_with(outgoing, priority).await.map_or_else(push_error, push_result)
+    }
+
+    /// A version to send, without bytes.
+    fn outgoing(&self, version: Version, relayed: bool) -> Outgoing {
+        let claim = self.claim.clone();
+        Outgoing {
+            link: link_name(&self.id),
+            epoch: claim.epoch,
+            may_send: Arc::new(move || claim.is_held()),
+            bucket: self.peer_bucket.clone(),
+            version,
+            body: None,
+            portion: Portion::Whole,
+            traceparent: None,
+            relayed,
+        }
+    }
+}
+
+/// Whether the change removes a delete marker and the peer's release is too old to accept that.
+pub(crate) fn is_too_old_for(connection: &Connection, settings: &Settings, version: &Version) -> bool {
+    version.purged().is_some() && !settings.version_deletes && !connection.undeletes()
+}
+
+/// Translates an error, for a push without an ack.
+fn push_error(e: Error) -> Pushed {
+    match e {
+        e if e.is_peer_gone() => {
+            storage_core::debug!(error = %e, "Lost the connection to the peer while sending a version.");
+            Pushed::Failed(Failure::PeerGone)
+        }
+        // The link's loop ends with the claim, so nobody counts this as an attempt.
+        Error::NotOwned => Pushed::Failed(Failure::PeerGone),
+        // The version is retried, because it can still be restored from a peer or be deleted.
+        Error::Body(e) if is_data_loss(&e) => {
+            let message = "the version's data is lost in the local store; see `isthmus storage lost`";
+            Pushed::Failed(Failure::Retryable(Why::new(Reason::OwnStore, message)))
+        }
+        // The own store could not read all bytes, or the version fits into no frame.
+        e => Pushed::Failed(Failure::Retryable(Why::new(Reason::OwnStore, e.to_string()))),
+    }
+}
+
+/// Whether a stream of object data ended because the local store cannot reconstruct it.
+fn is_data_loss(e: &std::io::Error) -> bool {
+    matches!(e.get_ref().and_then(|cause| cause.downcast_ref()), Some(store::Error::Corrupt(_)))
+}
+
+/// Returns a link's name in the peer protocol. The receiving site tracks the link's current owner under this name.
+pub fn link_name(id: &LinkId) -> String {
+    format!("{}/{}", id.rule, id.bucket)
+}
+
+/// The name under which a link is registered as a change feed consumer.
+pub fn consumer_name(id: &LinkId) -> String {
+    format!("{}/{}", link_name(id), id.peer)
+}
+
+/// Parses a change feed consumer name into its link. Returns `None` if the consumer is not a link.
+pub fn link_of_consumer(name: &str) -> Option<LinkId> {
+    let mut parts = name.splitn(3, '/');
+    let mut part = || parts.next().filter(|part| !part.is_empty()).map(str::to_owned);
+    let (rule, bucket, peer) = (part()?, part()?, part()?);
+    peer.contains('@').then_some(LinkId { rule, bucket, peer })
+}
+
+/// The own store announced a version and does not find it. A missing version never counts as deleted, since a
+/// deletion leaves at least a tombstone. After a few attempts the version is parked: a store that was restored from a
+/// backup will not find it again by itself.
+fn not_found() -> Pushed {
+    let message = "the version is in the change feed but missing from the local store; check whether the store was restored from a backup";
+    Pushed::Failed(Failure::Refused(Why::new(Reason::OwnStore, message)))
+}
+
+/// The result for a version whose record could not be completed.
+pub(super) fn unprepared(error: &store::Error) -> Pushed {
+    let why = own_store_error(error);
+    Pushed::Failed(if matches!(error, store::Error::Invalid(_)) {
+        Failure::Refused(why)
+    } else if store::external::Problem::of(error).is_denial() {
+        Failure::Denied(why)
+    } else {
+        Failure::Retryable(why)
+    })
+}
+
+/// The own store does not answer at the moment.
+fn own_store_error(e: &store::Error) -> Why {
+    Why::new(Reason::OwnStore, format!("cannot read the local store: {e}"))
+}
+
+/// The peer reports that something it was sent is missing.
+fn lacks(what: &str) -> Pushed {
+    Pushed::Failed(Failure::Retryable(Why::new(Reason::Digest, what)))
+}
+
+fn push_result(ack: Ack) -> Pushed {
+    match ack {
+        Ack::Applied => Pushed::Done(Outcome::Applied),
+        Ack::AlreadyPresent => Pushed::Done(Outcome::AlreadyPresent),
+        Ack::Superseded => Pushed::Done(Outcome::Superseded),
+        Ack::NeedsBody => lacks("the peer does not have the object data yet"),
+        Ack::NeedsPieces { .. } => lacks("the peer is missing chunks of the object"),
+        Ack::Decided(_) => lacks("the peer answered as if the version were a conditional write"),
+        Ack::Refused(why) => Pushed::Failed(Failure::Refused(why)),
+        Ack::Retry { why, .. } => Pushed::Failed(Failure::Retryable(why)),
+        Ack::ClockAhead { after_ms } => Pushed::Failed(Failure::ClockAhead { after_ms }),
+        Ack::Fenced { highest } => Pushed::Fenced { highest },
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+//! Keeps an erased object hidden at a peer that gets the removal of its delete marker, but not the deletion of its data.
+//! `link/hiding.rs` makes the decisions.
+use super::{Pushed, Route, own_store_error, push_error};
+use futures::{FutureExt, StreamExt, stream};
+use isthmus_link::hiding::{Hiding, History};
+use isthmus_link::{Failure, Reason, Settings, Why};
+use isthmus_peer::client::Connection;
+use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
+use isthmus_store::{self as store, FeedBatch};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use storage_core::feed::FeedEvent;
+use storage_model::version::{Order, Version};
+use storage_model::wire::Fields;
+
+/// How long the removal of a marker waits. Clients erase the newest version first, so the data may be about to follow.
+const REMOVAL_DELAY_MILLIS: u64 = 1_000;
+const READS_AT_ONCE: usize = 16;
+/// The most versions of a key that the peer is asked for. Background verification finds an older one.
+const ASKED_MAX: usize = 8;
+
+/// Whether a change is a client's removal of a delete marker.
+pub(crate) fn removes_marker(version: &Version) -> bool {
+    version.purged().is_some_and(|purge| purge.removes_marker())
+}
+
+/// Returns how much longer a change waits before it is sent, if at all.
+pub(crate) fn delay(settings: &Settings, version: &Version, now: u64) -> Option<Duration> {
+    let removal = version.purged().filter(|purge| purge.removes_marker() && !settings.version_deletes)?;
+    REMOVAL_DELAY_MILLIS.checked_sub(now.abs_diff(removal.hlc.millis())).map(Duration::from_millis)
+}
+
+impl Route {
+    /// Reads all local records of a key.
+    pub(crate) async fn history(&self, key: &str) -> Result<History, store::Error> {
+        let mut versions = self.store.stretch(&self.bucket, key, None, 1).await?.versions;
+        versions.retain(|version| version.key == key);
+        Ok(History::new(versions))
+    }
+
+    /// Repeats the removal of each marker whose data this batch deletes, because the link skips those deletes themselves.
+    pub(crate) async fn with_erasures(
+        &self,
+        settings: &Settings,
+        mut batch: FeedBatch,
+    ) -> Result<FeedBatch, store::Error> {
+        if self.is_import || settings.version_deletes || !settings.delete_markers {
+            return Ok(batch);
+        }
+        let is_delete = |it: &&FeedEvent| it.version.purged().is_some() && !it.version.is_by_lifecycle();
+        let deletes = batch.events.iter().filter(is_delete).filter(|it| it.version.key.starts_with(&settings.prefix));
+        let mut keys = BTreeMap::from_iter(deletes.map(|it| (it.version.key.clone(), it.pending_since)));
+        for removal in batch.events.iter().filter(|it| removes_marker(&it.version)) {
+            keys.remove(&removal.version.key);
+        }
+        let read = |(key, since): (String, u64)| async move { (self.history(&key).await, since) }.boxed();
+        let mut histories = stream::iter(keys).map(read).buffered(READS_AT_ONCE);
+        while let Some((history, pending_since)) = histories.next().await {
+            let removal = history?.erasure().map(|erasure| erasure.marker.clone());
+            batch.events.extend(removal.map(|version| FeedEvent { version, pending_since, traceparent: None }));
+        }
+        Ok(batch)
+    }
+
+    /// If the removal of a marker would show what this site has deleted, returns its substitute and those versions.
+    pub(crate) async fn exposed(
+        &self,
+        settings: &Settings,
+        key: &str,
+    ) -> Result<Option<(Hiding, Vec<Version>)>, Pushed> {
+        let history = self.history(key).await.map_err(|e| Pushed::Failed(Failure::Retryable(own_store_error(&e))))?;
+        let (hiding, mut objects) = if let Some(erasure) = history.erasure() {
+            (erasure.substitute, erasure.objects)
+        } else if let Some(received) = history.current().and_then(Hiding::of).filter(|it| !it.is_expiry()) {
+            (received, history.versions().iter().filter(|it| it.is_live() && !it.is_delete_marker()).collect())
+        } else {
+            return Ok(None);
+        };
+        objects.retain(|it| !settings.version_deletes || it.is_live() || it.is_by_lifecycle());
+        Ok((!objects.is_empty()).then(|| (hiding, objects.into_iter().take(ASKED_MAX).cloned().collect())))
+    }
+
+    /// Sends a substitute ahead of a marker's removal, if the peer needs one. After an error, the removal must wait.
+    pub(crate) async fn keep_hidden(
+        &self,
+        connection: &Connection,
+        settings: &Settings,
+        key: &str,
+    ) -> Result<(), Pushed> {
+        let Some((hiding, objects)) = self.exposed(settings, key).await? else { return Ok(()) };
+        // A marker that hides nothing would keep the peer's bucket from being deleted.
+        for object in objects {
+            let (bucket, version_id, unknown) = (self.peer_bucket.clone(), Some(object.id), Fields::default());
+            let read =
+                ReadRequest { bucket, key: key.into(), version_id, offset: 0, bytes: 0, returns: false, unknown };
+            match connection.read(read).await.map_err(push_error)? {
+                ReadAnswer::Nothing | ReadAnswer::Refused(_) => {}
+                ReadAnswer::Unavailable(why) => {
+                    return Err(Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, why))));
+                }
+                ReadAnswer::Version { .. } => {
+                    return match self.hide(connection, settings, key, hiding).await {
+                        Pushed::Done(_) => Ok(()),
+                        failed => Err(failed),
+                    };
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a marker that no link would send. Unless the rule relays, the peer accepts it only under this site's name.
+    pub(crate) async fn hide(
+        &self,
+        connection: &Connection,
+        settings: &Settings,
+        key: &str,
+        mut hiding: Hiding,
+    ) -> Pushed {
+        if !settings.forward_all {
+            hiding.base = Order { origin: settings.own_origin.clone(), ..hiding.base };
+        }
+        self.push(connection, settings, &hiding.marker(key), None).await
+    }
+}

@@ -1,0 +1,326 @@
+//! What this replicator knows about the members of its SiteReplications. `site_sync.rs` keeps it current, and links, the
+//! receiver and reports read it.
+pub(crate) mod clearance;
+mod describe;
+
+use isthmus_peer::channel::SiteChannel;
+use isthmus_report::ProblemReport;
+use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
+use isthmus_rule::derived::Derivation;
+use isthmus_rule::site_replication::Member;
+use isthmus_store::{Error, Provisioning, Store};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use storage_core::clock::Clock;
+use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope};
+use tokio::sync::{Semaphore, watch};
+
+/// Lets callers wait for a pass of a loop that begins after their call.
+#[derive(Default)]
+pub(crate) struct Passes {
+    asked: watch::Sender<u64>,
+    done: watch::Sender<u64>,
+}
+
+impl Passes {
+    /// Asks for a pass without waiting for it.
+    pub fn wake(&self) {
+        self.asked.send_modify(|asked| *asked += 1);
+    }
+
+    pub async fn next(&self) {
+        self.wake();
+        let asked = self.begin();
+        _ = self.done.subscribe().wait_for(|done| *done >= asked).await;
+    }
+
+    /// Waits until a pass is asked for.
+    pub async fn wanted(&self) {
+        let done = *self.done.borrow();
+        _ = self.asked.subscribe().wait_for(|asked| *asked > done).await;
+    }
+
+    /// Returns the value for [`Passes::end`].
+    pub fn begin(&self) -> u64 {
+        *self.asked.borrow()
+    }
+
+    pub fn end(&self, begun: u64) {
+        self.done.send_modify(|done| *done = begun.max(*done));
+    }
+}
+
+/// The outcome of the last exchange with a member.
+#[derive(Clone, Default)]
+pub(crate) struct Contact {
+    pub state: MemberState,
+    pub message: Option<String>,
+    pub there: Option<Allowed>,
+    /// When the last successful exchange began, in Unix milliseconds.
+    pub compared_at: Option<u64>,
+    /// The IDs of the sites from which the member receives objects directly.
+    pub sources: Vec<String>,
+}
+
+/// What has been learned about one member.
+#[derive(Default)]
+pub(crate) struct Known {
+    pub contact: Contact,
+    pub exchanges: Arc<Passes>,
+    /// The comparisons of the accounts.
+    pub account_checks: Arc<Passes>,
+    /// The store's last list of the buckets.
+    pub buckets: Option<Arc<PeerStatus>>,
+    pub derivation: Derivation,
+    /// The session of the store in which it had all of the member's buckets.
+    heard_in: Option<u64>,
+    /// The buckets that may receive objects, each with the session in which the store said so.
+    admitted: BTreeMap<String, (Option<u64>, Binding)>,
+    /// The session of the store in which it has merged the member's accounts.
+    pub accounts_heard_in: Option<u64>,
+    /// When the accounts were last alike, in Unix milliseconds.
+    accounts_alike_at: Option<u64>,
+    accounts_error: Option<String>,
+    /// Whether the member has yet to confirm a change of the accounts.
+    are_accounts_behind: bool,
+}
+
+/// The members of a site, by the names of their Peer resources.
+pub struct Members {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) provisioning: OnceLock<Arc<dyn Provisioning>>,
+    pub(crate) channel: OnceLock<Arc<SiteChannel>>,
+    /// No other lock is taken while this one is held, except to notify.
+    all: Mutex<BTreeMap<String, (Arc<Member>, Known)>>,
+    has_any: AtomicBool,
+    /// Whether the derived rules are still missing after the start.
+    pub(crate) is_loading: AtomicBool,
+    /// Why the store has not listed the shared buckets.
+    pub(crate) store_error: Mutex<Option<String>>,
+    /// The reads of the store's list, each with the update of the derived rules.
+    pub(crate) listings: Passes,
+    /// Notified when a peer may have confirmed a setting.
+    pub(crate) progress: watch::Sender<()>,
+    /// What keeps the group from being complete. `joining/group/introductions.rs` publishes it.
+    pub group_conditions: watch::Sender<Vec<ProblemReport>>,
+    /// Limits the requests of waiting links that stay open at the store.
+    open_waits: Semaphore,
+    /// What the store was last told to share. It is locked during that request.
+    configured: tokio::sync::Mutex<Option<BTreeMap<String, Vec<Scope>>>>,
+}
+
+/// Returns what this site allows with a member.
+pub(crate) fn allowed(member: &Member) -> Allowed {
+    let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
+    storage_core::build!(Allowed {
+        sends,
+        receives,
+        settings,
+        accounts,
+        version_deletes,
+        classes: !member.classes.is_empty()
+    })
+}
+
+impl Members {
+    pub(crate) fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
+        let (provisioning, all, has_any, is_loading, store_error, listings, progress, configured) = Default::default();
+        Members {
+            store,
+            clock,
+            channel: OnceLock::new(),
+            group_conditions: Default::default(),
+            open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
+            provisioning,
+            all,
+            has_any,
+            is_loading,
+            store_error,
+            listings,
+            progress,
+            configured,
+        }
+    }
+
+    /// Reports on all members, without I/O.
+    pub fn report(&self) -> SiteReplicationReport {
+        let (now, error) = (self.clock.now_millis(), self.store_error.lock().clone());
+        let all = self.all.lock();
+        let members = all.values().map(|(member, known)| describe::member(member, known, error.as_deref(), now));
+        storage_core::build!(SiteReplicationReport { members: members.collect() })
+    }
+
+    /// Reports on a member after an exchange that begins after this call. The derived rules then match the report.
+    pub async fn compare(&self, peer: &str) -> Option<MemberReport> {
+        let exchanges = self.with(peer, |_, known| known.exchanges.clone())?;
+        let checks = self.with(peer, |member, known| member.accounts.then(|| known.account_checks.clone()))?;
+        let accounts = async {
+            if let Some(checks) = checks {
+                checks.next().await;
+            }
+        };
+        tokio::join!(exchanges.next(), accounts);
+        self.listings.next().await;
+        self.report().members.into_iter().find(|member| member.peer == peer)
+    }
+
+    /// Reports on every bucket that the local store had before this call, or returns `None` if the store does not answer.
+    pub async fn listed(&self) -> Option<SiteReplicationReport> {
+        if !self.has_any.load(Ordering::Acquire) {
+            return Some(SiteReplicationReport::default());
+        }
+        self.listings.next().await;
+        let has_answered = self.store_error.lock().is_none();
+        has_answered.then(|| self.report())
+    }
+
+    /// Compares the buckets with all members. One whose exchange takes longer than `limit` is not ready.
+    pub async fn compare_all(&self, limit: Duration) -> SiteReplicationReport {
+        let compare = |last: MemberReport| async move {
+            let compared = tokio::time::timeout(limit, self.compare(&last.peer)).await;
+            compared.unwrap_or_else(|_| Some(describe::unconfirmed(last)))
+        };
+        let members = futures::future::join_all(self.report().members.into_iter().map(compare)).await;
+        storage_core::build!(SiteReplicationReport { members: members.into_iter().flatten().collect() })
+    }
+
+    /// Returns the members that may have buckets or accounts of which the local store has not learned since it started.
+    pub fn unheard(&self) -> Vec<String> {
+        let session = self.store.session();
+        self.select(|member, known| {
+            let has_declined = matches!(known.contact.state, MemberState::AwaitingConsent | MemberState::Unsupported);
+            let sends_accounts =
+                member.accounts && member.receives && known.contact.there.is_none_or(|it| it.accounts && it.sends);
+            let has_accounts = !sends_accounts || known.accounts_heard_in == session;
+            let is_heard = session.is_some() && known.heard_in == session && has_accounts;
+            (member.receives_any() && !has_declined && !is_heard).then(|| member.peer.clone())
+        })
+    }
+
+    /// Records the result of an exchange of accounts. `Ok` has the milliseconds for which the member has lacked a change.
+    pub fn note_accounts(&self, peer: &str, result: Result<Option<u64>, String>) {
+        let now = self.clock.now_millis();
+        self.with(peer, |_, known| {
+            if let Ok(lag_millis) = result {
+                known.accounts_alike_at = Some(now.saturating_sub(lag_millis.map_or(0, |lag| lag.max(1))));
+                known.are_accounts_behind = lag_millis.is_some();
+            }
+            known.accounts_error = result.err();
+        });
+    }
+
+    /// Whether the rule set may still lack the derived rules. Read it before the rule set.
+    pub fn is_loading(&self) -> bool {
+        self.is_loading.load(Ordering::SeqCst)
+    }
+
+    /// Reads or changes what is known about a peer, if it is a member.
+    pub(crate) fn with<T>(&self, peer: &str, visit: impl FnOnce(&Arc<Member>, &mut Known) -> T) -> Option<T> {
+        if !self.has_any.load(Ordering::Acquire) {
+            return None;
+        }
+        self.all.lock().get_mut(peer).map(|(member, known)| visit(member, known))
+    }
+
+    pub(crate) fn select<T>(&self, pick: impl Fn(&Arc<Member>, &Known) -> Option<T>) -> Vec<T> {
+        self.all.lock().values().filter_map(|(member, known)| pick(member, known)).collect()
+    }
+
+    /// Replaces the members, and returns whether that changed anything.
+    pub(crate) fn replace(&self, members: Vec<Member>) -> bool {
+        let mut all = self.all.lock();
+        let mut former = std::mem::take(&mut *all);
+        let mut has_changed = false;
+        for member in members {
+            let (before, known) = former.remove(&member.peer).unzip();
+            let mut known = known.unwrap_or_default();
+            if before.is_none_or(|before| *before != member) {
+                has_changed = true;
+                known.contact = Contact::default();
+                known.exchanges.wake();
+            }
+            all.insert(member.peer.clone(), (Arc::new(member), known));
+        }
+        former.values().for_each(|(_, known)| known.exchanges.end(u64::MAX));
+        former.values().for_each(|(_, known)| known.account_checks.end(u64::MAX));
+        self.has_any.store(!all.is_empty(), Ordering::Release);
+        has_changed || !former.is_empty()
+    }
+
+    /// Takes the store's list for a member, and returns whether its rules or grants change.
+    pub(crate) fn take_buckets(&self, peer: &str, status: PeerStatus) -> bool {
+        let session = self.store.session();
+        // A setting that one team has chosen must not keep the whole site waiting.
+        let is_unsettled =
+            |it: &BucketStatus| it.state == BucketState::Pending || it.state == BucketState::Blocked && !it.is_of_class;
+        let lacks_bucket = status.buckets.values().any(|it| is_unsettled(it) && it.binding.is_none());
+        let has_changed = self.with(peer, |_, known| {
+            if status.is_known && !lacks_bucket {
+                known.heard_in = session;
+            }
+            let binding_of = |bucket: &String| status.buckets.get(bucket).and_then(|it| it.binding.as_ref());
+            known.admitted.retain(|bucket, (_, binding)| binding_of(bucket) == Some(&*binding));
+            let has_changed = known.buckets.as_ref().is_none_or(|before| bindings(before).ne(bindings(&status)));
+            known.buckets = Some(Arc::new(status));
+            has_changed
+        });
+        has_changed == Some(true)
+    }
+
+    /// Returns what the store must share with each member.
+    fn scopes(&self) -> BTreeMap<String, Vec<Scope>> {
+        BTreeMap::from_iter(self.select(|member, _| Some((member.peer.clone(), member.scopes()))))
+    }
+}
+
+/// Lists the buckets that are the same bucket at a peer.
+pub(crate) fn bindings(status: &PeerStatus) -> impl Iterator<Item = (&String, &Binding)> {
+    status.buckets.iter().filter_map(|(bucket, it)| Some((bucket, it.binding.as_ref()?)))
+}
+
+/// Why the local store did not answer a request about shared buckets.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StoreError {
+    #[error("the store does not support site replication; upgrade it")]
+    TooOld,
+    #[error("the store gave an unexpected response")]
+    Unexpected,
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+/// Requests to the local store.
+impl Members {
+    /// Tells the store what it shares with whom, unless it has been told.
+    pub(crate) async fn configure(&self) -> Result<(), StoreError> {
+        let mut configured = self.configured.lock().await;
+        let peers = self.scopes();
+        if configured.as_ref() != Some(&peers) {
+            // A request that is cancelled or fails may take effect.
+            *configured = None;
+            self.send(Request::Configure { peers: peers.clone() }).await?;
+            *configured = Some(peers);
+        }
+        Ok(())
+    }
+
+    /// Sends a request, which the store answers under the current resources.
+    pub(crate) async fn ask(&self, request: Request) -> Result<Response, StoreError> {
+        self.configure().await?;
+        let response = self.send(request.clone()).await?;
+        if !matches!(response, Response::Unconfigured) {
+            return Ok(response);
+        }
+        *self.configured.lock().await = None;
+        self.configure().await?;
+        self.send(request).await
+    }
+
+    async fn send(&self, request: Request) -> Result<Response, StoreError> {
+        self.provisioning.get().ok_or(StoreError::TooOld)?.share_buckets(request).await?.ok_or(StoreError::TooOld)
+    }
+}

@@ -1,0 +1,144 @@
+//! Decides when the objects of a shared bucket may travel.
+//!
+//! A sender waits until the peer has every setting that was written before the object was read. A receiver accepts an
+//! object only from the bucket that its own is bound to, and never into a later bucket of the same name.
+use super::Members;
+use isthmus_journal::LinkId;
+use isthmus_report::site_replication::MemberState;
+use isthmus_rule::derived::is_derived;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use storage_core::shared_buckets::{Binding, Request, Response};
+use tokio::time::{Instant, timeout_at};
+
+/// How long a version waits for its bucket before it goes back to the link's queue.
+pub const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most links that wait within the store, where later changes of a setting cannot keep them waiting.
+pub(super) const OPEN_WAITS_MAX: usize = 32;
+
+/// Makes the versions of one link wait for the settings of their bucket. Concurrent versions share one request to the store.
+pub struct Clearance {
+    members: Arc<Members>,
+    peer: String,
+    /// The number of checks that have begun.
+    begun: AtomicU64,
+    /// The number and the result of the last check that has ended.
+    last: tokio::sync::Mutex<(u64, bool)>,
+}
+
+impl Clearance {
+    pub fn new(members: Arc<Members>, peer: &str) -> Self {
+        Clearance { members, peer: peer.into(), begun: AtomicU64::new(0), last: Default::default() }
+    }
+
+    /// Whether the link carries a shared bucket. A written rule does not depend on a membership that has ended or is paused.
+    pub fn applies(&self, link: &LinkId, bucket: &str) -> bool {
+        use MemberState::{AwaitingConsent, Suspended, Unsupported};
+        is_derived(&link.rule)
+            || Some(true)
+                == self.members.with(&self.peer, |_, known| {
+                    known.derivation.overridden.contains(bucket)
+                        && !matches!(known.contact.state, AwaitingConsent | Suspended | Unsupported)
+                })
+    }
+
+    /// Whether the peer has, or soon gets, all settings that the bucket had at the time of this call.
+    pub async fn wait(&self, link: &LinkId, bucket: &str) -> bool {
+        let earlier = self.begun.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if last.0 <= earlier {
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            if let Some(channel) = self.members.channel.get()
+                && channel.until_released(&self.peer).await.is_err()
+            {
+                *last = (number, false);
+                return false;
+            }
+            let binding = self.members.cleared(&self.peer, bucket, true).await;
+            *last = (number, binding.is_some_and(|binding| binding.local_id == link.bucket));
+        }
+        last.1
+    }
+
+    /// Whether the peer last said that it receives objects directly from the site with this ID.
+    pub fn peer_hears(&self, site: &str) -> bool {
+        self.members.with(&self.peer, |_, known| known.contact.sources.iter().any(|it| it == site)) == Some(true)
+    }
+
+    pub(crate) fn shares_expiry(&self, bucket: &str) -> bool {
+        self.members.shares_expiry(&self.peer, bucket)
+    }
+
+    pub fn now_millis(&self) -> u64 {
+        self.members.clock.now_millis()
+    }
+}
+
+impl Members {
+    /// Waits for the store to let a bucket's objects travel. Thousands of links may wait, so only a few keep a request open.
+    async fn cleared(&self, peer: &str, bucket: &str, is_sending: bool) -> Option<Binding> {
+        let (mut progress, deadline) = (self.progress.subscribe(), Instant::now() + WAIT_MAX);
+        let turn = self.open_waits.try_acquire();
+        let wait_millis = if turn.is_ok() { WAIT_MAX.as_millis() as u64 } else { 0 };
+        loop {
+            let request = Request::Clear { peer: peer.into(), buckets: vec![bucket.into()], is_sending, wait_millis };
+            if let Ok(Response::Cleared(mut cleared)) = self.send(request).await
+                && let Some(binding) = cleared.remove(bucket)
+            {
+                return Some(binding);
+            }
+            if Instant::now() >= deadline {
+                return None;
+            }
+            timeout_at(deadline, progress.changed()).await.ok()?.ok()?;
+        }
+    }
+
+    /// Whether a peer gets a grant for a bucket once the two stores agree that it is shared.
+    pub(crate) fn expects(&self, peer: &str, link: &str, bucket: &str) -> bool {
+        let is_expected = self.with(peer, |member, known| {
+            let status = known.buckets.as_ref().and_then(|status| status.buckets.get(bucket));
+            // The name does not tell the class of a bucket that the store has yet to list.
+            let is_of_class = status.map_or(is_derived(link), |status| status.is_of_class);
+            member.receives && member.buckets.contains(bucket) || is_of_class && !member.classes.is_empty()
+        });
+        is_expected == Some(true)
+    }
+
+    /// Whether a bucket has the same expiry rules here and at a peer.
+    pub(crate) fn shares_expiry(&self, peer: &str, bucket: &str) -> bool {
+        self.binding(peer, bucket).is_some_and(|it| it.sends && it.receives && it.shares_settings)
+    }
+
+    pub(crate) fn binding(&self, peer: &str, bucket: &str) -> Option<Binding> {
+        self.with(peer, |_, known| known.buckets.as_ref()?.buckets.get(bucket)?.binding.clone())?
+    }
+
+    /// Whether a peer may write to a bucket only because it is shared.
+    pub(crate) fn has_granted(&self, peer: &str, bucket: &str) -> bool {
+        self.with(peer, |_, known| known.derivation.granted.contains(bucket)) == Some(true)
+    }
+
+    /// Returns the name under which the store takes a version from a peer's link, or `None` if the link must wait.
+    pub(crate) async fn admit(&self, peer: &str, link: &str, bucket: &str) -> Option<String> {
+        self.admit_from(peer, link.rsplit_once('/')?.1, bucket).await
+    }
+
+    /// The same for a version from the peer's bucket with the ID `source`.
+    pub(crate) async fn admit_from(&self, peer: &str, source: &str, bucket: &str) -> Option<String> {
+        let session = self.store.session();
+        let name_for = |binding: &Binding| (binding.peer_id == source).then(|| binding.exact_name(bucket));
+        let cached = self.with(peer, |member, known| {
+            let current = known.admitted.get(bucket).filter(|(admitted_in, _)| *admitted_in == session);
+            (member.receives_any() && !member.is_suspended).then(|| current.and_then(|(_, binding)| name_for(binding)))
+        })??;
+        if cached.is_some() {
+            return cached;
+        }
+        let binding = self.cleared(peer, bucket, false).await?;
+        let name = name_for(&binding);
+        self.with(peer, |_, known| known.admitted.insert(bucket.into(), (session, binding)));
+        name
+    }
+}

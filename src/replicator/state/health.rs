@@ -1,0 +1,196 @@
+//! Periodically checks the health of the store and the journal and caches the result, so that status reports do not
+//! wait for them. Commands that scripts rely on ask the store again first.
+use isthmus_journal::Journal;
+use isthmus_report::cause::{Failure, JournalCause};
+use isthmus_report::{JournalReport, ProblemReport, StoreReport};
+use isthmus_store::{ConsumerUsage, Error, Store, StoreHealth};
+use isthmus_support::crash;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::Worker;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time between two checks of the store.
+const STORE_EVERY: Duration = Duration::from_secs(5);
+/// Time between two checks of a store whose redundancy is unknown, as it is right after a start.
+const UNKNOWN_STORE_EVERY: Duration = Duration::from_secs(1);
+/// How long the store may take to report its health. It is below the timeout of the commands that wait for the report.
+const STORE_TIMEOUT: Duration = Duration::from_secs(7);
+/// The age at which a report of the store no longer counts. Regular checks replace it earlier, even if they are slow.
+const STORE_AGE_MAX: Duration = Duration::from_secs(20);
+/// How long a command waits for a store that has just started to compare its drives.
+const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Time between two checks during that wait.
+const COMPARISON_POLL: Duration = Duration::from_millis(100);
+/// Time between two checks of the journal, which counts its rows for it.
+const JOURNAL_EVERY: Duration = Duration::from_secs(60);
+/// Time between two looks at the consumers of the store, which counts for each what waits for it.
+const CONSUMERS_EVERY: Duration = Duration::from_secs(60);
+/// A store with many consumers is asked less often.
+const EVERY_PER_CONSUMER: Duration = Duration::from_millis(30);
+
+/// A cached value, which is `None` until it is known. Readers get a copy instead of a lock guard, because a caller that held
+/// the lock and read the value again would deadlock.
+pub(crate) struct LastSeen<T>(Mutex<Option<T>>);
+
+impl<T> Default for LastSeen<T> {
+    fn default() -> Self {
+        LastSeen(Mutex::new(None))
+    }
+}
+
+impl<T: Clone> LastSeen<T> {
+    pub(crate) fn get(&self) -> Option<T> {
+        self.lock().clone()
+    }
+    pub(crate) fn set(&self, seen: Option<T>) {
+        *self.lock() = seen;
+    }
+    fn lock(&self) -> MutexGuard<'_, Option<T>> {
+        self.0.lock()
+    }
+}
+
+/// The health of the store, or why it is unknown. `Ok(None)` is a kind of store that does not report its health.
+type StoreState = Result<Option<StoreReport>, String>;
+
+/// Whether the store has answered, but does not know its redundancy yet.
+fn is_comparing(state: &StoreState) -> bool {
+    let redundancy = state.iter().flatten().find_map(|store| store.redundancy.as_ref());
+    redundancy.is_some_and(|redundancy| redundancy.tolerated_failures.is_none())
+}
+
+/// The last known health of the store, its change feed consumers and the journal.
+#[derive(Default)]
+pub(crate) struct Health {
+    /// When the latest completed check of the store began, and its result.
+    store: LastSeen<(Instant, StoreState)>,
+    pub journal: LastSeen<JournalReport>,
+    /// Why the last periodic read of the journal failed, if it did.
+    pub journal_failure: LastSeen<Failure<JournalCause>>,
+    pub consumers: LastSeen<Vec<ConsumerUsage>>,
+    /// The description of a recent crash of a separate store.
+    store_crash: LastSeen<String>,
+}
+
+impl Health {
+    /// Returns the result of the latest check of the store, unless it is too old.
+    pub(crate) fn store(&self) -> StoreState {
+        match self.store.get() {
+            None => Err("the store has not reported its health yet".into()),
+            Some((asked_at, _)) if asked_at.elapsed() > STORE_AGE_MAX => {
+                Err(format!("the last report of the store is {} s old", asked_at.elapsed().as_secs()))
+            }
+            Some((_, state)) => state,
+        }
+    }
+
+    /// Returns a condition of the Site named `site` for a recent crash of this process, and for one of its store.
+    pub(crate) fn crashes(&self, site: &str) -> Vec<ProblemReport> {
+        let own = crash::recent().map(|earlier| format!("this process {earlier}"));
+        let of_store = self.store_crash.get().map(|earlier| format!("the store {earlier}"));
+        let condition = |message| ProblemReport::condition(&format!("Site/{site}"), "Crashed", message);
+        own.into_iter().chain(of_store).map(condition).collect()
+    }
+
+    /// Checks the store now, so that [`Health::store`] reflects everything that happened before the call.
+    pub(crate) async fn refresh_store(&self, store: &dyn Store) {
+        let began = Instant::now();
+        while is_comparing(&self.check_store(store.health()).await) && began.elapsed() < COMPARISON_WAIT_MAX {
+            sleep(COMPARISON_POLL).await;
+        }
+    }
+
+    /// Awaits a health request, and caches its result unless that of a later request is already there.
+    async fn check_store(&self, request: impl Future<Output = Result<Option<StoreHealth>, Error>>) -> StoreState {
+        let asked_at = Instant::now();
+        let state = match timeout(STORE_TIMEOUT, request).await {
+            Ok(Ok(health)) => Ok(health.map(StoreReport::from)),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("the store did not answer within {} s", STORE_TIMEOUT.as_secs())),
+        };
+        let mut cached = self.store.lock();
+        if cached.as_ref().is_none_or(|(cached_at, _)| *cached_at <= asked_at) {
+            *cached = Some((asked_at, state.clone()));
+        }
+        state
+    }
+
+    /// Periodically checks the store, its change feed consumers and the journal, until the future is dropped.
+    pub(crate) async fn watch(self: Arc<Self>, store: Arc<dyn Store>, journal: Arc<dyn Journal>) {
+        let consumers = async {
+            let worker = Worker::start("health/consumers");
+            loop {
+                let found = worker.try_pass("Cannot list the change feed consumers.", store.consumers()).await;
+                let pause = EVERY_PER_CONSUMER * found.as_ref().map_or(0, |found| found.len() as u32);
+                self.consumers.set(found);
+                sleep(pause.max(CONSUMERS_EVERY)).await;
+            }
+        };
+        let crashes = async {
+            loop {
+                // The check of its health reports a store that does not answer.
+                if let Ok(Some(workers)) = store.workers().await {
+                    let reporter = workers.into_iter().find(|worker| worker.name == crash::WORKER);
+                    self.store_crash.set(reporter.and_then(|worker| worker.last_error).map(|error| error.message));
+                }
+                sleep(storage_core::clock::poll_interval(STORE_EVERY)).await;
+            }
+        };
+        let store = async {
+            let worker = Worker::start("health/store");
+            loop {
+                worker.try_pass("Cannot read the health of the store.", self.check_store(store.health())).await;
+                let state = self.store();
+                let pause = if state.is_err() || is_comparing(&state) { UNKNOWN_STORE_EVERY } else { STORE_EVERY };
+                sleep(storage_core::clock::poll_interval(pause)).await;
+            }
+        };
+        let journal = async {
+            let worker = Worker::start("health/journal");
+            loop {
+                self.journal.set(worker.try_pass("Cannot read the size of the journal.", journal.extent()).await);
+                sleep(JOURNAL_EVERY).await;
+            }
+        };
+        tokio::join!(store, journal, consumers, crashes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::pending;
+
+    async fn answer(after: Duration, write_quorum: u32) -> Result<Option<StoreHealth>, Error> {
+        sleep(after).await;
+        Ok(Some(StoreHealth { write_quorum, ..StoreHealth::default() }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_is_unknown_before_its_first_answer_after_a_timeout_and_when_the_answer_is_old() {
+        let health = Health::default();
+        assert!(health.store().is_err());
+        health.check_store(answer(Duration::ZERO, 3)).await.unwrap();
+        sleep(STORE_EVERY + STORE_TIMEOUT).await;
+        assert!(health.store().is_ok(), "a slow regular check leaves no gap");
+        sleep(STORE_AGE_MAX).await;
+        assert!(health.store().is_err_and(|why| why.ends_with("s old")));
+        health.check_store(answer(Duration::ZERO, 3)).await.unwrap();
+        health.check_store(pending()).await.unwrap_err();
+        assert!(health.store().is_err_and(|why| why.contains("did not answer")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_answer_does_not_replace_that_of_a_later_request() {
+        let health = Health::default();
+        let later = async {
+            sleep(Duration::from_secs(1)).await;
+            health.check_store(answer(Duration::ZERO, 2)).await
+        };
+        let (first, second) = tokio::join!(health.check_store(answer(Duration::from_secs(2), 1)), later);
+        assert_ne!(first, second);
+        assert_eq!(health.store(), second);
+    }
+}

@@ -1,0 +1,227 @@
+//! The requests and reports of failover groups: which site is active, and how a switch is going.
+use super::ProblemReport;
+use isthmus_support::words::{some_of, utc};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+pub use storage_object::site_roles::Role;
+use storage_object::site_roles::{EndedSwitch, Group, Plan};
+
+/// The name of the group that commands use unless they are given another.
+pub const DEFAULT_GROUP: &str = "site";
+pub const DEFAULT_TIMEOUT_MILLIS: u64 = 30_000;
+/// How long the return of a lost site is pointed out, unless the roles change first.
+const RETURN_NOTED_MILLIS: u64 = 24 * 3_600_000;
+
+/// A request for a planned switch. A site can be named by its ID or by its Peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchRequest {
+    pub group: String,
+    /// The next active site, or `None` for all.
+    pub to: Option<String>,
+    pub timeout_millis: u64,
+    pub without: BTreeSet<String>,
+    pub is_for_maintenance: bool,
+    pub from_term: Option<u64>,
+}
+
+impl SwitchRequest {
+    pub fn new(group: &str, to: Option<&str>) -> Self {
+        SwitchRequest {
+            group: group.into(),
+            to: to.map(Into::into),
+            timeout_millis: DEFAULT_TIMEOUT_MILLIS,
+            without: BTreeSet::new(),
+            is_for_maintenance: false,
+            from_term: None,
+        }
+    }
+
+    /// Returns the request as the store takes it, with site IDs only.
+    pub fn plan(&self, id_of: impl Fn(&str) -> String) -> Plan {
+        Plan {
+            to: self.to.as_deref().map(&id_of),
+            timeout_millis: self.timeout_millis,
+            without: self.without.iter().map(|site| id_of(site)).collect(),
+            is_for_maintenance: self.is_for_maintenance,
+            from_term: self.from_term,
+        }
+    }
+}
+
+/// One failover group, as this site sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "FailoverGroupReport")]
+pub struct GroupReport {
+    pub group: String,
+    /// The ID of this site.
+    pub site: String,
+    /// The role of this site.
+    pub role: Role,
+    /// The only site that accepts writes; absent if all do.
+    pub active_site: Option<String>,
+    /// It increases with every change of the roles.
+    pub term: u64,
+    /// Whether every active site is known to have taken up its role, including the conditional writes.
+    pub is_settled: bool,
+    /// The IDs of the other members.
+    pub peers: Vec<String>,
+    /// The names and patterns of the group's buckets, and of those that it leaves out.
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+    /// What the switch in progress is doing.
+    pub switch: Option<String>,
+    /// The last switch that each member coordinated, the latest first.
+    pub ended: Vec<EndedSwitch>,
+    /// The sites without which synchronous rules continue until the next switch.
+    pub excused: Vec<String>,
+    /// The sites that a forced failover went without.
+    pub outages: Vec<OutageReport>,
+    /// What an operator should fix.
+    pub problems: Vec<String>,
+    /// What an operator should know.
+    pub notes: Vec<String>,
+}
+
+/// A site that a forced failover went without. The times are in Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct OutageReport {
+    pub site: String,
+    pub forced_at: u64,
+    /// The time from which its writes may have been missing; absent if unknown.
+    pub missing_since: Option<u64>,
+    /// When it had returned and sent all that it still had.
+    pub returned_at: Option<u64>,
+    /// Whether this site forced the failover. Other sites cannot tell exactly which writes were late.
+    pub is_forced_here: bool,
+}
+
+/// A page of the writes that a lost site delivered after a forced failover.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LateWrites {
+    pub writes: Vec<LateWrite>,
+    /// The position of the next page, if there is one.
+    pub next: Option<String>,
+}
+
+/// A version that a lost site created or changed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LateWrite {
+    pub site: String,
+    pub bucket: String,
+    pub key: String,
+    pub version_id: String,
+    /// When it did so, in Unix milliseconds.
+    pub written_at: u64,
+    pub is_delete: bool,
+    /// Whether the version is the key's latest now.
+    pub is_latest: bool,
+}
+
+impl GroupReport {
+    /// Describes a group from this site's state, and from the last states of the peers that answer.
+    pub fn new(name: &str, own: &Group, role: Role, others: &[&Group], now: u64) -> Self {
+        let all = || others.iter().copied().chain([own]);
+        let term = &own.term;
+        let has_settled = |site: &String| all().any(|it| it.site == *site && it.term == *term && it.is_settled);
+        let mut ended = Vec::from_iter(all().filter_map(|it| it.ended.clone()));
+        ended.sort_by_key(|switch| std::cmp::Reverse(switch.at));
+        let switch = own.switch.as_ref().map(|switch| {
+            let step = if switch.is_fenced { "writes are held" } else { "checking the sites" };
+            let waits_for = all().find(|it| it.site == switch.coordinator).and_then(|it| it.waits_for.as_ref());
+            let cause = waits_for.map(|cause| format!("; {cause}")).unwrap_or_default();
+            format!("switching to {}: {step}{cause}", switch.to.as_deref().unwrap_or("active-active"))
+        });
+        let outages = own.outages.iter().map(|(site, it)| OutageReport {
+            site: site.clone(),
+            forced_at: it.forced_at,
+            missing_since: it.missing_since,
+            returned_at: it.returned_at,
+            is_forced_here: it.feed_end.is_some(),
+        });
+        let mut report = GroupReport {
+            group: name.into(),
+            site: own.site.clone(),
+            role,
+            active_site: term.active.clone(),
+            term: term.number,
+            is_settled: match &term.active {
+                Some(site) => has_settled(site),
+                None => term.number == 0 || own.consent.peers.difference(&term.excused).all(has_settled),
+            },
+            peers: own.consent.peers.iter().cloned().collect(),
+            include: own.buckets().include.iter().cloned().collect(),
+            exclude: own.buckets().exclude.iter().cloned().collect(),
+            switch,
+            ended,
+            excused: term.excused.iter().cloned().collect(),
+            outages: outages.collect(),
+            ..GroupReport::default()
+        };
+        report.explain(own, now);
+        report
+    }
+
+    fn explain(&mut self, own: &Group, now: u64) {
+        let coordinator = own.switch.iter().filter(|switch| switch.is_fenced).map(|switch| &switch.coordinator);
+        let awaited = Vec::from_iter(own.unheard.iter().chain(coordinator));
+        if self.role == Role::Unconfirmed && !awaited.is_empty() {
+            self.problems.push(format!(
+                "this site accepts no writes until it has heard from {0}; if that is lost, run `isthmus failover force --lost {0}`",
+                some_of(&awaited, ",")
+            ));
+        }
+        if own.term.active.is_some() && own.consent.peers.is_empty() {
+            self.problems.push(
+                "the role stays although its FailoverGroup or its peers are gone; run `isthmus failover active-active`"
+                    .into(),
+            );
+        } else if *own.buckets() != own.consent.buckets {
+            self.problems.push("spec.buckets can change only while all sites are active; undo the edit, or run `isthmus failover active-active`".into());
+        }
+        for OutageReport { site, missing_since, returned_at, .. } in &self.outages {
+            let since = missing_since.map_or("an unknown time".into(), utc);
+            match returned_at {
+                None => self.problems.push(format!("what {site} wrote since {since} may be missing until it returns")),
+                Some(at) if *at < own.term.at || now.saturating_sub(*at) >= RETURN_NOTED_MILLIS => {}
+                Some(_) => self
+                    .notes
+                    .push(format!("{site} has returned after a forced failover; see `isthmus failover late-writes`")),
+            }
+        }
+        if !self.excused.is_empty() {
+            self.notes
+                .push(format!("until the next switch, synchronous rules continue without {}", self.excused.join(", ")));
+        }
+        let undone = self.ended.first().filter(|last| last.at > own.term.at).and_then(|last| last.undone.as_ref());
+        self.notes.extend(undone.map(|why| format!("the last switch was undone, because {why}")));
+    }
+
+    /// Says in one line which site accepts writes.
+    pub fn summary(&self) -> String {
+        let roles: String = match (self.role, &self.active_site) {
+            (Role::Active, None) => "all sites are active".into(),
+            (Role::Active, Some(site)) => format!("{site} is active, and the other sites are standbys"),
+            (Role::Standby, Some(site)) => format!("{site} is active, and this site is a standby"),
+            (Role::Leaving | Role::Arriving, _) => "the roles are being switched".into(),
+            _ => "this site's role is not confirmed".into(),
+        };
+        format!("group {}: {roles} (term {})", self.group, self.term)
+    }
+
+    /// Returns how a switch has ended, once it was undone or its new roles are in effect.
+    pub fn outcome(&self, id: u64) -> Option<&EndedSwitch> {
+        self.ended.iter().find(|switch| switch.id == id && (switch.undone.is_some() || self.is_settled))
+    }
+
+    /// Returns the conditions that degrade the site.
+    pub fn conditions(&self) -> Vec<ProblemReport> {
+        let resource = format!("FailoverGroup/{}", self.group);
+        let messages = self.problems.iter().map(|problem| format!("failover group {}: {problem}", self.group));
+        messages.map(|message| ProblemReport::condition(&resource, "FailoverProblem", message)).collect()
+    }
+}

@@ -1,0 +1,229 @@
+//! The state of a rule's `conditionalWrites` and `synchronous` options, derived from what the store reports.
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use storage_object::coordination::{RoleStatus, SynchronousStatus};
+
+/// Reason code for an option that works.
+pub const AVAILABLE: &str = "Available";
+/// Reason code for a synchronous rule that has acknowledged writes which its peers do not have.
+pub const ASYNCHRONOUS: &str = "ContinuingAsynchronously";
+/// Reason code for a peer whose release does not support an option.
+pub const PEER_TOO_OLD: &str = "PeerTooOld";
+
+/// The state of the options of one rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GuaranteeReport {
+    pub rule: String,
+    pub bucket: String,
+    pub prefix: String,
+    /// The deciding site that the rule names; absent without `conditionalWrites`.
+    pub configured_site: Option<String>,
+    /// The site that has the role, which a handover or takeover can make another one; absent until the sites have agreed.
+    pub deciding_site: Option<String>,
+    /// Whether conditional writes can be decided; absent without `conditionalWrites`.
+    pub conditional_writes: Option<OptionState>,
+    /// Whether writes are replicated before they are acknowledged; absent without `synchronous`.
+    pub synchronous: Option<OptionState>,
+    /// Whether acknowledged writes are missing at the peers; absent without `synchronous`, or if that is not known.
+    pub is_degraded: Option<bool>,
+}
+
+/// Whether an option works, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OptionState {
+    /// Absent if that is not known.
+    pub works: Option<bool>,
+    /// The reason code, in CamelCase.
+    pub reason: String,
+    /// A message that describes the state and, for a problem, what to do.
+    pub message: String,
+}
+
+impl GuaranteeReport {
+    /// The rule's options with their states. Each is named by its Kubernetes condition type.
+    pub fn options(&self) -> impl Iterator<Item = (&'static str, &OptionState)> {
+        let all = [("ConditionalWrites", &self.conditional_writes), ("Synchronous", &self.synchronous)];
+        all.into_iter().filter_map(|(name, state)| Some((name, state.as_ref()?)))
+    }
+}
+
+fn list(sites: &BTreeSet<String>) -> String {
+    sites.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+}
+
+/// Says what happens to the writes of a synchronous rule that has too few peers.
+pub fn without_peers(continues: bool) -> &'static str {
+    if continues { "writes continue asynchronously" } else { "writes get 503" }
+}
+
+impl OptionState {
+    fn new(works: bool, reason: &str, message: String) -> Self {
+        OptionState { works: Some(works), reason: reason.into(), message }
+    }
+
+    /// The state of an option that the store has not reported on.
+    pub fn unknown(why: &str) -> Self {
+        OptionState { works: None, reason: "StoreUnavailable".into(), message: why.into() }
+    }
+
+    /// The state of an option that the local store's release ignores.
+    pub fn store_too_old() -> Self {
+        Self::new(false, "StoreTooOld", "the local store's release ignores this option; upgrade the store".into())
+    }
+
+    /// The state of an option whose rule is invalid or lacks a Peer. `effect` says what clients see.
+    #[doc(hidden)]
+    pub fn not_in_effect(effect: &str) -> Self {
+        let message =
+            format!("{effect}, because the rule is invalid or lacks a Peer; correct it, or remove the option");
+        Self::new(false, "RuleNotInEffect", message)
+    }
+
+    /// The state of conditional writes while the link to the deciding site is suspended.
+    pub fn suspended() -> Self {
+        Self::new(false, "Suspended", "conditional writes get 503: the link to the deciding site is suspended".into())
+    }
+
+    /// The state of conditional writes while the deciding site `site` cannot be reached.
+    pub fn unreachable(site: &str) -> Self {
+        let message = format!(
+            "conditional writes get 503: site {site} does not answer; if it is lost, see `isthmus failover take-over`"
+        );
+        Self::new(false, "DecidingSiteUnreachable", message)
+    }
+
+    /// Describes the deciding site of a prefix. `too_old` lists the sites whose release does not support it.
+    pub fn of_role(role: &RoleStatus, too_old: &BTreeSet<String>) -> Self {
+        let failing = |reason, why: String| Self::new(false, reason, format!("conditional writes get 503: {why}"));
+        let site = role.term.as_ref().map(|term| &term.site);
+        let disagreement = role.disagreeing.iter().next().map(|(other, named)| {
+            format!("site {other} names {named} as decidingSite, and this site names {}", role.named)
+        });
+        if !too_old.is_empty() {
+            let why = format!("the release at {} does not support conditionalWrites; upgrade it", list(too_old));
+            return failing(PEER_TOO_OLD, why);
+        }
+        if !role.without_option.is_empty() {
+            let sites = list(&role.without_option);
+            let why =
+                format!("{sites} needs a rule with conditionalWrites and the same prefix, and a grant for this site");
+            return failing("PeerLacksOption", why);
+        }
+        match (site, disagreement) {
+            (Some(site), _) if role.is_available && role.is_unserved => failing(
+                "DecidingSiteCannotSend",
+                format!("the link from site {site} to this site is down or suspended; see `isthmus status` there"),
+            ),
+            (Some(site), Some(disagreement)) if role.is_available => {
+                Self::new(true, "SitesDisagree", format!("site {site} decides until all sites agree; {disagreement}"))
+            }
+            (Some(site), None) if role.is_available && *site != role.named => {
+                let message =
+                    format!("site {site} decides, but the rule names {}; set decidingSite: {site}", role.named);
+                Self::new(true, "DecidedElsewhere", message)
+            }
+            (Some(site), None) if role.is_available => Self::new(true, AVAILABLE, format!("site {site} decides")),
+            (Some(site), _) if role.silent.contains(site) => Self::unreachable(site),
+            (Some(site), _) if role.waits_for.is_empty() => {
+                failing("WaitingForSites", format!("site {site} has not started deciding yet"))
+            }
+            (Some(site), _) => failing(
+                "WaitingForSites",
+                format!(
+                    "site {site} starts deciding once it has heard from {} and has their writes",
+                    list(&role.waits_for)
+                ),
+            ),
+            (None, Some(disagreement)) => failing("SitesDisagree", format!("{disagreement}; name the same site")),
+            (None, None) if role.silent.is_empty() => {
+                failing("WaitingForSites", format!("site {} has not heard from all sites yet", role.named))
+            }
+            (None, None) => failing(
+                "WaitingForSites",
+                format!("all sites must agree first, and {} does not answer", list(&role.silent)),
+            ),
+        }
+    }
+
+    /// Describes a synchronous rule. `continues` is its behaviour after a timeout, and `too_old` lists the peers whose
+    /// release does not support it.
+    pub fn of_synchronous(status: &SynchronousStatus, continues: bool, too_old: &BTreeSet<String>) -> Self {
+        let effect = without_peers(continues);
+        if status.is_degraded {
+            let message = "writes were acknowledged before enough peers had them, and are lost if this site fails now";
+            Self::new(false, ASYNCHRONOUS, message.into())
+        } else if !too_old.is_empty() {
+            let sites = list(too_old);
+            let message = format!("the release at {sites} does not support synchronous replication; upgrade it");
+            Self::new(status.has_enough_links, PEER_TOO_OLD, message)
+        } else if status.has_enough_links && status.has_timed_out {
+            let message = "a write got 503 within the last minute, because the peers did not confirm it in time; check the \
+                           lag, and that the timeout covers the largest object";
+            Self::new(false, "WritesTimedOut", message.into())
+        } else if status.has_enough_links && status.has_unconfirmed_past {
+            let message = "the peers have not confirmed the writes from before the store's restart yet; see `isthmus rule backlog`";
+            OptionState { works: None, reason: "EarlierWritesUnconfirmed".into(), message: message.into() }
+        } else if status.has_enough_links {
+            Self::new(true, AVAILABLE, "writes are acknowledged once enough peers have them".into())
+        } else {
+            Self::new(false, "TooFewPeers", format!("{effect}, because too few of the rule's links can send"))
+        }
+    }
+}
+
+/// How an operator moves the role of the deciding site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RoleMove {
+    /// From this site to the peer. All sites must be reachable.
+    HandOver,
+    /// From the peer to this site. All sites must be reachable.
+    TakeOver,
+    /// To this site, without the sites that are unreachable.
+    Force,
+}
+
+impl RoleMove {
+    /// The name in requests.
+    pub fn name(self) -> &'static str {
+        match self {
+            RoleMove::HandOver => "hand-over",
+            RoleMove::TakeOver => "take-over",
+            RoleMove::Force => "force",
+        }
+    }
+}
+
+/// The result of a command that moves the role of one rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MovedRole {
+    pub rule: String,
+    /// The site that had the role, if one had.
+    pub from: Option<String>,
+    pub to: String,
+    /// The unreachable sites that a forced takeover does not wait for.
+    pub excused: Vec<String>,
+    /// Why the role stays where it is.
+    pub refusal: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_synchronous_rule_with_enough_links_is_available_only_if_nothing_is_in_doubt() {
+        let check = |status: SynchronousStatus, works, reason: &str| {
+            let state = OptionState::of_synchronous(&status, true, &BTreeSet::new());
+            assert_eq!((state.works, state.reason.as_str()), (works, reason));
+        };
+        let up = || SynchronousStatus { has_enough_links: true, ..SynchronousStatus::default() };
+        let restarted = || SynchronousStatus { has_unconfirmed_past: true, ..up() };
+        check(up(), Some(true), AVAILABLE);
+        check(SynchronousStatus { has_timed_out: true, ..up() }, Some(false), "WritesTimedOut");
+        check(restarted(), None, "EarlierWritesUnconfirmed");
+        check(SynchronousStatus { is_degraded: true, ..restarted() }, Some(false), ASYNCHRONOUS);
+        check(SynchronousStatus { has_enough_links: false, ..restarted() }, Some(false), "TooFewPeers");
+    }
+}

@@ -1,0 +1,60 @@
+//! Status reports on a site, a link, a verification or a job. Commands, the status page and metrics all read the same
+//! snapshot, so they cannot disagree. The types are plain data that any module may use.
+//!
+//! This crate is internal. The supported API is what `isthmus` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+#[macro_use]
+extern crate isthmus_support;
+
+pub mod answer;
+pub mod cause;
+pub mod consumer;
+pub mod contents;
+pub mod coverage;
+pub mod failover;
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixture;
+pub mod forecast;
+pub mod guarantee;
+pub mod health;
+pub mod job;
+pub mod labels;
+pub mod lateness;
+pub mod link;
+pub mod locations;
+pub mod lock;
+pub mod lost;
+pub mod migration;
+pub mod pools;
+pub mod protection;
+pub mod received;
+pub mod redundancy;
+pub mod requests;
+pub mod resources;
+pub mod scan;
+pub mod site;
+pub mod site_replication;
+pub mod sites;
+pub mod software;
+pub mod summary;
+pub mod teams;
+pub mod traffic;
+pub mod transport;
+pub mod verdict;
+pub mod verification;
+pub mod workers;
+
+pub use consumer::{ConsumerReport, DroppedConsumer};
+pub use isthmus_link::LinkState;
+pub use link::{BlockedIncoming, ConditionReport, LinkReport, ProofReport};
+pub use redundancy::RedundancyReport;
+pub use resources::Kind;
+pub use scan::ScanReport;
+pub use site::{
+    BucketReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,
+    OtherCertificates, PeerReport, ProblemReport, RefillReport, SiteReport, StoreReport, Validity,
+};
+pub use storage_api::{DrainReport, PoolReport, SetReport};
+pub use verification::{LinkVerify, Sample, VerifyReport};
+pub use workers::WorkersReport;

@@ -1,0 +1,98 @@
+//! Tests the verdict on a site for each state of its drives and their redundancy.
+use super::*;
+use crate::fixture::{site, store, with_lost_versions};
+use crate::verdict::verdict;
+
+fn reasons(report: &SiteReport) -> String {
+    report.reasons().iter().map(|reason| reason.word).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_site_is_healthy_only_with_full_redundancy() {
+    for (drives, tolerated, expected) in [
+        ("........", Some(4), ""),
+        (".", Some(0), ""),
+        ("........", Some(3), "RedundancyReduced"),
+        ("........", None, "RedundancyUnknown"),
+        ("????????", None, "RedundancyUnknown"),
+        ("???.....", Some(1), "RedundancyReduced"),
+        ("ccc.....", Some(1), "RedundancyReduced DriveHealing"),
+        ("x.......", Some(3), "RedundancyReduced DriveOffline"),
+        // The drive failed after the number was computed.
+        ("x.......", Some(4), "DriveOffline"),
+        ("r.......", Some(4), "DriveHealing"),
+    ] {
+        assert_eq!(reasons(&site(store(drives, tolerated))), expected, "{drives} {tolerated:?}");
+    }
+    let reduced = verdict(&site(store("ccc.....", Some(1))));
+    assert!(reduced.starts_with("DEGRADED  site fra: redundancy is reduced: 1 more drive may fail instead of 4"));
+}
+
+#[test]
+fn a_slow_drive_and_writes_of_the_last_seconds_leave_the_site_healthy() {
+    assert_eq!(verdict(&site(store("c?......", Some(4)))), "HEALTHY  site fra, 0 links\n\n");
+    assert_eq!(verdict(&site(store("...s....", Some(4)))), "HEALTHY  site fra, 0 links; drive 3 is slow\n\n");
+    assert!(verdict(&site(store("xs.s....", Some(3)))).ends_with("; drives 1, 3 are slow\n\n"));
+}
+
+#[test]
+fn lost_versions_keep_the_site_degraded_even_without_parity() {
+    for drives in ["........", "."] {
+        let report = site(with_lost_versions(drives, 16));
+        assert_eq!(verdict(&report), "DEGRADED  site fra: 16 versions are lost: isthmus storage lost\n\n");
+        assert_eq!((report.reasons()[0].word, report.reasons()[0].count), ("VersionsLost", 16));
+    }
+}
+
+#[test]
+fn a_store_is_called_read_only_or_unavailable_only_if_it_is() {
+    let first_reason = |drives| site(store(drives, Some(0))).reasons().remove(0).message;
+    assert!(first_reason("xxxx....").starts_with("the store is read-only: 4 of 8 drives accept writes, and 5 are"));
+    assert!(first_reason("ffff....").starts_with("the store is read-only except for deletes: 4 of 8"));
+    for drives in ["xxxxx...", "rrrrx..."] {
+        assert!(first_reason(drives).starts_with("the store is unavailable: 3 of 8 drives are online, and 4 are"));
+    }
+    // New drives accept writes while they are rebuilt.
+    assert_eq!(reasons(&site(store("rrrr....", Some(0)))), "RedundancyReduced DriveHealing");
+    assert_eq!(reasons(&site(store("rxxx....", Some(0)))), "RedundancyReduced DriveOffline DriveHealing");
+}
+
+#[test]
+fn a_store_that_is_too_full_for_large_objects_is_not_healthy() {
+    assert_eq!(reasons(&site(store("nnnn", Some(2)))), "DriveFull");
+}
+
+#[test]
+fn an_older_store_is_judged_by_its_drives_and_its_redundancy_is_called_unknown() {
+    let older = |drives| site(StoreReport { redundancy: None, ..store(drives, None) });
+    assert_eq!(
+        verdict(&older("....")),
+        "HEALTHY  site fra, 0 links; redundancy is unknown: the store's release does not report it\n\n"
+    );
+    assert_eq!(reasons(&older("?...")), "RedundancyUnknown");
+    assert_eq!(reasons(&older("c...")), "DriveHealing");
+    assert!(verdict(&older("xxx.")).contains("the store is unavailable: 1 of 4 drives are online, and 2 are"));
+}
+
+#[test]
+fn a_store_that_has_not_answered_is_not_healthy() {
+    let silent = SiteReport { store_unknown: Some("the store did not answer".into()), ..SiteReport::default() };
+    assert_eq!(reasons(&silent), "RedundancyUnknown");
+    let unreachable = SiteReport { store_error: Some("connection refused".into()), ..site(store("....", Some(2))) };
+    assert_eq!(reasons(&unreachable), "StoreUnreachable");
+    assert_eq!(unreachable.safety(), Some(Safety::Unknown { why: "connection refused" }));
+}
+
+#[test]
+fn the_explanation_of_the_store_is_shown() {
+    let explained = |tolerated| {
+        let mut store = store("x...", tolerated);
+        store.redundancy.as_mut().unwrap().reason = Some("drive 0 is offline".into());
+        store.redundancy_details()
+    };
+    assert_eq!(
+        explained(Some(1)),
+        "redundancy is reduced: 1 more drive may fail instead of 2 (drive 0 is offline); one more failure stops writes"
+    );
+    assert_eq!(explained(None), "redundancy is unknown: drive 0 is offline; one more failure stops writes");
+}

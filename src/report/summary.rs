@@ -1,0 +1,90 @@
+//! Summarises the links of a large site: totals, the causes that links share, and the order from worst to best.
+use super::{LinkReport, LinkState};
+use isthmus_support::words::{bytes, seconds};
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
+
+/// How much attention a link needs, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    None,
+    /// The link has nothing to send, but could not send it now.
+    Paused,
+    Retrying,
+    Behind,
+    NeedsAction,
+}
+
+/// Returns the main problem of a link as a reason code.
+fn problem(link: &LinkReport) -> (Urgency, &str) {
+    let waiting = if link.backlog_versions == Some(0) { Urgency::Paused } else { Urgency::Behind };
+    match (link.conditions.first(), link.state()) {
+        _ if link.braked_since.is_some() => (Urgency::NeedsAction, "MassDelete"),
+        _ if link.parked_versions > 0 => (Urgency::NeedsAction, "VersionsParked"),
+        _ if link.suspended.is_some() => (waiting, "Suspended"),
+        (Some(condition), _) => (Urgency::NeedsAction, &condition.reason),
+        (_, LinkState::Blocked | LinkState::Stopped) => (Urgency::NeedsAction, "Blocked"),
+        (_, LinkState::PeerDown) => (waiting, "PeerDown"),
+        (_, state) if link.lag_seconds.is_none() && (state != LinkState::Standby || link.is_unknown_elsewhere()) => {
+            (Urgency::Behind, "LagUnknown")
+        }
+        _ if link.is_late() => (Urgency::Behind, "Late"),
+        _ if link.clock_ahead_versions > 0 => (Urgency::Retrying, "ClockAhead"),
+        _ if link.retry_versions > 0 => (Urgency::Retrying, "Retrying"),
+        _ => (Urgency::None, ""),
+    }
+}
+
+/// Orders links from worst to best: by the attention that they need, then by lag, then by backlog.
+pub fn worst_first(a: &LinkReport, b: &LinkReport) -> Ordering {
+    let rank = |link: &LinkReport| (problem(link).0, !link.is_standby() || link.lag_seconds.is_some());
+    rank(b).cmp(&rank(a)).then_with(|| b.by_lag(a)).then(b.backlog_versions.cmp(&a.backlog_versions))
+}
+
+/// The links to one peer that have the same main problem.
+pub struct Cause<'a> {
+    pub reason: &'a str,
+    pub links: usize,
+    pub worst: &'a LinkReport,
+}
+
+/// Groups the links that have a problem by peer and reason, the most urgent first. A rare cause thus stays visible beside
+/// one that thousands of links share.
+pub fn causes<'a>(links: impl IntoIterator<Item = &'a LinkReport>) -> Vec<Cause<'a>> {
+    let mut all: BTreeMap<(&str, &str), Cause> = BTreeMap::new();
+    for link in links {
+        let (urgency, reason) = problem(link);
+        if urgency == Urgency::None {
+            continue;
+        }
+        let cause = all.entry((reason, &link.peer)).or_insert(Cause { reason, links: 0, worst: link });
+        cause.links += 1;
+        if worst_first(link, cause.worst).is_lt() {
+            cause.worst = link;
+        }
+    }
+    let mut all: Vec<Cause> = all.into_values().collect();
+    all.sort_by_key(|cause| Reverse((problem(cause.worst).0, cause.links)));
+    all
+}
+
+/// Describes all links in one line: their states, their backlog and the highest lag.
+pub fn totals(links: &[LinkReport]) -> String {
+    let mut states: BTreeMap<&str, usize> = BTreeMap::new();
+    for link in links {
+        *states.entry(if link.state.is_empty() { "starting" } else { &link.state }).or_default() += 1;
+    }
+    let states: Vec<String> = states.iter().map(|(state, count)| format!("{count} {state}")).collect();
+    let mut line = format!("{} in total: {}", links.len(), states.join(", "));
+    let unknown = links.iter().filter(|link| link.lag_seconds.is_none()).count();
+    if unknown > 0 {
+        line += &format!("; lag unknown for {unknown}");
+    }
+    if let Some(lag) = links.iter().filter_map(|link| link.lag_seconds).reduce(f64::max) {
+        let versions: u64 = links.iter().filter_map(|link| link.backlog_versions).sum();
+        let size = bytes(links.iter().filter_map(|link| link.backlog_bytes).sum());
+        let known = if unknown > 0 { "known " } else { "" };
+        line += &format!("; highest {known}lag {}; {known}backlog {versions} / {size}", seconds(lag));
+    }
+    line
+}

@@ -1,0 +1,97 @@
+//! Formats a report as text: the verdict on a site, and a link's lag, backlog and reason for being held.
+//!
+//! `report/health.rs` determines the reasons. The command line and the status page call these functions.
+use super::redundancy::Safety;
+use super::{LinkReport, SiteReport, StoreReport};
+use isthmus_support::words::{bytes, count, seconds, utc};
+
+/// Formats the lag of a link.
+pub fn lag(link: &LinkReport) -> String {
+    link.lag_seconds.map_or("unknown".into(), seconds)
+}
+
+/// Formats the backlog of a link as versions and bytes.
+pub fn backlog(link: &LinkReport) -> String {
+    match (link.backlog_versions, link.backlog_bytes) {
+        (Some(0), _) => "0".into(),
+        (Some(versions), Some(size)) => format!("{versions} / {}", bytes(size)),
+        _ => "unknown".into(),
+    }
+}
+
+/// So many recent deletes are shown, long before a brake holds any back.
+const DELETES_SHOWN_MIN: u64 = 1_000;
+
+/// Returns the reason why a link is not replicating or, if nothing blocks it, its last error.
+pub fn why(link: &LinkReport) -> String {
+    if let Some(condition) = link.conditions.first().filter(|_| link.suspended.is_none()) {
+        return format!("{}: {}", condition.reason, condition.message);
+    }
+    if link.clock_ahead_versions > 0 && !link.is_held() {
+        let n = link.clock_ahead_versions;
+        return format!(
+            "clock_ahead: {n} versions have timestamps ahead of the peer's clock and will replicate once it catches \
+             up; check time synchronization (NTP)"
+        );
+    }
+    match (&link.suspended, link.braked_since, &link.last_error) {
+        (Some(held), ..) => held.since.map_or(held.cause(), |at| format!("{}, {}", held.cause(), utc(at))),
+        (None, Some(since), _) => {
+            let (deletes, since) = (link.braked_versions, utc(since));
+            format!(
+                "MassDelete: {deletes} deletes held since {since}; to replicate them, run isthmus rule release {}",
+                link.rule
+            )
+        }
+        (None, None, Some(error)) => error.clone(),
+        (None, None, None) if link.recent_deletes >= DELETES_SHOWN_MIN => {
+            let (deletes, rule) = (link.recent_deletes, &link.rule);
+            format!(
+                "{deletes} deletes were replicated recently; if that is unexpected, run isthmus rule suspend {rule}"
+            )
+        }
+        (None, None, None) => "-".into(),
+    }
+}
+
+/// The first line of a status report: HEALTHY, or DEGRADED with the reasons.
+pub fn verdict(report: &SiteReport) -> String {
+    let (word, summary) = word_and_summary(report);
+    format!("{word}  {summary}\n\n")
+}
+
+/// The two parts of [`verdict`].
+pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
+    let reasons: Vec<_> = report.reasons().into_iter().map(|reason| reason.message).collect();
+    let (word, summary) = if reasons.is_empty() {
+        ("HEALTHY", format!("site {}, {}", report.site, count(report.links.len(), "link")))
+    } else {
+        ("DEGRADED", format!("site {}: {}", report.site, reasons.join("; ")))
+    };
+    // These notes do not change the verdict.
+    let not_reported = report.safety().filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
+    let slow = report.store.as_ref().and_then(StoreReport::slow_drives);
+    (word, [summary].into_iter().chain(not_reported).chain(slow).collect::<Vec<_>>().join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PeerReport;
+
+    #[test]
+    fn many_deletes_are_shown_before_a_brake_holds_them() {
+        let of = |recent_deletes| why(&LinkReport { rule: "logs".into(), recent_deletes, ..LinkReport::default() });
+        assert_eq!(of(DELETES_SHOWN_MIN - 1), "-");
+        assert!(of(1_200).contains("1200 deletes") && of(1_200).contains("isthmus rule suspend logs"));
+    }
+
+    #[test]
+    fn the_verdict_names_who_is_down_and_what_to_do_next() {
+        let peer = |name: &str, is_up| PeerReport { peer: name.into(), is_up, ..PeerReport::default() };
+        let of = |peers| verdict(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
+        assert!(of(vec![peer("ams", true)]).starts_with("HEALTHY  site fra, 0 links\n"));
+        let both = of(vec![peer("ams", false), peer("osl", true), peer("waw", false)]);
+        assert_eq!(both, "DEGRADED  site fra: 2 of 3 peers down (ams, waw): isthmus peer explain ams\n\n");
+    }
+}

@@ -1,0 +1,189 @@
+//! What the directory watcher and the Kubernetes watcher share: the form in which they remember a valid resource, and the
+//! building and publishing of snapshots.
+use super::Problem;
+use super::accept::Doc;
+use super::extension::{self, Entry, Objection};
+use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
+use super::refs::{MISSING_REASONS, Refs};
+use super::requested::{self, Requested};
+use super::validate::{Draft, NAMESPACE, check_namespace, common_namespace, validate_borrowed};
+use super::watch_directory::{AcceptedSpec, Snapshot};
+use isthmus_report::Kind;
+use isthmus_support::document::Node;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::watch::Sender;
+
+/// The last version of a resource that was valid by itself.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Active {
+    /// The resource as `kind/namespace/name`.
+    name: String,
+    body: Body,
+    /// The resource as the journal stores it. Its line number is not updated when the resource moves within its file.
+    stored: AcceptedSpec,
+    pub input: Option<Input>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Body {
+    RuleSet(Draft),
+    Extension(extension::Document),
+}
+
+impl Active {
+    /// Validates a resource by itself. The arguments are those of [`judge`], with the resource's file and text.
+    pub fn judge(
+        file: &Path,
+        node: &Node,
+        place: String,
+        last: Option<&Active>,
+        generation: Option<u64>,
+        input: Option<Input>,
+    ) -> Result<Active, Vec<Finding>> {
+        let Some(entry) = node.text("kind").and_then(Entry::find) else {
+            let last = last.and_then(|last| StoredDocument::decode(last.stored.generation, &last.stored.spec));
+            let document = judge(node, place, last.as_ref().map(|(_, document)| document), generation)?;
+            let spec = StoredDocument::encode_with(file.into(), &document, input.clone());
+            return Ok(Active::of_rule_set(&document, spec, input));
+        };
+        let document = entry.judge(node, place, last.and_then(Active::extension), generation)?;
+        let stored = StoredDocument {
+            file: file.into(),
+            place: document.place.clone(),
+            kind: document.kind.into(),
+            document: document.json.clone(),
+            input: input.clone(),
+        };
+        let spec = serde_json::to_string(&stored).expect("the value serializes to JSON");
+        Ok(Active::of_extension(document, spec, input))
+    }
+
+    fn of_rule_set(document: &ValidDocument, mut spec: String, input: Option<Input>) -> Active {
+        spec.shrink_to_fit();
+        let stored = AcceptedSpec { generation: document.generation, spec };
+        Active { name: document.name(), body: Body::RuleSet(document.draft()), stored, input }
+    }
+
+    fn of_extension(document: extension::Document, spec: String, input: Option<Input>) -> Active {
+        let name = format!("{}/{}/{}", document.kind, document.namespace().unwrap_or(NAMESPACE), document.name());
+        let stored = AcceptedSpec { generation: document.generation, spec };
+        Active { name, body: Body::Extension(document), stored, input }
+    }
+
+    /// Reads a row of the journal, and returns the resource with its file, or `None` if this release cannot read it.
+    pub fn restore((generation, spec): (u64, String)) -> Option<(PathBuf, Active)> {
+        if let Some((file, document, input)) = StoredDocument::decode_with(generation, &spec) {
+            return Some((file, Active::of_rule_set(&document, spec, input)));
+        }
+        let StoredDocument { file, input, .. } = serde_json::from_str(&spec).ok()?;
+        let stored = AcceptedSpec { generation, spec };
+        Some((file, Active::of_extension(extension::Document::decode(&stored)?, stored.spec, input)))
+    }
+
+    /// Returns the same resource as a part of another file.
+    pub fn moved_to(&self, file: &Path) -> Option<Active> {
+        let stored = StoredDocument { file: file.into(), ..serde_json::from_str(&self.stored.spec).ok()? };
+        Active::restore((self.stored.generation, serde_json::to_string(&stored).ok()?)).map(|(_, active)| active)
+    }
+
+    /// Whether an API server gave the resource this UID.
+    pub fn has_uid(&self, uid: &str) -> bool {
+        serde_json::from_str::<StoredDocument>(&self.stored.spec).is_ok_and(|it| it.document["metadata"]["uid"] == uid)
+    }
+
+    /// The kind and name of the resource.
+    pub fn id(&self) -> (&'static str, &str) {
+        match &self.body {
+            Body::RuleSet(draft) => draft.value.id(),
+            Body::Extension(document) => (document.kind, document.name()),
+        }
+    }
+
+    /// Records where the resource is now, and copies it only if that has changed.
+    pub fn set_place(this: &mut Arc<Active>, new: String) {
+        let (Body::RuleSet(Draft { place, .. }) | Body::Extension(extension::Document { place, .. })) = &this.body;
+        if *place != new {
+            let (Body::RuleSet(Draft { place, .. }) | Body::Extension(extension::Document { place, .. })) =
+                &mut Arc::make_mut(this).body;
+            *place = new;
+        }
+    }
+
+    fn draft(&self) -> Option<&Draft> {
+        if let Body::RuleSet(draft) = &self.body { Some(draft) } else { None }
+    }
+
+    fn extension(&self) -> Option<&extension::Document> {
+        if let Body::Extension(document) = &self.body { Some(document) } else { None }
+    }
+}
+
+/// Checks the resources against each other. `problems` are those of single resources and files, and `options` is
+/// what the invalid ones among them ask for.
+pub(super) fn snapshot(
+    documents: &[&Active],
+    mut problems: Vec<Problem>,
+    mut options: Vec<Requested>,
+    previous: &Snapshot,
+) -> Snapshot {
+    let drafts: Vec<&Draft> = documents.iter().filter_map(|document| document.draft()).collect();
+    let (mut rules, mismatches) = validate_borrowed(&drafts, Some(&previous.rules));
+    problems.extend(mismatches);
+    let extensions = Vec::from_iter(documents.iter().filter_map(|document| document.extension()));
+    let namespace = common_namespace(drafts.iter().map(|draft| draft.namespace.as_deref()));
+    for (position, Objection { field, reason, message }) in extension::check_together(&extensions, namespace, &rules) {
+        let resource = extensions[position];
+        let document = format!("{}/{namespace}/{}", resource.kind, resource.name());
+        let place = format!("{} {field}", resource.place).trim_start().into();
+        problems.push(Problem { document, place, reason, message });
+    }
+    let mut accepted = BTreeMap::new();
+    for document in documents {
+        if document.extension().is_some_and(|it| check_namespace(it.namespace(), namespace).is_some()) {
+            continue;
+        }
+        // If the edit of a rule conflicts with other resources, its earlier version stays active, also after a restart.
+        let (kind, name) = document.id();
+        let earlier = (rules.rules.get(name))
+            .filter(|rule| kind == Kind::Rule.word() && rule.generation != document.stored.generation)
+            .and_then(|rule| previous.accepted.get(&document.name).filter(|it| it.generation == rule.generation));
+        // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
+        accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
+    }
+    problems.extend(super::kms_key::suspend_unsupported(&mut rules, &accepted));
+    options.extend(drafts.iter().filter_map(|draft| match &draft.value {
+        Doc::Rule(rule) => Requested::of_rule(rule),
+        _ => None,
+    }));
+    requested::add_unmet(&mut accepted, options, &rules);
+    Snapshot { rules, problems, accepted }
+}
+
+/// Adds the references that are missing, and sends the snapshot if it differs from the last one.
+pub(super) fn publish(sender: &Sender<Snapshot>, mut snapshot: Snapshot, refs: Option<&Refs>) {
+    snapshot.problems.retain(|problem| !is_missing(problem));
+    snapshot.problems.extend(refs.iter().flat_map(|refs| refs.missing(&snapshot.rules)));
+    // Comparing and freeing snapshots under the write lock would hold up every incoming version.
+    let has_changed = *sender.borrow() != snapshot;
+    if has_changed {
+        sender.send_replace(snapshot);
+    }
+}
+
+/// Looks again for missing references, and updates the published snapshot if the result differs.
+pub(super) fn update_missing(sender: &Sender<Snapshot>, refs: &Refs) {
+    let missing = refs.missing(&sender.borrow().rules);
+    let has_changed = sender.borrow().problems.iter().filter(|problem| is_missing(problem)).ne(&missing);
+    if has_changed {
+        sender.send_modify(|snapshot| {
+            snapshot.problems.retain(|problem| !is_missing(problem));
+            snapshot.problems.extend(missing);
+        });
+    }
+}
+
+fn is_missing(problem: &Problem) -> bool {
+    MISSING_REASONS.contains(&problem.reason)
+}

@@ -1,0 +1,188 @@
+//! BucketClass resources as plain values, and the admission of a Bucket to its class. Pure.
+use super::RuleSet;
+use super::accept::{UnusableField, parse_bytes, parse_duration};
+use super::claims::ClaimId;
+use super::extension::{Extension, Metadata, Objection};
+use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
+use super::resource::bucket_class::{BucketClass, BucketClassSpec};
+use super::resource::shared::Bytes;
+use isthmus_drill as drill;
+use isthmus_report::Kind;
+use storage_core::bucket_pattern;
+
+/// A BucketClass.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Class {
+    pub name: String,
+    pub generation: u64,
+    pub spec: BucketClassSpec,
+    /// The names of the Peers, which may not exist.
+    pub peers: Vec<String>,
+    pub history_days: Option<u32>,
+    pub rpo_millis: Option<u64>,
+    pub namespace_bytes: Option<u64>,
+    pub default_bytes: Option<u64>,
+    pub buckets_max: Option<u32>,
+}
+
+/// Converts a quota to bytes.
+pub(super) fn parse_quota(field: &'static str, quota: Option<&Bytes>) -> Result<Option<u64>, UnusableField> {
+    match quota.map(parse_bytes).transpose() {
+        Ok(Some(0)) => Err(UnusableField { field, message: "must be greater than 0".into() }),
+        parsed => parsed.map_err(|message| UnusableField { field, message }),
+    }
+}
+
+impl Extension for Class {
+    const KIND: Kind = Kind::BucketClass;
+    const RESOURCES: [&'static str; 2] = ["bucketclasses", "bucketclasses/status"];
+    type Resource = BucketClass;
+
+    fn accept(resource: BucketClass, metadata: Metadata) -> Result<Self, UnusableField> {
+        let spec = resource.spec;
+        let namespace_bytes = parse_quota("spec.quota.perNamespace", spec.quota.per_namespace.as_ref())?;
+        let default_bytes = parse_quota("spec.quota.perBucketDefault", spec.quota.per_bucket_default.as_ref())?;
+        if namespace_bytes.is_some() && default_bytes > namespace_bytes {
+            let message = "exceeds perNamespace; lower it".into();
+            return Err(UnusableField { field: "spec.quota.perBucketDefault", message });
+        }
+        let is_unusable = |pem: &String| !pem.contains("-----BEGIN CERTIFICATE-----") || pem.contains("PRIVATE KEY");
+        if spec.endpoint.ca_bundle.as_ref().is_some_and(is_unusable) {
+            let message = "must have PEM certificates, and no private key, because every team gets it".into();
+            return Err(UnusableField { field: "spec.endpoint.caBundle", message });
+        }
+        Ok(Class {
+            name: metadata.name,
+            generation: metadata.generation,
+            peers: spec.peers.iter().map(|peer| peer.name.clone()).collect(),
+            history_days: spec.history_window.as_ref().and_then(|window| window.strip_suffix('d')?.parse().ok()),
+            rpo_millis: spec.rpo.as_ref().and_then(parse_duration),
+            namespace_bytes,
+            default_bytes,
+            buckets_max: spec.quota.buckets.map(i32::unsigned_abs),
+            spec,
+        })
+    }
+
+    fn summary(&self) -> String {
+        let with = if self.peers.is_empty() { "" } else { ", replicated with " };
+        format!("buckets for {}{with}{}", self.spec.namespaces.join(", "), self.peers.join(", "))
+    }
+
+    fn objections(&self, rules: &RuleSet, _earlier: &[Self]) -> Vec<Objection> {
+        let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
+        if site.external.is_some() {
+            let message =
+                "a BucketClass needs the bundled store; create buckets with the external store's tools".into();
+            return vec![Objection { field: "spec.siteRef".into(), reason: "InvalidSpec", message }];
+        }
+        let of_peer = |(position, name): (usize, &String)| {
+            let (reason, problem) = match rules.peers.get(name) {
+                Some(peer) if peer.site_id != site.site_id => return None,
+                Some(_) => ("TargetIsSource", "is this site itself;"),
+                None if rules.foreign.contains_key(name) => ("InvalidSpec", "is an external S3 target;"),
+                None => ("PeerNotFound", "does not exist or is invalid; connect that site, or"),
+            };
+            let message = format!("Peer {name} {problem} remove it from the list");
+            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+        };
+        self.peers.iter().enumerate().filter_map(of_peer).collect()
+    }
+}
+
+/// What a class adds to the spec of a Bucket that it admits.
+#[derive(Debug, PartialEq)]
+pub struct Admitted {
+    pub bucket: String,
+    /// Without the prefix, an administrator must have assigned the bucket to the namespace.
+    pub has_prefix: bool,
+    pub quota_bytes: Option<u64>,
+    pub versioning: Option<Versioning>,
+}
+
+impl Class {
+    /// Whether a namespace may use this class.
+    pub fn allows(&self, namespace: &str) -> bool {
+        bucket_pattern::any_matches(&self.spec.namespaces, namespace)
+    }
+
+    /// Refuses a namespace that may not use this class.
+    pub fn admit_namespace(&self, namespace: &str) -> Result<(), Objection> {
+        if self.allows(namespace) {
+            return Ok(());
+        }
+        let problem = format!("does not allow the namespace {namespace}; ask the site's administrator");
+        Err(Objection { reason: "NamespaceNotAllowed", ..self.objection("spec.className", &problem) })
+    }
+
+    /// Checks one Bucket. The store checks the namespace's totals, and who owns the name.
+    ///
+    /// `bound` is the bucket that the store has for this resource. It keeps its name when the prefix changes.
+    pub fn admit(&self, id: &ClaimId, spec: &BucketSpec, bound: Option<&str>) -> Result<Admitted, Objection> {
+        self.admit_namespace(&id.namespace)?;
+        let prefix = self.spec.bucket_name_prefix.replace("{namespace}", &id.namespace);
+        let bucket =
+            spec.bucket_name.as_deref().or(bound).map_or_else(|| format!("{prefix}{}", id.name), str::to_owned);
+        let unusable =
+            format!("cannot name a bucket {bucket}: it needs 3 to 63 characters, and {}* is reserved", drill::PREFIX);
+        let allow = &self.spec.allow;
+        let retention = spec.object_lock.as_ref().and_then(|lock| lock.default_retention.as_ref());
+        let is_versioned = !self.peers.is_empty() || self.history_days.is_some();
+        let expires_history = spec.lifecycle.iter().flatten().any(|rule| rule.noncurrent_expiration_days.is_some());
+        let quota_bytes = spec.quota.as_ref().and_then(|quota| parse_bytes(quota).ok()).or(self.default_bytes);
+        let total = self.spec.quota.per_namespace.as_ref().map_or("", |total| total.0.as_str());
+        let over_quota = format!("allows {total} for each namespace; set a quota within that");
+        let violations = [
+            (
+                !(3..=63).contains(&bucket.len()) || bucket.starts_with(drill::PREFIX),
+                "spec.bucketName",
+                unusable.as_str(),
+            ),
+            (
+                retention.is_some_and(|it| it.mode == RetentionMode::Compliance) && !allow.compliance_retention,
+                "spec.objectLock.defaultRetention.mode",
+                "does not allow compliance retention; use Governance",
+            ),
+            (
+                spec.public_read && !allow.public_access,
+                "spec.publicRead",
+                "does not allow public access; remove the field",
+            ),
+            (
+                spec.deletion_policy == DeletionPolicy::Delete && !allow.deletion,
+                "spec.deletionPolicy",
+                "does not allow deletion; use Retain",
+            ),
+            (
+                spec.versioning == Some(Versioning::Suspended) && is_versioned,
+                "spec.versioning",
+                "needs versioning for its peers or its history window; remove the field",
+            ),
+            (
+                expires_history && self.history_days.is_some(),
+                "spec.lifecycle",
+                "expires old versions by its history window; remove noncurrentExpirationDays",
+            ),
+            (
+                self.namespace_bytes.is_some_and(|total| quota_bytes.is_none_or(|quota| quota > total)),
+                "spec.quota",
+                over_quota.as_str(),
+            ),
+        ];
+        if let Some((_, field, problem)) = violations.into_iter().find(|(is_violated, ..)| *is_violated) {
+            return Err(self.objection(field, problem));
+        }
+        let required = (is_versioned || spec.object_lock.is_some()).then_some(Versioning::Enabled);
+        Ok(Admitted {
+            has_prefix: bucket.starts_with(&prefix),
+            bucket,
+            quota_bytes,
+            versioning: spec.versioning.or(required),
+        })
+    }
+
+    fn objection(&self, field: &str, problem: &str) -> Objection {
+        let message = format!("BucketClass {} {problem}", self.name);
+        Objection { field: field.into(), reason: "NotAllowedByClass", message }
+    }
+}

@@ -1,0 +1,159 @@
+//! Finds fields of valid resources that have no effect, either always or together with the other resources. Pure.
+//!
+//! `isthmus check` prints them as warnings; the resources are still accepted. A field that has its default value is never
+//! reported, because `kubectl get -o yaml` writes out every default.
+use crate::accept::{Doc, has_ip_host, parse_duration};
+use crate::index::Index;
+use crate::resource::drill::{DrillScope, FailoverDrillSpec};
+use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
+use crate::resource::replication_rule::Brake;
+use crate::{Rule, RuleSet, SiteDoc};
+use isthmus_drill::Plan;
+use isthmus_support::document::Node;
+use std::net::IpAddr;
+use storage_core::access::user_policy_warnings;
+
+/// The reason code of warnings about fields that have no effect.
+pub const REASON: &str = "NoEffect";
+
+/// The path of a field, and a message that says why it has no effect and what to do.
+pub(super) type Warning = (&'static str, String);
+
+/// Turns the rows whose condition holds into warnings.
+fn select<const N: usize>(rows: [(bool, &'static str, &str); N]) -> Vec<Warning> {
+    let holding = rows.into_iter().filter(|(holds, ..)| *holds);
+    holding.map(|(_, field, why)| (field, format!("has no effect: {why}"))).collect()
+}
+
+/// Returns warnings for the fields of a Site, Peer, ReplicationRule or StoreUser that have no effect. `node` is the resource
+/// as it was written.
+pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Index) -> Vec<Warning> {
+    match value {
+        Doc::Site(SiteDoc { external: Some(store), .. }) => select([(
+            !store.path_style && has_ip_host(&store.endpoint),
+            "spec.store.s3.pathStyle",
+            "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the field",
+        )]),
+        Doc::Site(_) => select([(
+            node.get("spec")
+                .and_then(|spec| spec.get("store")?.get("s3"))
+                .is_some_and(|s3| s3.get("endpoint").is_some()),
+            "spec.store.s3",
+            "apiEndpoint selects the bundled store; remove the field",
+        )]),
+        Doc::Foreign(target) => select([
+            (
+                !target.path_style && has_ip_host(&target.endpoint),
+                "spec.s3.pathStyle",
+                "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the field",
+            ),
+            (
+                target.changes != Default::default()
+                    && !rules.rules.values().any(|rule| rule.source().is_some_and(|source| source.peer == target.name)),
+                "spec.s3.changes",
+                "no rule names this Peer as its source; remove the field",
+            ),
+        ]),
+        Doc::Rule(rule) => in_rule(rule, rules, index),
+        Doc::User(user) => {
+            user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
+        }
+        Doc::Migration(migration) => select([(
+            !migration.from.path_style && has_ip_host(&migration.from.endpoint),
+            "spec.from.pathStyle",
+            "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the field",
+        )]),
+        Doc::Peer(_) => Vec::new(),
+    }
+}
+
+fn in_rule(rule: &Rule, rules: &RuleSet, index: &Index) -> Vec<Warning> {
+    let is_only_to_s3 = rule.destinations.iter().all(|destination| rules.foreign.contains_key(&destination.peer));
+    let is_writable_by_peer = index.is_granted(rules, &rule.bucket);
+    select([
+        (
+            rule.active_active && !is_writable_by_peer,
+            "spec.mode",
+            "mode is ActiveActive, but no peer has permission to write to this bucket; add the bucket to \
+             spec.replicator.inbound of the Peer resources, or use OneWay",
+        ),
+        (
+            rule.read_from_peers && is_only_to_s3,
+            "spec.readFromPeers",
+            "every destination is a Peer of type S3, and reads are never proxied to those; remove the field",
+        ),
+        (
+            rule.replicate.bucket_documents && is_only_to_s3,
+            "spec.replicate.bucketDocuments",
+            "every destination is a Peer of type S3, and bucket configuration is never sent to those; configure \
+             the target bucket directly",
+        ),
+        (
+            !rule.replicate.delete_markers && !has_default_brake(rule),
+            "spec.brake",
+            "the rule replicates no deletes, because replicate.deleteMarkers is Disabled; remove the field",
+        ),
+    ])
+}
+
+fn has_default_brake(rule: &Rule) -> bool {
+    let Brake { percent, window, min_versions } = Brake::default();
+    i32::try_from(rule.brake.percent) == Ok(percent)
+        && Some(rule.brake.window_millis) == parse_duration(&window)
+        && i64::try_from(rule.brake.versions_min) == Ok(min_versions)
+}
+
+/// Returns warnings for the Site of a process that runs its own store. The schema requires `apiEndpoint` and
+/// `apiTlsSecretRef`, so the placeholders that `isthmus serve` writes (a loopback address and the peer listener's Secret) are
+/// not reported.
+pub(super) fn in_one_process_site(site: &SiteDoc) -> Vec<Warning> {
+    let host = &site.api_server_name;
+    let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    select([
+        (
+            !is_loopback,
+            "spec.store.apiEndpoint",
+            "`isthmus serve` runs its own store; run `isthmus serve --only replicator` to use this endpoint, or set https://127.0.0.1:9001",
+        ),
+        (
+            site.api_secret != site.tls_secret,
+            "spec.store.apiTlsSecretRef",
+            "`isthmus serve` calls its own store without TLS; set this to the same Secret as spec.listener.tlsSecretRef",
+        ),
+    ])
+}
+
+/// Returns warnings for the fields of a ReplicationJob that have no effect.
+pub(super) fn in_job(job: &ReplicationJobSpec) -> Vec<Warning> {
+    select([
+        (
+            job.compare == Compare::Metadata,
+            "spec.compare",
+            "Metadata is a synonym for the default, Checksum; remove the field, or use Content to compare the object data too",
+        ),
+        (
+            job.bandwidth_limit.is_some() && job.type_ == JobType::Verify && job.compare != Compare::Content,
+            "spec.bandwidthLimit",
+            "a Verify job reads and sends no object data unless compare is Content; remove the field",
+        ),
+    ])
+}
+
+/// Returns warnings for the fields of a FailoverDrill that have no effect, given the plan built from it.
+pub(super) fn in_drill(drill: &FailoverDrillSpec, plan: &Plan) -> Vec<Warning> {
+    // A workload must state a rate, so the lowest one is never reported.
+    let rate_max = (1_000_000 / plan.write_every_micros()).max(1);
+    let too_fast = format!("a Live drill limits the number of its writes; with this deadline, set at most {rate_max}");
+    select([
+        (
+            drill.scope == DrillScope::Canary && drill.confirm.is_some(),
+            "spec.confirm",
+            "only a drill with scope Live needs confirmation; set scope: Live, or remove the field",
+        ),
+        (
+            drill.workload.is_some() && u64::from(plan.load.writes_per_second) > rate_max,
+            "spec.workload.writesPerSecond",
+            &too_fast,
+        ),
+    ])
+}

@@ -1,0 +1,92 @@
+//! Validates Buckets and BucketAccesses offline: each by itself, and against its class if the input has that.
+use super::{Checked, Source};
+use crate::bucket_class::Class;
+use crate::claims::{self, ClaimId, Spec};
+use crate::extension::{self, Objection};
+use crate::judge::{Finding, finding};
+use crate::resource::bucket::BucketSpec;
+use crate::resource::bucket_access::BucketAccessSpec;
+use crate::watch_directory::teams;
+use isthmus_report::Kind;
+use isthmus_support::document::Node;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// The claims that are valid by themselves.
+#[derive(Default)]
+pub(super) struct Candidates {
+    seen: BTreeSet<(&'static str, ClaimId)>,
+    /// Each with its index in [`Checked::documents`]. The namespace is empty if it is not known.
+    buckets: Vec<(usize, ClaimId, BucketSpec)>,
+}
+
+/// Whether a document is read as a claim.
+pub(super) fn is_claim(file: &str, kind: &str, source: &Source) -> bool {
+    if source.is_api_server() { claims::KINDS.contains(&kind) } else { teams::namespace_of(Path::new(file)).is_some() }
+}
+
+impl Candidates {
+    /// Validates the document with the index `at`, and returns its summary.
+    pub fn add(&mut self, at: usize, file: &str, node: &Node, source: &Source) -> Result<String, Vec<Finding>> {
+        let metadata = |field: &str| node.get("metadata").and_then(|it| it.text(field));
+        let of_directory = teams::namespace_of(Path::new(file)).filter(|_| !source.is_api_server());
+        let namespace = of_directory.or(metadata("namespace")).or(source.namespace());
+        let id = ClaimId::new(namespace.unwrap_or_default(), metadata("name").unwrap_or_default());
+        match node.text("kind").and_then(Kind::parse) {
+            Some(Kind::Bucket) => {
+                let spec: BucketSpec = self.judge(node, &id)?;
+                let summary = format!("bucket of the class {}", spec.class_name);
+                self.buckets.push((at, id, spec));
+                Ok(summary)
+            }
+            Some(Kind::BucketAccess) => {
+                let spec: BucketAccessSpec = self.judge(node, &id)?;
+                Ok(Vec::from_iter(spec.buckets.iter().map(|it| format!("{:?} on {}", it.access, it.name))).join(", "))
+            }
+            _ => Err(finding(
+                node,
+                "kind",
+                "UnknownKind",
+                "expected Bucket or BucketAccess in a team's directory".into(),
+            )),
+        }
+    }
+
+    fn judge<S: Spec>(&mut self, node: &Node, id: &ClaimId) -> Result<S, Vec<Finding>> {
+        let spec = teams::judge(node, &id.namespace)?;
+        if !self.seen.insert((S::KIND.word(), id.clone())) {
+            return Err(finding(node, "metadata.name", "DuplicateName", "duplicate name; rename this resource".into()));
+        }
+        Ok(spec)
+    }
+
+    /// Admits each Bucket to its class. On Kubernetes, a team usually has no copy of that.
+    pub fn admit(self, extensions: &[&extension::Document], source: &Source, checked: &mut Checked) {
+        let classes = extensions.iter().filter(|document| document.kind == Kind::BucketClass.word());
+        let classes = Vec::from_iter(classes.filter_map(|document| document.value::<Class>().ok()));
+        for (at, id, spec) in self.buckets {
+            let class = classes.iter().find(|class| class.name == spec.class_name && !id.namespace.is_empty());
+            match class.map(|class| class.admit(&id, &spec, None)) {
+                Some(Ok(admitted)) => {
+                    let remark =
+                        if admitted.has_prefix { "" } else { ", which an administrator must assign to the team" };
+                    checked.documents[at].says += &format!(", named {}{remark}", admitted.bucket);
+                }
+                Some(Err(Objection { field, reason, message })) => checked.report(at, field, reason, message),
+                None if source.is_api_server() => checked.documents[at].says += ", whose limits were not checked",
+                None => {
+                    let message = format!("BucketClass {} does not exist or is invalid", spec.class_name);
+                    checked.report(at, "spec.className".into(), "ClassNotFound", message);
+                }
+            }
+        }
+    }
+}
+
+impl Checked {
+    /// Whether the input is a team's manifest, which needs no Site.
+    #[doc(hidden)]
+    pub fn has_only_claims(&self) -> bool {
+        !self.documents.is_empty() && self.documents.iter().all(|it| claims::KINDS.contains(&it.kind.as_str()))
+    }
+}

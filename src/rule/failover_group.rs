@@ -1,0 +1,80 @@
+//! FailoverGroup resources as plain values. Pure.
+use super::RuleSet;
+use super::accept::{UnusableField, parse_duration};
+use super::extension::{Extension, Metadata, Objection};
+use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
+use isthmus_drill as drill;
+use isthmus_report::Kind;
+use isthmus_report::failover::{DEFAULT_TIMEOUT_MILLIS, SwitchRequest};
+use storage_object::site_roles::{Consent, Patterns};
+
+/// The most bytes of all bucket names and patterns together. The store saves them up to three times in one system object.
+const PATTERN_BYTES_MAX: usize = 8 << 10;
+
+/// A FailoverGroup.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeclaredGroup {
+    pub name: String,
+    pub spec: FailoverGroupSpec,
+}
+
+impl Extension for DeclaredGroup {
+    const KIND: Kind = Kind::FailoverGroup;
+    const RESOURCES: [&'static str; 2] = ["failovergroups", "failovergroups/status"];
+    type Resource = FailoverGroup;
+
+    fn accept(resource: FailoverGroup, metadata: Metadata) -> Result<Self, UnusableField> {
+        let buckets = &resource.spec.buckets;
+        if buckets.include.iter().chain(&buckets.exclude).map(String::len).sum::<usize>() > PATTERN_BYTES_MAX {
+            let message = format!("the names exceed {PATTERN_BYTES_MAX} bytes together; use patterns");
+            return Err(UnusableField { field: "spec.buckets", message });
+        }
+        if drill::is_canary(&metadata.name) {
+            return Err(UnusableField { field: "metadata.name", message: "the name is reserved for drills".into() });
+        }
+        Ok(DeclaredGroup { name: metadata.name, spec: resource.spec })
+    }
+
+    fn summary(&self) -> String {
+        format!("buckets {} with {}", self.spec.buckets.summary(), self.spec.peers.join(", "))
+    }
+
+    fn objections(&self, rules: &RuleSet, _earlier: &[Self]) -> Vec<Objection> {
+        let is_external = rules.sites.get(&self.spec.site_ref.name).is_some_and(|site| site.external.is_some());
+        let of_peer = |(position, name): (usize, &String)| {
+            let (reason, message) = if is_external || rules.foreign.contains_key(name) {
+                ("InvalidSpec", "only the bundled store can refuse writes, so every member needs it".to_owned())
+            } else if !rules.peers.contains_key(name) {
+                ("PeerNotFound", format!("Peer {name} does not exist; list the others with `isthmus failover allow`"))
+            } else {
+                return None;
+            };
+            Some(Objection { field: format!("spec.peers[{position}]"), reason, message })
+        };
+        self.spec.peers.iter().enumerate().filter_map(of_peer).collect()
+    }
+}
+
+impl DeclaredGroup {
+    /// Returns what the resource agrees to, for the peers that exist.
+    pub fn consent(&self, rules: &RuleSet) -> Consent {
+        let FailoverGroupSpec { peers, buckets, .. } = self.spec.clone();
+        Consent {
+            peers: peers.iter().filter_map(|name| Some(rules.peers.get(name)?.site_id.clone())).collect(),
+            buckets: Patterns {
+                include: buckets.include.into_iter().collect(),
+                exclude: buckets.exclude.into_iter().collect(),
+            },
+        }
+    }
+
+    /// Returns the switch that the resource asks for in this term.
+    pub fn request(&self, term: u64) -> Option<SwitchRequest> {
+        let switch = self.spec.switch.as_ref().filter(|switch| u64::try_from(switch.from_term) == Ok(term))?;
+        Some(SwitchRequest {
+            timeout_millis: switch.timeout.as_ref().and_then(parse_duration).unwrap_or(DEFAULT_TIMEOUT_MILLIS),
+            from_term: Some(term),
+            ..SwitchRequest::new(&self.name, Some(switch.to.as_str()).filter(|to| *to != "*"))
+        })
+    }
+}

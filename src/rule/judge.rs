@@ -1,0 +1,216 @@
+//! Validates a single resource against its schema and CEL rules, and checks that its values are usable.
+//!
+//! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
+//! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
+//! `rule/validate.rs` checks resources against each other.
+use super::extension::declared_kinds;
+use super::resource::{API_VERSION, REQUEST_KINDS, Request, Resource, spec_schema};
+use super::validate::Draft;
+use super::{accept, claims};
+use isthmus_support::document::{Node, Value, schema};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+/// A resource that passed individual validation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ValidDocument {
+    /// The location as `file:line`, or empty for a Kubernetes object.
+    pub place: String,
+    pub resource: Resource,
+    /// The generation, which increases with each change of the spec.
+    pub generation: u64,
+    /// The resource converted to the plain value that the replicator uses.
+    pub value: accept::Doc,
+}
+
+/// A validation error in a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub line: u64,
+    /// The field path, such as `spec.destinations[0].peer`.
+    pub field: String,
+    pub reason: &'static str,
+    pub message: String,
+}
+
+/// A valid resource in the form in which the journal stores it.
+#[derive(Serialize, Deserialize)]
+pub struct StoredDocument {
+    /// Empty for an object of an API server.
+    pub(super) file: PathBuf,
+    pub(super) place: String,
+    pub(super) kind: String,
+    pub(super) document: serde_json::Value,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) input: Option<Input>,
+}
+
+/// Identifies the text that a resource was read from, so that the same text is not parsed and validated again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Input {
+    pub digest: String,
+    /// The line of the text on which the resource begins.
+    pub line: u64,
+}
+
+impl Input {
+    /// Returns the digest of a text. It includes the release, because another one may read the text differently.
+    pub fn digest_of(text: &str) -> String {
+        let digest = Sha256::new().chain_update(storage_core::release::name()).chain_update(text).finalize();
+        hex::encode(&digest[..16])
+    }
+}
+
+impl StoredDocument {
+    /// Writes a resource that came from `file` as JSON.
+    pub fn encode(file: PathBuf, document: &ValidDocument) -> String {
+        Self::encode_with(file, document, None)
+    }
+
+    pub(super) fn encode_with(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
+        let stored = StoredDocument {
+            input,
+            file,
+            place: document.place.clone(),
+            kind: document.resource.kind().into(),
+            document: document.resource.to_json(),
+        };
+        serde_json::to_string(&stored).expect("the value serializes to JSON")
+    }
+
+    /// Parses the JSON written by [`StoredDocument::encode`]. Returns `None` if this release cannot read it, in which case
+    /// the resource is treated as never accepted.
+    pub fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument)> {
+        Self::decode_with(generation, json).map(|(file, document, _)| (file, document))
+    }
+
+    pub(super) fn decode_with(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
+        let StoredDocument { file, place, kind, document, input } = serde_json::from_str(json).ok()?;
+        let resource = Resource::from_json(&kind, document).ok()?;
+        let value = accept::accept(&resource, generation).ok()?;
+        Some((file, ValidDocument { place, resource, generation, value }, input))
+    }
+}
+
+impl ValidDocument {
+    /// The parts that `rule/validate.rs` needs to check resources against each other.
+    pub fn draft(&self) -> Draft {
+        let namespace = self.resource.namespace().map(str::to_string);
+        Draft { place: self.place.clone(), namespace, value: self.value.clone() }
+    }
+
+    /// Formats the resource's name as `kind/namespace/name`.
+    pub fn name(&self) -> String {
+        let namespace = self.resource.namespace().unwrap_or(super::validate::NAMESPACE);
+        format!("{}/{namespace}/{}", self.resource.kind(), self.resource.name())
+    }
+}
+
+/// Validates a Site, Peer, ReplicationRule or StoreUser. `last` is the resource's currently active version. If no API server
+/// supplied a `generation`, that of `last` is used, and is incremented if the resource has changed.
+///
+/// # Errors
+/// Returns all schema violations or, if there are none, all failed CEL rules, or else the first unusable value.
+pub fn judge(
+    node: &Node,
+    place: String,
+    last: Option<&ValidDocument>,
+    generation: Option<u64>,
+) -> Result<ValidDocument, Vec<Finding>> {
+    let kind = node.text("kind").unwrap_or_default();
+    if REQUEST_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
+        return Err(finding(
+            node,
+            "kind",
+            "KindUnsupported",
+            format!("{kind} is supported only on Kubernetes, not in a rules directory"),
+        ));
+    }
+    if claims::KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
+        let message = format!("a {kind} belongs to a team; move it to teams/NAMESPACE/ in the rules directory");
+        return Err(finding(node, "kind", "KindUnsupported", message));
+    }
+    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(claims::KINDS)))?;
+    let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
+    report_cel(node, resource.check_cel(last.map(|last| &last.resource)))?;
+    let counted = || last.map_or(1, |last| last.generation + u64::from(last.resource != resource));
+    let generation = generation.unwrap_or_else(counted);
+    let value = accept::accept(&resource, generation).map_err(|e| finding(node, e.field, "InvalidSpec", e.message))?;
+    Ok(ValidDocument { place, resource, generation, value })
+}
+
+/// Validates a ReplicationJob or FailoverDrill on its own, as an API server does on admission.
+///
+/// # Errors
+/// Returns all schema violations or, if there are none, all failed CEL rules.
+pub fn judge_request(node: &Node) -> Result<Request, Vec<Finding>> {
+    let kind = node.text("kind").unwrap_or_default();
+    let json = check_schema(node, kind, &REQUEST_KINDS)?;
+    let request = Request::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
+    report_cel(node, request.check_cel())?;
+    Ok(request)
+}
+
+pub(super) fn finding(node: &Node, field: &str, reason: &'static str, message: String) -> Vec<Finding> {
+    vec![Finding { line: node.line_of(field), field: field.into(), reason, message }]
+}
+
+/// Checks a document against its schema and returns it as JSON, without its status.
+pub(super) fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Finding>> {
+    let schema =
+        document_schema(node, kind, kinds).map_err(|(field, message)| finding(node, field, "UnknownKind", message))?;
+    let findings = schema::check(schema, node, "");
+    if !findings.is_empty() {
+        let of_schema =
+            |f: schema::Finding| Finding { line: f.line, field: f.path, reason: "InvalidSpec", message: f.message };
+        return Err(findings.into_iter().map(of_schema).collect());
+    }
+    let mut json = node.to_json();
+    json.as_object_mut().expect("the schema guarantees a map").remove("status");
+    Ok(json)
+}
+
+/// Turns broken CEL rules, as (field, message), into findings.
+pub(super) fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Finding>> {
+    let to_findings = |(field, message): (String, String)| finding(node, &field, "InvalidSpec", message);
+    let findings: Vec<Finding> = broken.into_iter().flat_map(to_findings).collect();
+    if findings.is_empty() { Ok(()) } else { Err(findings) }
+}
+
+/// The schema of a whole document of this kind.
+///
+/// # Errors
+/// (field, message): this is no document, or not one of `kinds`.
+fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static Json, (&'static str, String)> {
+    if !matches!(node.value, Value::Map(_)) {
+        return Err(("", format!("is not a resource; expected a YAML mapping with apiVersion: {API_VERSION}")));
+    }
+    if node.text("apiVersion") != Some(API_VERSION) {
+        return Err(("apiVersion", format!("must be {API_VERSION}")));
+    }
+    static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
+    let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
+    let schemas =
+        SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(claims::KINDS).filter_map(schema).collect());
+    let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
+    known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
+}
+
+/// Wraps the schema of a spec into that of a whole document.
+fn wrap_spec(spec: &Json) -> Json {
+    let any = serde_json::json!({"x-any": true});
+    let text = serde_json::json!({"type": "string"});
+    let texts = serde_json::json!({"type": "object", "additionalProperties": text});
+    // Fields that an API server adds are allowed, so that the output of `kubectl get -o yaml` can be put into a folder.
+    serde_json::json!({"type": "object", "required": ["apiVersion", "kind", "metadata", "spec"], "properties": {
+        "apiVersion": text, "kind": text, "spec": spec, "status": any,
+        "metadata": {"type": "object", "required": ["name"], "properties": {
+            "name": {"type": "string", "maxLength": 253, "pattern": "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"},
+            "namespace": {"type": "string", "maxLength": 63, "pattern": "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"},
+            "labels": texts, "annotations": texts, "uid": text, "resourceVersion": text, "generation": any,
+            "creationTimestamp": any, "managedFields": any, "finalizers": any, "ownerReferences": any}}}})
+}

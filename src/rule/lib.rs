@@ -1,0 +1,467 @@
+//! A site's replication configuration: its Site, Peer, ReplicationRule and StoreUser resources (called documents in the
+//! code) as plain values, without Kubernetes types or I/O.
+//!
+//! `rule/watch_directory.rs` and `rule/watch_kube.rs` load resources, `rule/accept.rs` converts each one, and
+//! `rule/validate.rs` checks them against each other. `rule/plan.rs` computes link changes, `rule/allow.rs` authorizes
+//! peers, and `rule/check.rs` validates offline. A [`RuleSet`] is always a complete snapshot, never a delta.
+//!
+//! This crate is internal. The supported API is what `isthmus` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub mod accept;
+mod active;
+pub mod allow;
+pub mod bucket_class;
+pub mod changes;
+pub mod check;
+pub mod claims;
+pub mod derived;
+pub mod extension;
+pub mod failover_group;
+mod guarantees;
+mod import;
+pub mod index;
+pub mod judge;
+pub mod kms_key;
+pub mod migration;
+mod pattern;
+pub mod plan;
+pub mod refs;
+pub mod request;
+pub mod requested;
+pub mod resource;
+pub mod site_replication;
+pub mod validate;
+pub mod watch_directory;
+/// The former name of [`watch_directory`].
+#[deprecated(note = "use `watch_directory`")]
+pub mod watch_folder {
+    pub use super::watch_directory::*;
+}
+pub mod watch_kube;
+
+pub use import::Direction;
+pub use isthmus_link::{BrakeTerms as Brake, Filter};
+pub use resource::peer::Dialect;
+pub use storage_core::feed::delivery::Synchronous;
+
+use isthmus_link as link;
+use isthmus_report::ProblemReport;
+use std::collections::BTreeMap;
+use storage_model::version::Origin;
+
+const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::rule")];
+
+/// The maximum number of versions in flight on one link. At a 200 ms round trip this allows about 20,000 versions per second,
+/// or fewer if the stores are slow.
+pub const WINDOW_VERSIONS: usize = 4096;
+/// Maximum bytes in flight on one link to an external target: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
+pub const WINDOW_BYTES: u64 = 32 << 20;
+/// The same for a link to a peer site. On a lossy link, a version takes several round trips.
+const SITE_WINDOW_BYTES: u64 = 128 << 20;
+
+/// The maximum number of ReplicationRules in a directory or namespace. `isthmus replicate` writes one per bucket and peer.
+pub const RULES_MAX: usize = 32_000;
+/// The maximum number of entries in a Peer's `inbound` list.
+pub const GRANTS_MAX: usize = 16_000;
+
+/// All valid resources of one namespace, by name.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RuleSet {
+    /// The Site resources: usually one, or several if replicators of different sites share a namespace.
+    pub sites: BTreeMap<String, SiteDoc>,
+    /// The Peer resources that are other isthmus sites.
+    pub peers: BTreeMap<String, PeerDoc>,
+    /// The Peer resources that are external S3 targets. A name is never in both this map and `peers`.
+    pub foreign: BTreeMap<String, ForeignDoc>,
+    /// Valid rules, each with only those destinations that exist.
+    pub rules: BTreeMap<String, Rule>,
+    /// The StoreUser resources, which add to the users in the store's configuration.
+    pub users: BTreeMap<String, StoreUserDoc>,
+    /// The Migration resources.
+    pub migrations: BTreeMap<String, migration::MigrationDoc>,
+}
+
+/// A Site: this cluster's identity towards its peers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SiteDoc {
+    pub name: String,
+    /// The site ID, recorded as the origin of every version written here.
+    pub site_id: String,
+    /// The `host:port` of the store's private API, if the store runs in another process.
+    pub api_endpoint: String,
+    pub api_server_name: String,
+    pub api_secret: String,
+    /// The external store that replaces the bundled one. The fields of the private API are empty then.
+    pub external: Option<ForeignDoc>,
+    /// SPIFFE trust domain of the site's own identity.
+    pub trust_domain: String,
+    /// The `host:port` to which peers connect.
+    pub advertised_endpoint: String,
+    /// Secret with tls.crt, tls.key and ca.crt.
+    pub tls_secret: String,
+    /// Whether all replication to and from this site is paused.
+    pub suspend: bool,
+    /// The bandwidth limit for all peers together, in bytes per second.
+    pub bandwidth: Option<u64>,
+    /// The maximum number of versions in flight to all peers together.
+    pub transfers_max: Option<usize>,
+}
+
+impl SiteDoc {
+    /// Checks that the Site suits a process that runs the bundled store.
+    #[doc(hidden)]
+    pub fn check_bundled(&self) -> Result<(), &'static str> {
+        let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus serve --only \
+                       replicator` with a configuration that has no `store` section";
+        if self.external.is_some() { Err(message) } else { Ok(()) }
+    }
+}
+
+/// A Peer: another site's replicator.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PeerDoc {
+    pub name: String,
+    /// The peer's siteID.
+    pub site_id: String,
+    /// The peer's address as `host:port`.
+    pub endpoint: String,
+    /// The server name sent with SNI and expected in the peer's certificate.
+    pub server_name: String,
+    /// The CA bundle to which the peer's certificate must chain.
+    pub ca: FileRef,
+    /// The certificate revocation lists, if configured.
+    pub crl: Option<FileRef>,
+    /// The Secret with the client certificate for this peer, or `None` to use the Site's certificate.
+    pub client_secret: Option<String>,
+    /// The accepted URI SANs. The peer's certificate must contain exactly one URI, which must be one of these.
+    pub identities: Vec<String>,
+    /// The peer's write permissions at this site. Anything not listed is denied.
+    pub inbound: Vec<Grant>,
+    /// Whether the peer may run failover drills against this site.
+    pub drills: bool,
+    /// Whether `isthmus replicate` at the peer may create new buckets at this site, with permission for the peer to write to
+    /// them.
+    pub offers: bool,
+    /// Whether the peer may fetch the users created with the CLI at this site.
+    pub give_users: bool,
+    /// Whether users created with the CLI at the peer are valid at this site.
+    pub take_users: bool,
+    /// Whether replication to and from this peer is paused.
+    pub suspend: bool,
+    /// The bandwidth limit for all rules to this peer, in bytes per second.
+    pub bandwidth: Option<u64>,
+}
+
+impl PeerDoc {
+    /// Creates a minimal Peer, named after its site, with a CA and no permissions. For tests and simulations.
+    pub fn bare(name: &str) -> PeerDoc {
+        PeerDoc {
+            name: name.into(),
+            site_id: name.into(),
+            endpoint: format!("{name}:8443"),
+            server_name: name.into(),
+            ca: FileRef { is_secret: true, name: "ca".into(), key: "ca.crt".into() },
+            crl: None,
+            client_secret: None,
+            identities: Vec::new(),
+            inbound: Vec::new(),
+            drills: false,
+            offers: false,
+            give_users: false,
+            take_users: false,
+            suspend: false,
+            bandwidth: None,
+        }
+    }
+}
+
+/// A Peer that is an external S3 store: a destination, or the source of an import.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ForeignDoc {
+    pub name: String,
+    /// An http or https URL.
+    pub endpoint: String,
+    /// Region of request signatures.
+    pub region: String,
+    /// Whether the bucket is named in the path; otherwise in the host name.
+    pub path_style: bool,
+    /// The Secret with accessKeyId and secretAccessKey, or `None` to use the AWS SDK's default credential chain.
+    pub credentials_secret: Option<String>,
+    /// The CA bundle for the target's certificate, or `None` to use the system's CAs.
+    pub ca: Option<FileRef>,
+    /// The S3 extensions that the target supports. `Auto` detects them.
+    pub dialect: Dialect,
+    /// The interval between health checks.
+    pub probe_interval_millis: u64,
+    /// The timeout of one health check.
+    pub probe_timeout_millis: u64,
+    /// The number of consecutive failed health checks after which the target counts as down.
+    pub probe_failures: u32,
+    /// How changes are detected in the buckets that rules import.
+    pub changes: changes::ChangesDoc,
+    /// Whether replication to this target is paused.
+    pub suspend: bool,
+    /// The bandwidth limit for all rules to this target, in bytes per second.
+    pub bandwidth: Option<u64>,
+}
+
+/// A StoreUser resource: an S3 user of the local store.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoreUserDoc {
+    pub name: String,
+    /// The Secrets that hold the user's access keys, each with an optional expiry time in Unix milliseconds.
+    pub keys: Vec<(String, Option<u64>)>,
+    /// The names of the policies attached to the user.
+    pub policies: Vec<String>,
+    /// The names of the user's groups.
+    pub groups: Vec<String>,
+    /// The user's inline policy.
+    pub policy: Option<serde_json::Value>,
+    pub disabled: bool,
+}
+
+/// The Peer resource at a link's destination: another site or an external S3 target.
+#[derive(Clone, Debug, PartialEq)]
+pub enum FarDoc {
+    Site(PeerDoc),
+    S3(ForeignDoc),
+}
+
+impl FarDoc {
+    /// Name of the Peer resource.
+    pub fn name(&self) -> &str {
+        match self {
+            FarDoc::Site(peer) => &peer.name,
+            FarDoc::S3(target) => &target.name,
+        }
+    }
+    /// Returns the peer's siteID or, for an external S3 target, its endpoint, which can never be mistaken for a siteID.
+    pub fn site_id(&self) -> String {
+        match self {
+            FarDoc::Site(peer) => peer.site_id.clone(),
+            FarDoc::S3(target) => format!("s3:{}", target.endpoint),
+        }
+    }
+    /// Whether the Peer resource has `suspend` set.
+    pub fn is_suspended(&self) -> bool {
+        match self {
+            FarDoc::Site(peer) => peer.suspend,
+            FarDoc::S3(target) => target.suspend,
+        }
+    }
+}
+
+/// A key of a Secret or ConfigMap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileRef {
+    pub is_secret: bool,
+    pub name: String,
+    pub key: String,
+}
+
+/// An inbound grant: a peer's write permissions for one local bucket, or for all that match a pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// A bucket name, or the beginning of one followed by `*`.
+    pub bucket: String,
+    /// The key prefix that the peer may write to. Empty allows all keys.
+    pub prefix: String,
+    /// The sites whose versions the peer may send. Empty allows only its own, and `*` allows all.
+    pub origins: Vec<String>,
+    pub deletes: bool,
+    pub version_deletes: bool,
+    pub documents: bool,
+}
+
+/// A ReplicationRule.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Rule {
+    /// The resource's UID. In a rules directory this is a hash of siteID, kind, namespace and name.
+    pub uid: String,
+    pub name: String,
+    /// The name of the Site to which the rule belongs.
+    pub site: String,
+    pub bucket: String,
+    pub active_active: bool,
+    pub priority: u32,
+    pub filter: Filter,
+    pub direction: Direction,
+    /// The remote end of each link. An import has exactly one, which is its source.
+    pub destinations: Vec<Destination>,
+    pub replicate: Replicate,
+    /// Whether the rule also relays versions written at other sites, except those that the destination itself wrote.
+    pub forward_all: bool,
+    /// Whether a GET may be answered from a peer.
+    pub read_from_peers: bool,
+    /// Whether the rule has bulk priority and yields bandwidth to interactive rules.
+    pub is_bulk: bool,
+    /// Whether versions are applied at the peer in commit order.
+    pub commit_order: bool,
+    /// The thresholds of the mass-delete brake.
+    pub brake: Brake,
+    /// A counter that releases the deletes held by the brake when it is increased.
+    pub brake_release: u64,
+    /// The bandwidth limit for all of the rule's destinations, in bytes per second.
+    pub bandwidth: Option<u64>,
+    /// The recovery point objective: the maximum acceptable lag, in milliseconds.
+    pub rpo_millis: Option<u64>,
+    /// The siteID of the site that decides the conditional writes under the rule's prefix.
+    pub deciding_site: Option<String>,
+    /// The settings that make writes wait for the rule's destinations.
+    pub synchronous: Option<Synchronous>,
+    pub suspend: bool,
+    /// The rule's generation, which increases with each change of the spec. For a rules directory, counting starts when the
+    /// journal is created.
+    pub generation: u64,
+}
+
+/// One peer a rule sends to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Destination {
+    /// Name of the Peer.
+    pub peer: String,
+    /// The bucket name at the peer.
+    pub bucket: String,
+    /// The bandwidth limit for this rule and peer, in bytes per second.
+    pub bandwidth: Option<u64>,
+    pub suspend: bool,
+}
+
+/// Which parts of an object are replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replicate {
+    pub delete_markers: bool,
+    pub version_deletes: bool,
+    pub tags: bool,
+    pub object_lock: bool,
+    pub existing_objects: bool,
+    pub bucket_documents: bool,
+}
+
+/// A validation problem in one resource. Other resources stay active.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Problem {
+    /// The resource as `kind/namespace/name`, or the file name if no resource could be parsed.
+    pub document: String,
+    /// The location as `file:line`, with the field if one applies.
+    pub place: String,
+    /// The reason code in CamelCase, as used in Kubernetes conditions.
+    pub reason: &'static str,
+    /// A message that describes the problem and how to fix it.
+    pub message: String,
+}
+
+impl std::fmt::Display for Problem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}: {}: {}", self.place, self.document, self.reason, self.message)
+    }
+}
+
+impl From<&Problem> for ProblemReport {
+    fn from(problem: &Problem) -> Self {
+        let Problem { document, place, reason, message } = problem.clone();
+        ProblemReport { document, place, reason: reason.into(), message }
+    }
+}
+
+impl RuleSet {
+    /// Returns the Site that this process serves: the named one, or the only one.
+    ///
+    /// # Errors
+    /// Returns a message that lists the available Sites and says how to choose one.
+    pub fn own_site(&self, name: Option<&str>) -> Result<&SiteDoc, String> {
+        let names = || self.sites.keys().cloned().collect::<Vec<_>>().join(", ");
+        match (name, self.sites.len()) {
+            (Some(name), _) => self.sites.get(name).ok_or_else(|| match names() {
+                known if known.is_empty() => format!("Site `{name}` not found: no Site resource exists"),
+                known => format!("Site `{name}` not found; available: {known}"),
+            }),
+            (None, 1) => Ok(self.sites.values().next().expect("exactly one Site exists")),
+            (None, 0) => Err("no Site resource found; create one that identifies this site".into()),
+            (None, _) => {
+                Err(format!("found several Sites ({}); set site_name to the one that this process serves", names()))
+            }
+        }
+    }
+
+    /// The Peer of this name, whether a site or an S3 endpoint.
+    pub fn far(&self, name: &str) -> Option<FarDoc> {
+        let site = || self.peers.get(name).cloned().map(FarDoc::Site);
+        site().or_else(|| self.foreign.get(name).cloned().map(FarDoc::S3))
+    }
+
+    /// Whether the Peer of this name has `suspend` set. Unlike [`RuleSet::far`], it does not copy the Peer's grants.
+    #[doc(hidden)]
+    pub fn is_peer_suspended(&self, name: &str) -> bool {
+        self.peers.get(name).is_some_and(|it| it.suspend) || self.foreign.get(name).is_some_and(|it| it.suspend)
+    }
+
+    /// Names of all Peers.
+    pub fn peer_names(&self) -> impl Iterator<Item = &String> {
+        self.peers.keys().chain(self.foreign.keys())
+    }
+
+    /// Filters of the rules with a higher priority that send the same bucket to the same peer.
+    ///
+    /// If several rules cover an object, only the one with the highest priority applies, even where it replicates less.
+    /// Overlapping rules never have the same priority (`rule/validate.rs`).
+    pub fn higher(&self, rule: &Rule, peer: &str) -> Vec<Filter> {
+        higher_among(self.rules.values(), rule, peer)
+    }
+
+    /// The links of a Site: each rule with each of its destinations.
+    pub fn links_of<'a>(&'a self, site: &'a str) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
+        let rules = self.rules.values().filter(move |rule| rule.site == site);
+        rules.flat_map(|rule| rule.destinations.iter().map(move |d| (rule, d)))
+    }
+}
+
+/// Computes [`RuleSet::higher`] from `others`, which must include all rules of the bucket.
+fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &str) -> Vec<Filter> {
+    let is_higher = |other: &&Rule| {
+        (&other.site, &other.bucket) == (&rule.site, &rule.bucket)
+            && other.direction == rule.direction
+            && other.priority > rule.priority
+            && other.destinations.iter().any(|d| d.peer == peer)
+            && other.filter.meets(&rule.filter)
+    };
+    others.filter(is_higher).map(|other| other.filter.clone()).collect()
+}
+
+/// Returns the settings of the link from `rule` to `destination`.
+///
+/// Limits that several links share (those of the rule, the peer and the site) are not included: `replicator/send/limits.rs`
+/// enforces them. A link of a bulk rule may have only a quarter as much in flight (to a site, half the bytes), which leaves bandwidth for interactive
+/// links to the same peer.
+///
+/// `yields_to` is left empty: it depends on other rules ([`RuleSet::higher`]).
+pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far: &FarDoc) -> link::Settings {
+    let share = if rule.is_bulk { 4 } else { 1 };
+    let (versions_max, window_bytes) = if rule.is_import() { import::WINDOW } else { (WINDOW_VERSIONS, WINDOW_BYTES) };
+    let window_versions = site.transfers_max.map_or(versions_max, |max| max.clamp(1, versions_max));
+    link::Settings {
+        prefix: rule.filter.prefix.clone(),
+        tags: rule.filter.tags.clone(),
+        own_origin: Origin::new(&site.site_id),
+        forward_all: rule.forward_all,
+        peer_origin: Origin::new(&far.site_id()),
+        delete_markers: rule.replicate.delete_markers,
+        version_deletes: rule.replicate.version_deletes,
+        object_tags: rule.replicate.tags,
+        object_lock: rule.replicate.object_lock,
+        yields_to: Vec::new(),
+        existing_objects: rule.replicate.existing_objects,
+        commit_order: rule.commit_order,
+        by_arrival: matches!(far, FarDoc::S3(_)) && !rule.is_import(),
+        bandwidth: destination.bandwidth,
+        window_versions: (window_versions / share).max(1),
+        window_bytes: match far {
+            FarDoc::Site(_) => SITE_WINDOW_BYTES / share.min(2) as u64,
+            FarDoc::S3(_) => window_bytes / share as u64,
+        },
+        brake: Some(rule.brake),
+        brake_release: rule.brake_release,
+        suspend: site.suspend || far.is_suspended() || rule.suspend || destination.suspend,
+    }
+}

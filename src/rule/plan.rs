@@ -1,0 +1,145 @@
+//! Computes which links to start, update and stop when the rule set changes. `replicator/links.rs` applies the changes
+//! in order.
+//!
+//! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill
+//! (`link/existing.rs`), because rules can also change while no process is running.
+use super::index::Index;
+use super::site_replication::members;
+use super::watch_directory::Snapshot;
+use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, higher_among, link_settings};
+use isthmus_link as link;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Identifies a link within a site by its rule and peer.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkName {
+    /// The UID of the link's rule.
+    pub rule: String,
+    /// Name of the Peer.
+    pub peer: String,
+}
+
+/// An action on one link that results from a change of the rule set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Drain the link and remove its cursor, so that the store retains no changes for it.
+    Stop(LinkName),
+    /// Start the link, from its saved cursor if it has one.
+    Start(LinkName),
+    /// Update the running link's settings.
+    Alter(LinkName),
+}
+
+/// All configuration that a link depends on. The link is updated only when this changes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LinkView {
+    pub rule: Rule,
+    pub destination: Destination,
+    pub site: SiteDoc,
+    /// The destination's Peer. Of its grants it has only the one that applies to the rule's bucket, under that name.
+    pub peer: FarDoc,
+    /// Filters of rules with a higher priority that send to the same peer.
+    pub yields_to: Vec<Filter>,
+}
+
+impl LinkView {
+    /// Settings of the link's state machine.
+    pub fn settings(&self) -> link::Settings {
+        let yields_to = self.yields_to.clone();
+        link::Settings { yields_to, ..link_settings(&self.rule, &self.destination, &self.site, &self.peer) }
+    }
+    /// The destination's name in the journal. If the Peer's site or the destination bucket changes, the name changes
+    /// and the link starts from scratch.
+    pub fn far_end(&self) -> String {
+        let from = if self.rule.is_import() { "from:" } else { "" };
+        format!("{}@{from}{}/{}", self.peer.name(), self.peer.site_id(), self.destination.bucket)
+    }
+    /// Whether the bucket or the site at either end is another one, which makes the old link's progress meaningless.
+    fn is_elsewhere(&self, other: &Self) -> bool {
+        self.rule.direction != other.rule.direction
+            || (&self.rule.bucket, &self.destination.bucket, self.peer.site_id(), &self.site.site_id)
+                != (&other.rule.bucket, &other.destination.bucket, other.peer.site_id(), &other.site.site_id)
+    }
+}
+
+/// The links of a Site that should run.
+pub fn links(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
+    views(set, &Index::of(set), site, |_| true)
+}
+
+/// Returns the rules that the SiteReplication resources of a Site give a bucket, once the peers have that bucket too.
+pub fn generated_rules(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Rule> {
+    members(snapshot, site).iter().filter_map(|member| member.rule(bucket, None)).collect()
+}
+
+/// Returns at least those links of a Site that import a bucket.
+pub fn imports(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
+    let buckets: BTreeSet<&String> =
+        set.rules.values().filter(|rule| rule.is_import()).map(|rule| &rule.bucket).collect();
+    if buckets.is_empty() {
+        BTreeMap::new()
+    } else {
+        views(set, &Index::of(set), site, |bucket| buckets.contains(bucket))
+    }
+}
+
+/// Returns the links of the local buckets that `selects` accepts.
+fn views(set: &RuleSet, index: &Index, site: &str, selects: impl Fn(&String) -> bool) -> BTreeMap<LinkName, LinkView> {
+    let Some(own) = set.sites.get(site) else { return BTreeMap::new() };
+    let view = |(rule, destination): (&Rule, &Destination)| {
+        let peer = match set.peers.get(&destination.peer) {
+            Some(peer) => FarDoc::Site(peer.narrowed(&rule.bucket, index.grant(peer, &rule.bucket))),
+            None => set.far(&destination.peer)?,
+        };
+        let name = LinkName { rule: rule.uid.clone(), peer: peer.name().into() };
+        let yields_to = higher_among(index.rules(set, &rule.bucket), rule, peer.name());
+        let (rule, destination) = (rule.clone(), destination.clone());
+        Some((name, LinkView { rule, destination, site: own.clone(), peer, yields_to }))
+    };
+    set.links_of(site).filter(|(rule, _)| selects(&rule.bucket)).filter_map(view).collect()
+}
+
+/// Computes the links of a Site to start, update and stop when the rule set changes from `old` to `new`.
+pub fn plan(old: &RuleSet, new: &RuleSet, site: &str) -> Vec<Change> {
+    changes(old, new, site).0
+}
+
+/// Computes the same as [`plan`], and also returns the new views of at least the links that start or are updated.
+pub fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>, BTreeMap<LinkName, LinkView>) {
+    let [before, after] = affected(old, new, site);
+    let mut changes = Vec::new();
+    for (name, view) in &before {
+        if after.get(name).is_none_or(|next| next.is_elsewhere(view)) {
+            changes.push(Change::Stop(name.clone()));
+        }
+    }
+    for (name, view) in &after {
+        match before.get(name).filter(|previous| !previous.is_elsewhere(view)) {
+            None => changes.push(Change::Start(name.clone())),
+            Some(previous) if previous == view => {}
+            Some(_) => changes.push(Change::Alter(name.clone())),
+        }
+    }
+    (changes, after)
+}
+
+/// Returns all links of the buckets that a change of the rule set may affect, before and after the change.
+pub fn affected(old: &RuleSet, new: &RuleSet, site: &str) -> [BTreeMap<LinkName, LinkView>; 2] {
+    let (old_index, new_index) = (Index::of(old), Index::of(new));
+    let peers = |set: &RuleSet| set.peers.values().map(|peer| peer.without_grants()).collect::<Vec<_>>();
+    let affects_all = old.sites != new.sites || old.foreign != new.foreign || peers(old) != peers(new);
+    let regranted: Vec<_> =
+        old.peers.values().zip(new.peers.values()).filter(|(a, b)| a.inbound != b.inbound).collect();
+    let is_affected = |bucket: &&String| {
+        affects_all
+            || old_index.rules(old, bucket).ne(new_index.rules(new, bucket))
+            || regranted.iter().any(|(a, b)| old_index.grant(a, bucket) != new_index.grant(b, bucket))
+    };
+    let affected: BTreeSet<&String> = old_index.buckets().chain(new_index.buckets()).filter(is_affected).collect();
+    let before = views(old, &old_index, site, |bucket| affected.contains(bucket));
+    let after = views(new, &new_index, site, |bucket| affected.contains(bucket));
+    [before, after]
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! Converts a ReplicationJob resource into a request for the site's replicators and checks it against the active rules.
+use super::Obstacle;
+use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
+use crate::watch_kube::Object;
+use crate::{RuleSet, accept};
+use isthmus_report::job::JobRequest;
+
+/// Parses the spec of a ReplicationJob, or returns `None` if this release cannot read it.
+pub fn read_spec(object: &Object) -> Option<ReplicationJobSpec> {
+    serde_json::from_value(object.spec.clone()).ok()
+}
+
+/// Refuses to compare contents with peers of type S3; `s3` has the names of those the job concerns.
+fn refusal(spec: &ReplicationJobSpec, s3: &[String]) -> Option<Obstacle> {
+    (spec.compare == Compare::Content && !s3.is_empty()).then(|| {
+        let message = format!(
+            "spec.compare: Content is not supported for Peer {} of type S3, because every object would have to be \
+             downloaded; use Checksum, or select another peer in spec.peer",
+            s3.join(", ")
+        );
+        Obstacle::Refused("CompareUnsupported", message)
+    })
+}
+
+/// Returns the reason why a job cannot start under these rules, or `None` if it can.
+pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &RuleSet) -> Option<Obstacle> {
+    if let Err(e) = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit) {
+        return Some(Obstacle::Waiting("BandwidthLimitUnusable", format!("{}: {}", e.field, e.message)));
+    }
+    let name = &spec.rule_ref.name;
+    let Some(rule) = rules.rules.get(name) else {
+        return Some(Obstacle::Waiting(
+            "RuleNotFound",
+            format!("spec.ruleRef: ReplicationRule {name} does not exist or was not accepted"),
+        ));
+    };
+    let is_selected = |peer: &&String| spec.peer.as_ref().is_none_or(|selected| selected == *peer);
+    let peers: Vec<&String> = rule.destinations.iter().map(|d| &d.peer).filter(is_selected).collect();
+    if let (Some(peer), []) = (&spec.peer, peers.as_slice()) {
+        let why = format!("spec.peer: ReplicationRule {name} does not replicate to Peer {peer}");
+        return Some(Obstacle::Waiting("NothingToCompare", why));
+    }
+    if let Err(why) = narrow_prefix(&rule.filter.prefix, spec.prefix.as_deref().unwrap_or_default()) {
+        return Some(Obstacle::Waiting("NothingToCompare", why));
+    }
+    let s3: Vec<String> = peers.into_iter().filter(|peer| rules.foreign.contains_key(*peer)).cloned().collect();
+    refusal(spec, &s3)
+}
+
+/// Returns the key prefix that a job covers: the longer of the rule's prefix (`own`) and the job's (`wanted`).
+///
+/// # Errors
+/// A message, if no key can begin with both.
+pub fn narrow_prefix(own: &str, wanted: &str) -> Result<String, String> {
+    match () {
+        () if wanted.starts_with(own) => Ok(wanted.into()),
+        () if own.starts_with(wanted) => Ok(own.into()),
+        () => Err(format!("spec.prefix: `{wanted}` is outside the rule's prefix `{own}`")),
+    }
+}
+
+/// Builds a job's request to the site's replicators. The bandwidth limit and the suspension are left unset.
+pub fn build_request(spec: &ReplicationJobSpec) -> JobRequest {
+    JobRequest {
+        rule: spec.rule_ref.name.clone(),
+        peer: spec.peer.clone(),
+        prefix: spec.prefix.clone().unwrap_or_default(),
+        repair: spec.type_ != JobType::Verify,
+        existing: spec.type_ == JobType::Backfill,
+        content: spec.compare == Compare::Content,
+        ..JobRequest::default()
+    }
+}

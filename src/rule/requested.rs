@@ -1,0 +1,133 @@
+//! Finds the rules that ask for `synchronous` or `conditionalWrites` without getting it, because they are invalid or lack a
+//! Peer. The store refuses the writes that they cover. Pure.
+//!
+//! The released `Snapshot` cannot get a new field, so the list travels as an entry of its accepted resources.
+use super::watch_directory::AcceptedSpec;
+use super::{Rule, RuleSet, Synchronous};
+use isthmus_report::Kind;
+use isthmus_support::document::{Node, section};
+use regex::Regex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use storage_core::feed::delivery::ObjectFilter;
+
+/// The name of the entry. No resource has it, because it lacks slashes.
+const ENTRY: &str = "unmet-options";
+/// The length of the longest valid name of a resource.
+const NAME_MAX: usize = 253;
+
+/// The options that a rule asks for as it is written, and the writes that they cover.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Requested {
+    /// The name of the rule or, if that cannot be parsed, of its file.
+    pub rule: String,
+    pub bucket: String,
+    pub filter: ObjectFilter,
+    pub synchronous: Option<Synchronous>,
+    pub is_conditional: bool,
+    site: String,
+    /// The names of the Peers of its destinations.
+    peers: Vec<String>,
+    is_malformed: bool,
+}
+
+impl Requested {
+    /// Reads a rule that is valid by itself.
+    pub(super) fn of_rule(rule: &Rule) -> Option<Requested> {
+        (rule.has_guarantees() && !rule.is_import()).then(|| Requested {
+            rule: rule.name.clone(),
+            bucket: rule.bucket.clone(),
+            filter: ObjectFilter { prefix: rule.filter.prefix.clone(), tags: rule.filter.tags.clone() },
+            synchronous: rule.synchronous,
+            is_conditional: rule.deciding_site.is_some(),
+            site: rule.site.clone(),
+            peers: rule.destinations.iter().map(|destination| destination.peer.clone()).collect(),
+            is_malformed: false,
+        })
+    }
+
+    /// Reads an invalid resource. A field that cannot be read gets the value that refuses the most writes.
+    pub(super) fn of_invalid(node: &Node) -> Option<Requested> {
+        let json = node.to_json();
+        let spec = &json["spec"];
+        let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+        let has = |field: &str| !spec[field].is_null() && spec[field] != false;
+        let continues = spec["synchronous"]["onTimeout"] == "Continue";
+        let tags = serde_json::from_value(spec["filter"]["tags"].clone()).unwrap_or_default();
+        (json["kind"] == Kind::Rule.word() && !has("source")).then(|| Requested {
+            rule: label(&text(&json["metadata"]["name"])),
+            bucket: text(&spec["bucket"]),
+            filter: ObjectFilter { prefix: text(&spec["filter"]["prefix"]), tags },
+            synchronous: has("synchronous").then_some(Synchronous { continues, ..Synchronous::default() }),
+            is_conditional: has("conditionalWrites"),
+            site: text(&spec["siteRef"]["name"]),
+            ..Requested::default()
+        })
+    }
+
+    /// Reads a file that is not valid YAML, one document at a time.
+    pub(super) fn of_malformed(file: &str, text: &str) -> Vec<Requested> {
+        let mut all = Vec::new();
+        for section in section::split(text) {
+            match section.parse() {
+                Ok(nodes) => all.extend(nodes.iter().filter_map(Requested::of_invalid)),
+                Err(_) => all.extend(Requested::search(file, section.text)),
+            }
+        }
+        all
+    }
+
+    /// Searches a document that cannot be parsed for its bucket and its options. They then cover the whole bucket.
+    fn search(file: &str, text: &str) -> Option<Requested> {
+        let value = |field: &str| {
+            let pattern = Regex::new(&format!(r#"(?m)^[^#\n]*?\b{field}"?: *["']?([\w.-]*)"#)).ok()?;
+            // The bucket of a destination is further to the right than that of the rule.
+            pattern
+                .captures_iter(text)
+                .min_by_key(|found| found[0].len() - found[1].len())
+                .map(|found| found[1].to_owned())
+        };
+        let continues = value("onTimeout").as_deref() == Some("Continue");
+        Some(Requested {
+            rule: label(file),
+            bucket: value("bucket")?,
+            synchronous: value("synchronous").map(|_| Synchronous { continues, ..Synchronous::default() }),
+            is_conditional: value("conditionalWrites").is_some(),
+            is_malformed: true,
+            ..Requested::default()
+        })
+    }
+
+    /// Removes the options that the active version of the rule provides, and returns the rest, if any.
+    fn unmet_in(mut self, set: &RuleSet) -> Option<Requested> {
+        let active =
+            if self.is_malformed { set.rules.values().collect() } else { Vec::from_iter(set.rules.get(&self.rule)) };
+        for rule in active.into_iter().filter(|rule| rule.bucket == self.bucket) {
+            let has_all_peers = self.peers.iter().all(|peer| rule.destinations.iter().any(|it| it.peer == *peer));
+            self.synchronous.take_if(|_| rule.synchronous.is_some_and(|it| has_all_peers || !it.needs_all));
+            self.is_conditional &= !(rule.deciding_site.is_some() && has_all_peers);
+        }
+        let names_bucket = !self.bucket.is_empty() && self.bucket == label(&self.bucket);
+        (names_bucket && (self.synchronous.is_some() || self.is_conditional)).then_some(self)
+    }
+}
+
+/// Makes a name that was never validated fit for messages and for the labels of metrics. A valid name is unchanged.
+fn label(name: &str) -> String {
+    name.chars().filter(|letter| letter.is_ascii_alphanumeric() || "._-".contains(*letter)).take(NAME_MAX).collect()
+}
+
+/// Adds the options that `set` does not provide to the accepted resources.
+pub(super) fn add_unmet(accepted: &mut BTreeMap<String, AcceptedSpec>, requested: Vec<Requested>, set: &RuleSet) {
+    let unmet = Vec::from_iter(requested.into_iter().filter_map(|it| it.unmet_in(set)));
+    if !unmet.is_empty() {
+        let spec = serde_json::to_string(&unmet).expect("the value serializes to JSON");
+        accepted.insert(ENTRY.into(), AcceptedSpec { generation: 0, spec });
+    }
+}
+
+/// Removes the unmet options from the accepted resources. Returns them, except those that belong to another Site than `site`.
+pub fn take_unmet(accepted: &mut BTreeMap<String, AcceptedSpec>, set: &RuleSet, site: &str) -> Vec<Requested> {
+    let unmet = accepted.remove(ENTRY).and_then(|entry| serde_json::from_str::<Vec<Requested>>(&entry.spec).ok());
+    unmet.into_iter().flatten().filter(|it| it.site == site || !set.sites.contains_key(&it.site)).collect()
+}

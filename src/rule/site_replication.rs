@@ -1,0 +1,398 @@
+//! SiteReplication resources as plain values: what each peer may do, and the rule and grant that a bucket gets. Pure.
+use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
+use super::bucket_class::Class;
+use super::extension::{self, Extension, Metadata, Objection};
+use super::resource::replication_rule::TransferClass;
+use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
+use super::validate::derive_uid;
+use super::watch_directory::Snapshot;
+use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
+use isthmus_drill as drill;
+use isthmus_report::Kind;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use storage_core::bucket_pattern;
+use storage_core::shared_buckets::{ClassScope, Scope};
+
+/// The beginning of the name of every generated rule. No resource can have a colon in its name.
+const RULE_PREFIX: &str = "site:";
+
+/// Returns the name of the generated rule for a bucket and a Peer.
+pub fn rule_name(bucket: &str, peer: &str) -> String {
+    format!("{RULE_PREFIX}{bucket}:{peer}")
+}
+
+/// Whether a rule was generated for a SiteReplication.
+pub fn is_generated(rule_name: &str) -> bool {
+    rule_name.starts_with(RULE_PREFIX)
+}
+
+/// Bucket names, and patterns that end in `*`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+}
+
+impl Selection {
+    /// Whether a bucket is included and not excluded. The bucket of a drill never is.
+    pub fn contains(&self, bucket: &str) -> bool {
+        let is_ordinary = !bucket.starts_with(drill::PREFIX) && !bucket.contains('*');
+        is_ordinary && bucket_pattern::selects(&self.include, &self.exclude, bucket)
+    }
+}
+
+/// A SiteReplication.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SiteGroup {
+    pub name: String,
+    pub spec: SiteReplicationSpec,
+    /// The template as a rule without a name, a bucket and a destination.
+    rule: Rule,
+}
+
+impl Extension for SiteGroup {
+    const KIND: Kind = Kind::SiteReplication;
+    const RESOURCES: [&'static str; 2] = ["sitereplications", "sitereplications/status"];
+    type Resource = SiteReplication;
+
+    fn accept(resource: SiteReplication, metadata: Metadata) -> Result<Self, UnusableField> {
+        let spec = resource.spec;
+        let template = &spec.template;
+        let rule = Rule {
+            uid: metadata.uid,
+            name: String::new(),
+            site: spec.site_ref.name.clone(),
+            bucket: String::new(),
+            active_active: false,
+            priority: 0,
+            filter: Filter::default(),
+            direction: Direction::Send,
+            destinations: Vec::new(),
+            replicate: Replicate {
+                delete_markers: is_on(&template.replicate.delete_markers),
+                version_deletes: is_on(&template.replicate.version_deletes),
+                tags: true,
+                object_lock: true,
+                existing_objects: true,
+                bucket_documents: false,
+            },
+            // A member may be unable to reach the site that wrote a version, and that site may be lost.
+            forward_all: true,
+            read_from_peers: is_on(&template.read_from_peers),
+            is_bulk: template.transfer_class == TransferClass::Bulk,
+            commit_order: false,
+            brake: brake(&template.brake)?,
+            brake_release: 0,
+            bandwidth: parse_rate("spec.template.bandwidthLimit", &template.bandwidth_limit)?,
+            rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
+            deciding_site: None,
+            synchronous: None,
+            suspend: spec.suspend,
+            generation: metadata.generation,
+        };
+        Ok(SiteGroup { name: metadata.name, spec, rule })
+    }
+
+    fn summary(&self) -> String {
+        let peers = self.spec.peers.iter().map(|peer| format!("{} {}", peer.direction.preposition(), peer.name));
+        format!("buckets {} {}", self.spec.buckets.summary(), Vec::from_iter(peers).join(", "))
+    }
+
+    fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
+        let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
+        let of_peer = |(position, name): (usize, &String)| {
+            let (reason, message) = self.resolve(name, site, rules, earlier).err()?;
+            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+        };
+        self.spec.peers.iter().map(|peer| &peer.name).enumerate().filter_map(of_peer).collect()
+    }
+}
+
+impl SiteGroup {
+    /// Returns a nameless resource with all defaults. Its template is that of the buckets of a BucketClass.
+    fn defaults(site: &str) -> Option<SiteGroup> {
+        let spec = serde_json::from_value(serde_json::json!({"siteRef": {"name": site}})).ok()?;
+        let metadata = Metadata { name: String::new(), uid: String::new(), generation: 1 };
+        SiteGroup::accept(SiteReplication::new("", spec), metadata).ok()
+    }
+
+    /// Whether the resource lists a Peer.
+    pub fn has(&self, peer: &str) -> bool {
+        self.spec.peers.iter().any(|listed| listed.name == peer)
+    }
+
+    /// Returns a listed Peer, or the reason code and message that say why it is left out.
+    fn resolve<'a>(
+        &self,
+        name: &str,
+        site: &SiteDoc,
+        rules: &'a RuleSet,
+        earlier: &[SiteGroup],
+    ) -> Result<&'a PeerDoc, (&'static str, String)> {
+        if site.external.is_some() || rules.foreign.contains_key(name) {
+            let message = "site replication needs the bundled store at both sites; replicate each bucket with a rule";
+            return Err(("InvalidSpec", message.into()));
+        }
+        if let Some(other) = earlier.iter().find(|other| other.spec.site_ref == self.spec.site_ref && other.has(name)) {
+            let other = &other.name;
+            return Err((
+                "PeerInUse",
+                format!("SiteReplication {other} also lists Peer {name}; remove it from one of them"),
+            ));
+        }
+        match rules.peers.get(name) {
+            Some(peer) if peer.site_id != site.site_id => Ok(peer),
+            Some(_) => Err(("TargetIsSource", format!("Peer {name} is this site itself; remove it from the list"))),
+            None => Err((
+                "PeerNotFound",
+                format!("Peer {name} does not exist or is invalid; connect that site, or remove it from the list"),
+            )),
+        }
+    }
+
+    /// Returns the options of `isthmus replicate --all` with which a peer agrees to the same, each after a space.
+    /// Each site chooses its own history window, so this site's is only suggested to a new two-way member.
+    pub fn options_for_peer(&self, direction: PeerDirection, is_new: bool) -> String {
+        let spec = &self.spec;
+        let mut options = Vec::new();
+        if spec.buckets.include != ["*"] {
+            options.push(format!("include '{}'", spec.buckets.include.join(",")));
+        }
+        if !spec.buckets.exclude.is_empty() {
+            options.push(format!("exclude '{}'", spec.buckets.exclude.join(",")));
+        }
+        let is_both = direction == PeerDirection::Both;
+        let window = spec.history_window.as_ref().filter(|_| is_both && is_new);
+        options.extend(window.map(|window| format!("history-window {window}")));
+        let switches = [
+            ("settings", is_on(&spec.settings), is_both),
+            ("accounts", is_on(&spec.accounts), is_both),
+            ("introductions", is_both && is_on(&spec.introductions), is_both),
+            ("version-deletes", self.rule.replicate.version_deletes, false),
+        ];
+        let changed = switches.into_iter().filter(|(_, is_on, default)| is_on != default);
+        options.extend(changed.map(|(name, is_on, _)| format!("{}{name}", if is_on { "" } else { "no-" })));
+        options.iter().flat_map(|option| [" --", option.as_str()]).collect()
+    }
+}
+
+impl Buckets {
+    /// Describes the selection, such as `* except scratch-*`.
+    pub(super) fn summary(&self) -> String {
+        let except = if self.exclude.is_empty() { "" } else { " except " };
+        format!("{}{except}{}", self.include.join(", "), self.exclude.join(", "))
+    }
+}
+
+impl PeerDirection {
+    /// The word of the option that selects this direction.
+    pub fn preposition(self) -> &'static str {
+        match self {
+            PeerDirection::Both => "with",
+            PeerDirection::Send => "to",
+            PeerDirection::Receive => "from",
+        }
+    }
+
+    /// The same direction as the peer sees it.
+    pub fn mirrored(self) -> PeerDirection {
+        match self {
+            PeerDirection::Both => PeerDirection::Both,
+            PeerDirection::Send => PeerDirection::Receive,
+            PeerDirection::Receive => PeerDirection::Send,
+        }
+    }
+}
+
+/// What this site agrees to share with one peer. Apart from `classes`, the fields describe only the SiteReplication.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Member {
+    /// The name of the SiteReplication, or empty if only classes list the peer.
+    pub resource: String,
+    pub generation: u64,
+    /// The name of the Peer.
+    pub peer: String,
+    pub site_id: String,
+    pub direction: PeerDirection,
+    pub sends: bool,
+    pub receives: bool,
+    pub buckets: Selection,
+    pub settings: bool,
+    pub accounts: bool,
+    /// Whether the peer introduces other sites here, and is introduced to them.
+    pub introductions: bool,
+    pub history_days: Option<u32>,
+    pub version_deletes: bool,
+    /// Whether the SiteReplication, the Peer or the Site is suspended.
+    pub is_suspended: bool,
+    pub group: Arc<SiteGroup>,
+    /// The BucketClasses that list the peer. Their buckets and settings travel in both directions.
+    pub classes: Vec<Arc<Class>>,
+    /// The source of the template for the classes' buckets.
+    defaults: Option<Arc<SiteGroup>>,
+    own_site_id: String,
+}
+
+/// Returns the peers that the Site named `site` replicates with as a whole.
+pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
+    let rules = &snapshot.rules;
+    let Some(own) = rules.sites.get(site) else { return Vec::new() };
+    let groups = extension::accepted::<SiteGroup>(snapshot, site);
+    let mut members = Vec::new();
+    for (position, group) in groups.iter().enumerate() {
+        let shared = Arc::new(group.clone());
+        for listed in &group.spec.peers {
+            let peer = group.resolve(&listed.name, own, rules, &groups[..position]).ok();
+            members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer)));
+        }
+    }
+    members
+}
+
+/// Returns [`members`] with their classes, and the peers that only a BucketClass lists.
+pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
+    let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
+    let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
+    for class in extension::accepted::<Class>(snapshot, site).into_iter().map(Arc::new) {
+        for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
+            if all.iter().all(|member| member.peer != peer.name) {
+                let member = Member::new(&defaults, PeerDirection::Both, own, peer);
+                all.push(Member { sends: false, receives: false, buckets: Selection::default(), ..member });
+            }
+            for member in all.iter_mut().filter(|member| member.peer == peer.name) {
+                member.classes.push(class.clone());
+                member.defaults = Some(defaults.clone());
+            }
+        }
+    }
+    all
+}
+
+/// Returns the Peers with which only a BucketClass replicates a bucket. The snapshot must have the derived rules.
+pub fn class_peers_of(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<String> {
+    let others = members_and_class_peers(snapshot, site).into_iter().filter(|it| it.rule(bucket, None).is_none());
+    others.map(|it| it.peer).filter(|peer| snapshot.rules.rules.contains_key(&rule_name(bucket, peer))).collect()
+}
+
+impl Member {
+    fn new(group: &Arc<SiteGroup>, direction: PeerDirection, own: &SiteDoc, peer: &PeerDoc) -> Member {
+        let spec = &group.spec;
+        Member {
+            resource: group.name.clone(),
+            generation: group.rule.generation,
+            peer: peer.name.clone(),
+            site_id: peer.site_id.clone(),
+            direction,
+            sends: direction != PeerDirection::Receive,
+            receives: direction != PeerDirection::Send,
+            buckets: Selection { include: spec.buckets.include.clone(), exclude: spec.buckets.exclude.clone() },
+            settings: is_on(&spec.settings),
+            accounts: is_on(&spec.accounts),
+            introductions: is_on(&spec.introductions) && direction == PeerDirection::Both,
+            history_days: spec.history_window.as_ref().and_then(|window| window.strip_suffix('d')?.parse().ok()),
+            version_deletes: group.rule.replicate.version_deletes,
+            is_suspended: spec.suspend || peer.suspend || own.suspend,
+            group: group.clone(),
+            classes: Vec::new(),
+            defaults: None,
+            own_site_id: own.site_id.clone(),
+        }
+    }
+
+    /// Whether this site introduces the two members to each other.
+    pub fn is_introduced_to(&self, other: &Member) -> bool {
+        self.peer != other.peer && self.resource == other.resource && self.introductions && other.introductions
+    }
+
+    /// Whether the peer may remove other members here. It can already add a site, or create an administrator.
+    pub fn shares_removals(&self) -> bool {
+        self.introductions || self.accounts && self.direction == PeerDirection::Both
+    }
+
+    /// Whether the removal of one of two members spreads to the other.
+    pub fn is_in_group_of(&self, other: &Member) -> bool {
+        let is_related = self.resource == other.resource || self.accounts && other.accounts;
+        self.peer != other.peer && is_related && self.shares_removals() && other.shares_removals()
+    }
+
+    /// Whether the peer may send any bucket here.
+    pub fn receives_any(&self) -> bool {
+        self.receives || !self.classes.is_empty()
+    }
+
+    /// Returns what the store must share with the peer.
+    pub fn scopes(&self) -> Vec<Scope> {
+        let Member { sends, receives, settings, history_days, .. } = *self;
+        let Selection { include, exclude } = self.buckets.clone();
+        let of_classes = self.classes.iter().map(|class| Scope {
+            sends: true,
+            receives: true,
+            settings: true,
+            history_days: class.history_days,
+            class: Some(ClassScope {
+                name: class.name.clone(),
+                namespaces: class.spec.namespaces.clone(),
+                prefix: class.spec.bucket_name_prefix.clone(),
+                allows_public: class.spec.allow.public_access,
+            }),
+            ..Scope::default()
+        });
+        of_classes.chain([Scope { include, exclude, sends, receives, settings, history_days, class: None }]).collect()
+    }
+
+    fn class(&self, name: Option<&str>) -> Option<&Arc<Class>> {
+        self.classes.iter().find(|class| Some(class.name.as_str()) == name)
+    }
+
+    /// Returns the rule that sends a bucket of this class to the peer, if this site agrees to that. If the SiteReplication
+    /// selects the bucket too, its template applies, with the RPO of the class.
+    pub fn rule(&self, bucket: &str, class: Option<&str>) -> Option<Rule> {
+        let class = self.class(class);
+        let is_selected = self.sends && self.buckets.contains(bucket);
+        let template = if is_selected { &self.group.rule } else { &class.and(self.defaults.as_ref())?.rule };
+        Some(Rule {
+            // The link keeps its position when the peer moves to another resource.
+            uid: derive_uid(&self.own_site_id, SiteGroup::KIND.word(), &self.site_id, bucket),
+            name: rule_name(bucket, &self.peer),
+            bucket: bucket.into(),
+            active_active: self.receives,
+            destinations: vec![Destination {
+                peer: self.peer.clone(),
+                bucket: bucket.into(),
+                bandwidth: None,
+                suspend: false,
+            }],
+            rpo_millis: class.and_then(|class| class.rpo_millis).or(template.rpo_millis),
+            // A suspended SiteReplication stops the whole exchange with the peer.
+            suspend: self.group.rule.suspend,
+            ..template.clone()
+        })
+    }
+
+    /// Returns the grant that lets the peer write to a bucket, if this site agrees to that. Any member may have to relay.
+    pub fn grant(&self, bucket: &str, class: Option<&str>) -> Option<Grant> {
+        let is_selected = self.receives && self.buckets.contains(bucket);
+        (is_selected || self.class(class).is_some()).then(|| Grant {
+            bucket: bucket.into(),
+            prefix: String::new(),
+            origins: vec!["*".into()],
+            deletes: true,
+            version_deletes: is_selected && self.version_deletes,
+            documents: false,
+        })
+    }
+
+    /// Says how the peer can agree. `known_as` is the name of its Peer resource for this site.
+    pub fn advice_for_peer(&self, known_as: &str) -> String {
+        let peer = &self.peer;
+        if let Some(class) = self.classes.first().filter(|_| self.resource.is_empty()) {
+            return format!("at {peer}, list {known_as} in the peers of a BucketClass named {}", class.name);
+        }
+        let options = self.group.options_for_peer(self.direction, true);
+        format!(
+            "run at {peer}: isthmus replicate --all --{} {known_as}{options}",
+            self.direction.mirrored().preposition()
+        )
+    }
+}

@@ -1,0 +1,249 @@
+//! Adapters from the [`Store`] trait to the isthmus storage engine: [`BundledStore`] calls an engine in this process,
+//! and [`network::NetworkStore`] uses the private API of one in another process.
+pub mod network;
+
+use super::{
+    AccountAnswer, AccountRequest, Accounts, Activity, Administration, Applied, Backlog, Body, BucketDocument,
+    BucketInfo, Client, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
+    LifecycleQuestion, LostList, PieceLayout, Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Store,
+    StoreHealth, Stretch,
+};
+use async_trait::async_trait;
+use std::ops::Range;
+use std::time::Duration;
+use storage_api::{PoolList, PoolRequest};
+use storage_core::feed::delivery::{Destinations, Progress};
+use storage_core::shared_buckets;
+use storage_core::team_buckets;
+use storage_core::worker::WorkerStatus;
+use storage_model::version::{Hlc, Version, VersionId};
+use storage_object::audit::AuditEntry;
+use storage_object::coordination::{Reply, Request};
+use storage_object::holds::{self, Holds};
+use storage_object::locations::Locations;
+use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
+use storage_object::site_roles;
+use storage_object::{Objects, Versioning};
+use storage_s3::provision::Provisioner;
+use storage_s3::provision::endpoint::EndpointSettings;
+use storage_s3::remote_upload;
+use storage_s3::serving::{self, Serving, Verdict};
+use storage_services::account::sharing;
+
+/// A store in this process, reached by function calls.
+pub struct BundledStore(pub Objects);
+
+#[async_trait]
+impl Administration for Accounts {
+    async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
+        self.carry_out(request).await
+    }
+
+    async fn share(&self, request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+        Accounts::share(self, request).await.map(Some)
+    }
+}
+
+#[async_trait]
+impl Provisioning for Provisioner {
+    async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
+        self.endpoint().await.map(Some)
+    }
+
+    async fn team_buckets(&self, request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error> {
+        Provisioner::team_buckets(self, request).await.map(Some)
+    }
+    async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
+        Provisioner::share_buckets(self, request).await.map(Some)
+    }
+
+    async fn serve_upload(&self, request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
+        Ok(Some(Provisioner::serve_upload(self, request).await))
+    }
+
+    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
+        self.answer(request).await.map(Some)
+    }
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Client for BundledStore {
+    async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+        self.0.drill(bucket, request).await
+    }
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Store for BundledStore {
+    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
+        self.0.bucket_info(name).await
+    }
+    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
+        self.0.changes(bucket, cursor, limit).await
+    }
+    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
+        self.0.activity(token, wait).await.map(Some)
+    }
+    async fn locations(&self) -> Result<Option<Locations>, Error> {
+        Ok(Some(self.0.locations()))
+    }
+    async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
+        self.0.head(bucket).await
+    }
+    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
+        self.0.stat(bucket, key, id).await
+    }
+    async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
+        Ok(self.0.version_bytes(bucket, key, id).await?.1)
+    }
+    async fn apply_version(
+        &self,
+        bucket: &str,
+        version: Version,
+        body: Option<Body>,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error> {
+        self.0.apply(bucket, version, body, traceparent).await
+    }
+    async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
+        self.0.versions(bucket, key).await
+    }
+    async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error> {
+        self.0.versions_since(bucket, key, since).await
+    }
+    async fn list_versions(
+        &self,
+        bucket: &str,
+        after: Option<(String, VersionId)>,
+        limit: usize,
+    ) -> Result<Vec<Version>, Error> {
+        self.0.versions_after(bucket, after, limit).await
+    }
+    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
+        self.0.stretch(bucket, prefix, after, limit).await
+    }
+    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
+        self.0.register(bucket, consumer, keeps_versioning).await
+    }
+    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
+        self.0.commit(bucket, consumer, cursor, floor).await
+    }
+    async fn commit_progress(
+        &self,
+        bucket: &str,
+        consumer: &str,
+        place: Option<(Cursor, Cursor)>,
+        progress: Progress,
+    ) -> Result<(), Error> {
+        self.0.commit_progress(bucket, consumer, place, progress).await
+    }
+    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
+        self.0.set_destinations(destinations).await
+    }
+    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
+        self.0.deregister(bucket, consumer).await
+    }
+    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
+        self.0.consumers().await
+    }
+    async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
+        self.0.lifecycle(question).await
+    }
+    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
+        self.0.backlog(bucket, cursor, interest).await
+    }
+    async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
+        self.0.join_bucket_document(bucket, document).await
+    }
+    async fn keep_versions(&self, bucket: &str, object_lock: bool) -> Result<(), Error> {
+        let made = match object_lock {
+            true => self.0.create_locked_bucket(bucket).await,
+            false => self.0.create_bucket(bucket, Versioning::Enabled).await,
+        };
+        match made {
+            Err(Error::BucketExists) => self.0.set_versioning(bucket, Versioning::Enabled).await,
+            made => made.map(drop),
+        }
+    }
+    async fn serving(&self, verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
+        Ok(Some(serving::exchange(&self.0, verdict).await))
+    }
+    async fn health(&self) -> Result<Option<StoreHealth>, Error> {
+        Ok(Some(self.0.health().await))
+    }
+    fn audit(&self, entry: AuditEntry) {
+        self.0.audit(&entry);
+    }
+    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
+        self.0.administer_pools(request).await
+    }
+    async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {
+        Ok(Some(self.0.workers().list()))
+    }
+    async fn lost_versions(&self, after: Option<&str>) -> Result<Option<LostList>, Error> {
+        self.0.lost_list(after).await.map(Some)
+    }
+    async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error> {
+        self.0.migration(bucket, request).await
+    }
+    async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        self.0.forwarding(request).await.map(Some)
+    }
+    async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
+        self.0.holds(request).await.map(Some)
+    }
+    async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
+        self.0.failover(request).await.map(Some)
+    }
+    async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
+        self.0.migrations().await
+    }
+    async fn coordinate(&self, request: Request, body: Option<Body>) -> Result<(Reply, Option<Body>), Error> {
+        self.0.coordinate(request, body).await
+    }
+    async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
+        self.0.restore_data(bucket, key, id, body).await
+    }
+    fn client(&self) -> Option<&dyn Client> {
+        Some(self)
+    }
+    fn pieces(&self) -> Option<&dyn Pieces> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Pieces for BundledStore {
+    async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
+        self.0.version_range(bucket, key, id, range).await
+    }
+    async fn put_piece(
+        &self,
+        bucket: &str,
+        id: VersionId,
+        layout: PieceLayout,
+        number: u32,
+        crc64nvme: u64,
+        body: Body,
+    ) -> Result<(), Error> {
+        self.0.put_piece(bucket, id, layout, number, crc64nvme, body).await
+    }
+    async fn held_pieces(&self, bucket: &str, id: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
+        self.0.pieces(bucket, id, layout).await
+    }
+    async fn apply_pieces(
+        &self,
+        bucket: &str,
+        version: Version,
+        layout: PieceLayout,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error> {
+        self.0.apply_pieces(bucket, version, layout, traceparent).await
+    }
+    async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
+        self.0.forget_pieces(bucket, before_millis).await
+    }
+}

@@ -1,0 +1,662 @@
+//! Implements [`Store`] for a store in another process, through its private API over a single connection.
+//!
+//! Requests are idempotent and are retried on the next connection for a limited time. A request with a streamed body
+//! cannot be replayed, so its caller must retry. An unreachable store returns [`Error::Unavailable`], never "not
+//! found". `network/line.rs` maintains the connection.
+mod audit;
+mod chunks;
+mod commands;
+mod failover;
+pub mod line;
+mod readers;
+
+use crate::audit::{OfferedEntry, log};
+use crate::{
+    AccountAnswer, AccountRequest, Activity, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo,
+    Client, Completeness, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
+    LifecycleQuestion, LostList, Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Readers, Store, StoreHealth,
+    Stretch,
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::HeaderValue;
+use line::{AskBody, Failures, Line, Target};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use storage_api::framing::{MessageReader, framed};
+use storage_api::message::{
+    AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, UNKNOWN_OPERATION, error_from_bytes,
+    event_from_bytes,
+};
+use storage_api::{PoolList, PoolRequest};
+use storage_core::feed::activity;
+use storage_core::feed::delivery::{Destinations, Progress};
+use storage_core::identity::Identity;
+use storage_core::shared_buckets;
+use storage_core::team_buckets;
+use storage_core::worker::WorkerStatus;
+use storage_model::version::{Hlc, Version, VersionId};
+use storage_object::audit::AuditEntry;
+use storage_object::coordination;
+use storage_object::holds::{self, Holds};
+use storage_object::locations::{self, Locations};
+use storage_object::migration::{
+    FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
+};
+use storage_object::site_roles;
+use storage_s3::provision::endpoint::{self, EndpointSettings};
+use storage_s3::remote_upload;
+use storage_s3::serving::{self, Serving, Verdict};
+use storage_services::account::sharing;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How long a request waits for a connection: a store that restarts takes about a second, and the caller retries
+/// anyway.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the request for changes waits for a connection: nothing is blocked by it, and each time it gives up a
+/// warning is logged.
+const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit for backlogs: a link's loop makes these requests and must not be held up.
+const BRIEF: Duration = Duration::from_secs(1);
+/// The time limit for reading or committing a feed position. A link repeats a request that times out, which adds to the load.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time limit for a health report. A store whose drives hang needs up to 5 s for it.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A store reached over its private API.
+pub struct NetworkStore {
+    endpoint: String,
+    line: watch::Receiver<Line>,
+    failures: watch::Receiver<Failures>,
+    audit: mpsc::Sender<AuditEntry>,
+}
+
+/// An answer, and a reader for the messages or bytes after it.
+type Answered = (ApiAnswer, MessageReader<Incoming>);
+/// The connection broke before an answer came.
+struct ConnectionBroken(String);
+
+impl NetworkStore {
+    /// Starts a task on `tasks` that connects to the store, and reconnects, until `stop`. The store need not be
+    /// running yet.
+    pub fn start(
+        target: Target,
+        identity: Arc<Identity>,
+        tasks: &TaskTracker,
+        stop: CancellationToken,
+    ) -> NetworkStore {
+        let endpoint = target.endpoint.clone();
+        let (tell, line) = watch::channel(Line::Down("not connected yet".into()));
+        let (publish_failures, failures) = watch::channel(Failures::default());
+        let (audit, entries) = mpsc::channel(audit::WAITING_MAX);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(audit::deliver(entries, line.clone())));
+        tasks.spawn(line::maintain(target, identity, tell, publish_failures, tasks.clone(), stop));
+        NetworkStore { endpoint, line, failures, audit }
+    }
+
+    /// Sends a request that is safe to repeat, and repeats it on new connections while `time_limit` lasts.
+    async fn ask(&self, call: ApiCall, time_limit: Duration) -> Result<Answered, Error> {
+        self.ask_encoded(call.operation(), framed(&ApiRequest::from(call).to_bytes()), time_limit).await
+    }
+
+    async fn ask_encoded(
+        &self,
+        operation: &str,
+        question: bytes::Bytes,
+        time_limit: Duration,
+    ) -> Result<Answered, Error> {
+        let deadline = Instant::now() + time_limit;
+        let mut broken: Option<(u64, String)> = None;
+        loop {
+            let (number, sender) = self.line_after(broken, deadline).await?;
+            let body = Full::new(question.clone()).map_err(|never| match never {}).boxed_unsync();
+            match exchange(sender, operation, body).await {
+                Ok(answered) => return answered,
+                Err(ConnectionBroken(why)) => broken = Some((number, why)),
+            }
+        }
+    }
+
+    /// Sends a request in JSON. Returns `None` if the store is too old to know the operation.
+    async fn ask_json<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        request: impl Serialize,
+        time_limit: Duration,
+    ) -> Result<Option<T>, Error> {
+        let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
+        let question = framed(&serde_json::to_vec(&request).map_err(invalid)?);
+        let (_, mut reader) = match self.ask_encoded(operation, question, time_limit).await {
+            Err(error) if lacks(operation, &error) => return Ok(None),
+            answered => answered?,
+        };
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map(Some).map_err(invalid)
+    }
+
+    /// Sends a request with a body. It is sent once, because the body cannot be read twice.
+    async fn ask_with_body(&self, call: ApiCall, body: Body) -> Result<ApiAnswer, Error> {
+        let (_, sender) = self.line_after(None, Instant::now() + CONNECT_TIMEOUT).await?;
+        let operation = call.operation();
+        let head = framed(&ApiRequest::from(call).to_bytes());
+        let failed: Arc<OnceLock<String>> = Arc::default();
+        match exchange(sender, operation, request_body(head, body, failed.clone())).await {
+            Ok(answered) => Ok(answered?.0),
+            Err(ConnectionBroken(why)) => Err(match failed.get() {
+                Some(why) => Error::Body(std::io::Error::other(why.clone())),
+                None => Error::Unavailable(why),
+            }),
+        }
+    }
+
+    /// Sends a request with one short time limit for everything together.
+    async fn ask_briefly(&self, call: ApiCall) -> Result<ApiAnswer, Error> {
+        self.ask_within(call, BRIEF).await
+    }
+
+    /// Sends a request that waits only briefly for a connection, and at most `limit` in total.
+    async fn ask_within(&self, call: ApiCall, limit: Duration) -> Result<ApiAnswer, Error> {
+        let answered = tokio::time::timeout(limit, self.ask(call, BRIEF)).await;
+        Ok(answered.unwrap_or_else(|_| Err(self.away("the request timed out")))?.0)
+    }
+
+    /// Waits for a connection that is up and is not the one that broke.
+    async fn line_after(&self, broken: Option<(u64, String)>, deadline: Instant) -> Result<(u64, line::Sender), Error> {
+        let mut connection = self.line.clone();
+        let usable = |connection: &Line| match (connection, &broken) {
+            (Line::Up { number, .. }, Some((broken, _))) => number != broken,
+            (Line::Up { .. }, None) => true,
+            (Line::Down(_), _) => false,
+        };
+        let standing = tokio::time::timeout_at(deadline, connection.wait_for(usable)).await;
+        match standing {
+            Ok(Ok(standing)) => match &*standing {
+                Line::Up { number, sender } => Ok((*number, sender.clone())),
+                Line::Down(why) => Err(self.away(why)),
+            },
+            Ok(Err(_)) => Err(self.away("this process is stopping")),
+            Err(_) => {
+                let why = self.trouble().or(broken.map(|(_, why)| why));
+                Err(Error::Unavailable(
+                    why.unwrap_or_else(|| format!("the store at {} was unreachable", self.endpoint)),
+                ))
+            }
+        }
+    }
+
+    fn away(&self, why: &str) -> Error {
+        Error::Unavailable(format!("the store at {} cannot be reached: {why}", self.endpoint))
+    }
+}
+
+/// Sends one request on one connection and reads the answer.
+async fn exchange(
+    mut sender: line::Sender,
+    operation: &str,
+    body: AskBody,
+) -> Result<Result<Answered, Error>, ConnectionBroken> {
+    let broken = |err: &dyn std::fmt::Display| ConnectionBroken(format!("the connection to the store failed: {err}"));
+    let request = hyper::Request::post(format!("https://store{PATH_PREFIX}{operation}")).body(body);
+    let mut request = request.expect("an operation name is a valid URL path");
+    let offered = OfferedEntry::current();
+    if let Some(Ok(entry)) = offered.as_ref().map(|it| HeaderValue::try_from(serde_json::json!(it.entry).to_string())) {
+        request.headers_mut().insert(AUDIT_HEADER, entry);
+    }
+    let response = sender.send_request(request).await.map_err(|err| broken(&err))?;
+    if let Some(offered) = offered.filter(|_| response.headers().contains_key(AUDIT_HEADER)) {
+        offered.is_written.store(true, Ordering::Relaxed);
+    }
+    let status = response.status();
+    let mut reader = MessageReader::new(response.into_body());
+    let message = match reader.message().await {
+        Ok(Some(message)) => message,
+        Ok(None) => {
+            return Ok(Err(Error::Unavailable(format!(
+                "{operation}: empty response from the store, HTTP status {status}"
+            ))));
+        }
+        Err(err) => return Err(broken(&err)),
+    };
+    if !status.is_success() {
+        return Ok(Err(error_from_bytes(&message)));
+    }
+    Ok(match ApiReply::from_bytes(&message) {
+        Ok(reply) => Ok((reply.answer, reader)),
+        Err(err) => Err(Error::Invalid(format!("{operation}: cannot decode the store's response: {err}"))),
+    })
+}
+
+/// The error for an answer of the wrong kind. It should not happen, because `network/line.rs` compares protocol
+/// versions.
+fn unexpected(answer: &ApiAnswer) -> Error {
+    Error::Invalid(format!("unexpected response from the store: {answer:?}"))
+}
+
+/// Reads all messages after an answer.
+async fn messages<T>(
+    reader: &mut MessageReader<Incoming>,
+    read: impl Fn(&[u8]) -> Result<T, storage_model::wire::Error>,
+) -> Result<Vec<T>, Error> {
+    let mut out = Vec::new();
+    while let Some(message) = reader.message().await.map_err(|err| Error::Unavailable(err.to_string()))? {
+        let one = read(&message);
+        out.push(one.map_err(|err| Error::Invalid(format!("cannot decode the store's response: {err}")))?);
+    }
+    Ok(out)
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Administration for NetworkStore {
+    async fn share(&self, request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+        self.ask_json(sharing::OPERATION, request, CONNECT_TIMEOUT).await
+    }
+
+    /// It is asked once: a key that was made twice would leave one that nobody knows.
+    async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
+        match self.ask_with_body(ApiCall::Accounts { request }, stream::empty().boxed()).await? {
+            ApiAnswer::Accounts(answer) => Ok(answer),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// Whether the store has refused `operation` because it is too old to know it.
+fn lacks(operation: &str, error: &Error) -> bool {
+    matches!(error, Error::Invalid(why) if why.contains(&format!("{operation} {UNKNOWN_OPERATION}")))
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Provisioning for NetworkStore {
+    async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
+        self.ask_json(endpoint::OPERATION, (), CONNECT_TIMEOUT).await
+    }
+
+    async fn team_buckets(&self, request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error> {
+        self.ask_json(team_buckets::OPERATION, request, CONNECT_TIMEOUT).await
+    }
+    async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
+        self.ask_json(shared_buckets::OPERATION, request, CONNECT_TIMEOUT).await
+    }
+
+    async fn serve_upload(&self, request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
+        self.ask_json(remote_upload::OPERATION, request, CONNECT_TIMEOUT).await
+    }
+
+    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
+        // Sent only once: a repeated request would find the bucket that the first one created.
+        match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {
+            Ok(ApiAnswer::Provision(answer)) => Ok(Some(*answer)),
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) if lacks("Provision", &error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Client for NetworkStore {
+    async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+        match self.ask(ApiCall::Scratch { bucket: bucket.into(), request }, CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Done, _) => Ok(DrillReply::Nothing),
+            (ApiAnswer::Made(id), _) => Ok(DrillReply::Made(id)),
+            (ApiAnswer::Bytes { .. }, reader) => {
+                let chunks: Vec<Bytes> = reader.rest().try_collect().await.map_err(Error::Body)?;
+                Ok(DrillReply::Read(chunks.concat().into()))
+            }
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Store for NetworkStore {
+    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
+        match self.ask(ApiCall::Bucket { bucket: name.into() }, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Bucket(info) => Ok(info),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
+        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
+        let call = ApiCall::Changes { bucket: bucket.into(), cursor: cursor.cloned(), limit };
+        match self.ask(call, CHANGES_CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Changes { cursor, bucket }, mut reader) => {
+                Ok(FeedBatch { events: messages(&mut reader, event_from_bytes).await?, cursor, bucket })
+            }
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
+        self.ask_json(activity::OPERATION, (token.to_owned(), wait.as_millis() as u64), BRIEF).await
+    }
+
+    async fn locations(&self) -> Result<Option<Locations>, Error> {
+        self.ask_json(locations::OPERATION, (), BRIEF).await
+    }
+
+    async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
+        match self.ask_within(ApiCall::Head { bucket: bucket.into() }, POSITION_TIMEOUT).await? {
+            ApiAnswer::Cursor(Some(head)) => Ok(head),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
+        match self.ask(ApiCall::Stat { bucket: bucket.into(), key: key.into(), id }, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Version(version) => Ok(version.map(|v| *v)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
+        match self
+            .ask(
+                ApiCall::ReadVersion { bucket: bucket.into(), key: key.into(), id, knows_encryption: true },
+                CONNECT_TIMEOUT,
+            )
+            .await?
+        {
+            (ApiAnswer::Bytes { .. }, reader) => Ok(reader.rest()),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn apply_version(
+        &self,
+        bucket: &str,
+        version: Version,
+        body: Option<Body>,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error> {
+        let (version, has_body) = (Box::new(version), body.is_some());
+        let call = ApiCall::Apply { bucket: bucket.into(), version, has_body, traceparent };
+        let answer = match body {
+            None => self.ask(call, CONNECT_TIMEOUT).await?.0,
+            Some(body) => self.ask_with_body(call, body).await?,
+        };
+        match answer {
+            ApiAnswer::Applied(applied) => Ok(applied),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
+        self.versions_since(bucket, key, None).await
+    }
+    async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error> {
+        match self.ask(ApiCall::VersionsOf { bucket: bucket.into(), key: key.into(), since }, CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Versions, mut reader) => messages(&mut reader, Version::from_bytes).await,
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn list_versions(
+        &self,
+        bucket: &str,
+        after: Option<(String, VersionId)>,
+        limit: usize,
+    ) -> Result<Vec<Version>, Error> {
+        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
+        match self.ask(ApiCall::VersionsAfter { bucket: bucket.into(), after, limit }, CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Versions, mut reader) => messages(&mut reader, Version::from_bytes).await,
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
+        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
+        let (bucket, prefix, after) = (bucket.into(), prefix.into(), after.map(String::from));
+        match self.ask(ApiCall::Stretch { bucket, prefix, after, limit }, CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Stretch { through }, mut reader) => {
+                Ok(Stretch { versions: messages(&mut reader, Version::from_bytes).await?, through })
+            }
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
+        let call = ApiCall::Register { bucket: bucket.into(), consumer: consumer.into(), keeps_versioning };
+        match self.ask(call, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Cursor(cursor) => Ok(cursor),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
+        let (cursor, floor) = (cursor.clone(), floor.clone());
+        let call = ApiCall::Commit { bucket: bucket.into(), consumer: consumer.into(), cursor, floor };
+        match self.ask_within(call, POSITION_TIMEOUT).await? {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn commit_progress(
+        &self,
+        bucket: &str,
+        consumer: &str,
+        place: Option<(Cursor, Cursor)>,
+        progress: Progress,
+    ) -> Result<(), Error> {
+        let (bucket, consumer, progress) = (bucket.into(), consumer.into(), Box::new(progress));
+        match self.ask_within(ApiCall::CommitProgress { bucket, consumer, place, progress }, POSITION_TIMEOUT).await? {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
+        match self.ask(ApiCall::SetDestinations { destinations }, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
+        let call = ApiCall::Deregister { bucket: bucket.into(), consumer: consumer.into() };
+        match self.ask(call, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
+        match self.ask(ApiCall::Consumers, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Consumers(consumers) => Ok(consumers),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
+        match self.ask(ApiCall::Lifecycle { question: question.clone() }, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Lifecycle(answer) => Ok(*answer),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
+        let call = ApiCall::Backlog { bucket: bucket.into(), cursor: cursor.cloned(), interest: interest.clone() };
+        match self.ask_briefly(call).await? {
+            ApiAnswer::Backlog(backlog) => Ok(backlog),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
+        match self.ask(ApiCall::JoinDocument { bucket: bucket.into(), document }, CONNECT_TIMEOUT).await?.0 {
+            ApiAnswer::Applied(applied) => Ok(applied == Applied::Applied),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn serving(&self, verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
+        self.ask_json(serving::OPERATION, verdict, HEALTH_TIMEOUT).await
+    }
+
+    async fn health(&self) -> Result<Option<StoreHealth>, Error> {
+        match self.ask_within(ApiCall::Health, HEALTH_TIMEOUT).await? {
+            ApiAnswer::Health(health) => Ok(Some(health)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn completeness(
+        &self,
+        result: Option<(Completeness, Cursor)>,
+    ) -> Result<Option<(Completeness, Cursor)>, Error> {
+        match self.ask_within(ApiCall::Completeness { result }, HEALTH_TIMEOUT).await {
+            Ok(ApiAnswer::Completeness(state)) => Ok(state),
+            Ok(other) => Err(unexpected(&other)),
+            // An older store does not know the request.
+            Err(Error::Invalid(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
+        match self.ask(ApiCall::Pools { request }, CONNECT_TIMEOUT).await {
+            Ok((ApiAnswer::Pools(list), _)) => Ok(*list),
+            Ok((other, _)) => Err(unexpected(&other)),
+            Err(error) if lacks("Pools", &error) => {
+                Err(Error::Invalid("the store's release does not support pools; upgrade it".into()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {
+        match self.ask_briefly(ApiCall::Workers).await {
+            Ok(ApiAnswer::Workers(workers)) => Ok(Some(workers)),
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) if lacks("Workers", &error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn lost_versions(&self, after: Option<&str>) -> Result<Option<LostList>, Error> {
+        match self.ask(ApiCall::LostVersions { after: after.map(String::from) }, CONNECT_TIMEOUT).await {
+            Ok((ApiAnswer::LostVersions(list), _)) => Ok(Some(list)),
+            Ok((other, _)) => Err(unexpected(&other)),
+            Err(error) if lacks("LostVersions", &error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error> {
+        // Sent only once: a repeated change would conflict with the first one.
+        let call = ApiCall::Migration { bucket: bucket.into(), request: Box::new(request) };
+        match self.ask_with_body(call, stream::empty().boxed()).await {
+            Ok(ApiAnswer::Migrations(mut states)) => Ok(states.pop()),
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) if lacks("Migration", &error) => {
+                Err(Error::Invalid("the store's release does not support migrations; upgrade it".into()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
+        self.ask_json(FORWARDING_OPERATION, request, BRIEF).await
+    }
+
+    async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
+        self.ask_json(holds::OPERATION, request, BRIEF).await
+    }
+
+    async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
+        self.ask_json(site_roles::OPERATION, request, BRIEF).await
+    }
+
+    async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
+        match self.ask(ApiCall::Migrations, CONNECT_TIMEOUT).await {
+            Ok((ApiAnswer::Migrations(states), _)) => Ok(states),
+            Ok((other, _)) => Err(unexpected(&other)),
+            Err(error) if lacks("Migrations", &error) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn coordinate(
+        &self,
+        request: coordination::Request,
+        body: Option<Body>,
+    ) -> Result<(coordination::Reply, Option<Body>), Error> {
+        let is_repeatable = !matches!(request, coordination::Request::Move { .. });
+        let call = ApiCall::Coordinate { request: Box::new(request) };
+        let (answer, data) = match body {
+            None if is_repeatable => self.ask(call, CONNECT_TIMEOUT).await.map(|(it, rest)| (it, Some(rest)))?,
+            body => (self.ask_with_body(call, body.unwrap_or_else(|| stream::empty().boxed())).await?, None),
+        };
+        match answer {
+            ApiAnswer::Coordinated(reply) => Ok((*reply, data.map(|reader| reader.rest()))),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
+        match self.ask_with_body(ApiCall::RestoreData { bucket: bucket.into(), key: key.into(), id }, body).await? {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    fn audit(&self, entry: AuditEntry) {
+        // This copy remains if the process ends before the store has the entry.
+        log(&entry);
+        if self.audit.try_send(entry).is_err() {
+            storage_core::error!("An audit entry cannot be queued for the store, so it is only in this log.");
+        }
+    }
+
+    fn pieces(&self) -> Option<&dyn Pieces> {
+        Some(self)
+    }
+
+    fn readers(&self) -> Option<&dyn Readers> {
+        Some(self)
+    }
+
+    fn client(&self) -> Option<&dyn Client> {
+        Some(self)
+    }
+
+    fn trouble(&self) -> Option<String> {
+        match &*self.line.borrow() {
+            Line::Up { .. } => None,
+            Line::Down(why) => Some(format!("the store at {} cannot be reached: {why}", self.endpoint)),
+        }
+    }
+
+    fn has_tls_failed(&self) -> bool {
+        self.failures.borrow().in_tls
+    }
+
+    fn session(&self) -> Option<u64> {
+        let failures = self.failures.borrow().count;
+        matches!(*self.line.borrow(), Line::Up { .. }).then_some(failures)
+    }
+}
+
+/// Builds the body of a request from its head and the bytes after it. An error while reading the bytes is kept in
+/// `failed`, because the connection only reports that the request broke.
+fn request_body(head: Bytes, body: Body, failed: Arc<OnceLock<String>>) -> AskBody {
+    let bytes = body.inspect_err(move |err| _ = failed.set(err.to_string())).map_ok(Frame::data);
+    StreamBody::new(stream::once(std::future::ready(Ok(Frame::data(head)))).chain(bytes)).boxed_unsync()
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

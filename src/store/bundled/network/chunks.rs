@@ -1,0 +1,69 @@
+//! Implements [`Pieces`], the chunked transfer of large versions, over the store's private API.
+use super::{ApiAnswer, ApiCall, CONNECT_TIMEOUT, NetworkStore, unexpected};
+use crate::{Applied, Body, Error, PieceLayout, Pieces};
+use async_trait::async_trait;
+use std::ops::Range;
+use storage_api::PieceRequest;
+use storage_model::version::{Version, VersionId};
+
+impl NetworkStore {
+    async fn piece(&self, bucket: &str, request: PieceRequest) -> Result<ApiAnswer, Error> {
+        Ok(self.ask(ApiCall::Piece { bucket: bucket.into(), request }, CONNECT_TIMEOUT).await?.0)
+    }
+}
+
+#[async_trait]
+#[isthmus_macros::outline]
+impl Pieces for NetworkStore {
+    async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
+        let (bucket, key) = (bucket.into(), key.into());
+        let call = ApiCall::ReadRange { bucket, key, id, range, knows_encryption: true };
+        match self.ask(call, CONNECT_TIMEOUT).await? {
+            (ApiAnswer::Bytes { .. }, reader) => Ok(reader.rest()),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn put_piece(
+        &self,
+        bucket: &str,
+        id: VersionId,
+        layout: PieceLayout,
+        number: u32,
+        crc64nvme: u64,
+        body: Body,
+    ) -> Result<(), Error> {
+        let request = PieceRequest::Put { id, layout, number, crc64nvme };
+        match self.ask_with_body(ApiCall::Piece { bucket: bucket.into(), request }, body).await? {
+            ApiAnswer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn held_pieces(&self, bucket: &str, id: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
+        match self.piece(bucket, PieceRequest::Held { id, layout }).await? {
+            ApiAnswer::Held(numbers) => Ok(numbers),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn apply_pieces(
+        &self,
+        bucket: &str,
+        version: Version,
+        layout: PieceLayout,
+        traceparent: Option<String>,
+    ) -> Result<Applied, Error> {
+        match self.piece(bucket, PieceRequest::Apply { version: Box::new(version), layout, traceparent }).await? {
+            ApiAnswer::Applied(applied) => Ok(applied),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
+        match self.piece(bucket, PieceRequest::Forget { before_millis }).await? {
+            ApiAnswer::Forgotten(count) => Ok(count),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Fetches admin commands from a store in another process.
+use super::{CONNECT_TIMEOUT, NetworkStore, unexpected};
+use crate::Error;
+use crate::commands::CommandQueue;
+use async_trait::async_trait;
+use futures::{StreamExt, stream};
+use storage_api::message::{ApiAnswer, ApiCall, UNKNOWN_OPERATION};
+use storage_s3::admin::relay::{Command, Reply};
+
+#[async_trait]
+impl CommandQueue for NetworkStore {
+    async fn next_command(&self, replicator: &str) -> Result<Option<Command>, Error> {
+        let mut connection = self.line.clone();
+        connection.mark_unchanged();
+        match self.ask(ApiCall::NextCommand { replicator: replicator.into() }, CONNECT_TIMEOUT).await {
+            Ok((ApiAnswer::Command(command), _)) => Ok(command),
+            Ok((other, _)) => Err(unexpected(&other)),
+            // An older store has no admin API. Upgrading it replaces the connection.
+            Err(Error::Invalid(why)) if why.contains(UNKNOWN_OPERATION) => {
+                connection.changed().await.map(|()| None).map_err(|_| self.away("this process is stopping"))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn send_reply(&self, id: &str, Reply { status, body }: Reply) -> Result<(), Error> {
+        let call = ApiCall::CommandReply { id: id.into(), status };
+        self.ask_with_body(call, stream::iter([Ok(body)]).boxed()).await.map(drop)
+    }
+}

@@ -1,0 +1,36 @@
+//! The requests of replicators that keep their journal in the store, and take over from each other.
+use super::{BRIEF, NetworkStore, exchange, framed, lacks};
+use crate::Error;
+use async_trait::async_trait;
+use http_body_util::{BodyExt, Full};
+use isthmus_journal::stored::JournalStore;
+use storage_object::journal::{self, JournalRequest};
+use storage_s3::admin::relay::SEND_OPERATION;
+use tokio::time::Instant;
+
+fn too_old() -> Error {
+    Error::Invalid("the store's release cannot keep the journal; upgrade it".into())
+}
+
+#[async_trait]
+impl JournalStore for NetworkStore {
+    async fn call(&self, request: JournalRequest) -> Result<Vec<String>, Error> {
+        self.ask_json(journal::OPERATION, request, BRIEF).await?.ok_or_else(too_old)
+    }
+}
+
+impl NetworkStore {
+    /// Runs a command in the replicator that takes the store's commands. Returns the status and body of the admin API's response.
+    #[doc(hidden)]
+    pub async fn send_command(&self, method: &str, path: &str, body: &str) -> Result<(u16, String), Error> {
+        let (_, sender) = self.line_after(None, Instant::now() + BRIEF).await?;
+        let command = Full::new(framed(serde_json::json!([method, path, body]).to_string().as_bytes()));
+        // A command is sent only once, because it may not be safe to repeat.
+        let answered = exchange(sender, SEND_OPERATION, command.map_err(|never| match never {}).boxed_unsync()).await;
+        let answered = answered.map_err(|broken| Error::Unavailable(broken.0))?;
+        let (_, mut reader) =
+            answered.map_err(|error| if lacks(SEND_OPERATION, &error) { too_old() } else { error })?;
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default())
+            .map_err(|error| Error::Invalid(error.to_string()))
+    }
+}

@@ -1,0 +1,199 @@
+//! Tests the client of the store's private API: reconnection, authentication and loss of quorum.
+use super::line::Target;
+use super::*;
+use crate::fixture::{BUCKET, body, drives, within};
+use isthmus_support::certificate;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use storage_api::serve;
+use storage_core::clock::SystemClock;
+use storage_core::identity::IdentityFiles;
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_object::{NewObject, Objects, Versioning};
+use storage_services::config::Settings;
+use tokio::task::JoinHandle;
+
+const TRUST: &str = "test.example";
+
+/// A store that serves its private API to the replicator of site `here`.
+pub struct Served {
+    certificates: tempfile::TempDir,
+    drives: Vec<Arc<dyn Drive>>,
+    pub addr: SocketAddr,
+    pub objects: Objects,
+    pub node_metrics: Arc<storage_core::metrics::Metrics>,
+    stop: CancellationToken,
+    running: JoinHandle<std::io::Result<()>>,
+    tasks: TaskTracker,
+}
+
+impl Served {
+    pub async fn start() -> Served {
+        Self::with(drives()).await
+    }
+
+    async fn with(drives: Vec<Arc<dyn Drive>>) -> Served {
+        let certificates = tempfile::tempdir().unwrap();
+        let hosts: &[&str] = &["localhost", "127.0.0.1"];
+        certificate::make(certificates.path(), TRUST, &[("here", hosts), ("there", hosts)]).unwrap();
+        let served = Self::over(certificates, drives, ([127, 0, 0, 1], 0).into()).await;
+        served.objects.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        served
+    }
+
+    async fn over(certificates: tempfile::TempDir, drives: Vec<Arc<dyn Drive>>, listen: SocketAddr) -> Served {
+        let settings = Settings::new(Vec::new(), ([127, 0, 0, 1], 0).into());
+        let (clock, origin) = (Arc::new(SystemClock), Origin::new("here"));
+        let mut node = StoreNode::over(drives.clone(), 2, &settings, BTreeMap::new(), clock, origin);
+        let files = IdentityFiles::in_folder(&certificates.path().join("here/store"));
+        let clients = vec![certificate::spiffe_id(TRUST, "here")];
+        node.serve_api(&serve::ApiSettings { listen, files, clients }).await.unwrap();
+        node.bind().await.unwrap();
+        let (addr, objects, node_metrics) = (node.api_addr().unwrap(), node.objects(), node.metrics());
+        let stop = CancellationToken::new();
+        let running = tokio::spawn(node.run(stop.clone()));
+        Served { certificates, drives, addr, objects, node_metrics, stop, running, tasks: TaskTracker::new() }
+    }
+
+    /// Stops as a killed process would; returns what is needed to start it again on the same port and drives.
+    async fn die(self) -> (tempfile::TempDir, Vec<Arc<dyn Drive>>, SocketAddr) {
+        self.running.abort();
+        let _ = self.running.await;
+        (self.certificates, self.drives, self.addr)
+    }
+
+    /// Returns the store's address, and the certificate in `folder`.
+    async fn target(&self, folder: &str) -> (Target, Arc<Identity>) {
+        let files = IdentityFiles::in_folder(&self.certificates.path().join(folder));
+        let target = Target {
+            endpoint: self.addr.to_string(),
+            server_name: "localhost".into(),
+            identity: certificate::store_id(TRUST, "here"),
+            origin: "here".into(),
+        };
+        (target, Arc::new(Identity::load(files).await.unwrap()))
+    }
+
+    /// Connects to the store with the certificate in `folder`.
+    async fn dial(&self, folder: &str, change: impl FnOnce(&mut Target)) -> Arc<NetworkStore> {
+        let (mut target, identity) = self.target(folder).await;
+        change(&mut target);
+        Arc::new(NetworkStore::start(target, identity, &self.tasks, self.stop.child_token()))
+    }
+
+    pub async fn connect(&self) -> Arc<NetworkStore> {
+        let store = self.dial("here", |_| {}).await;
+        within(store.bucket(BUCKET)).await.unwrap();
+        store
+    }
+}
+
+/// Why there is no connection, after at least one attempt.
+async fn trouble(store: &NetworkStore) -> String {
+    let has_failed = |line: &Line| matches!(line, Line::Down(why) if why != "not connected yet");
+    within(store.line.clone().wait_for(has_failed)).await.unwrap();
+    store.trouble().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_tail_goes_on_where_it_was_when_the_store_comes_back() {
+    let served = Served::start().await;
+    let store = served.dial("here", |_| {}).await;
+    let put = async |served: &Served, key: &str| {
+        served.objects.put(BUCKET, key, NewObject::default(), body(b"bytes")).await.unwrap().version
+    };
+    let first = put(&served, "first").await;
+    let batch = within(store.changes(BUCKET, None, 10)).await.unwrap();
+    assert_eq!(batch.events[0].version, first);
+    let tail = {
+        let (store, cursor) = (store.clone(), batch.cursor.clone());
+        tokio::spawn(async move { store.changes(BUCKET, Some(&cursor), 10).await })
+    };
+    let tasks = served.tasks.clone();
+    let (certificates, drives, addr) = served.die().await;
+    trouble(&store).await;
+    assert!(
+        matches!(store.backlog(BUCKET, None, &Interest::default()).await, Err(Error::Unavailable(why)) if why.contains("127.0.0.1"))
+    );
+    let served = Served::over(certificates, drives, addr).await;
+    let second = put(&served, "second").await;
+    let mut batch = within(tail).await.unwrap().unwrap();
+    // If a drive was behind when the store died, the first version may come once more, but none is left out.
+    while batch.events.iter().all(|e| e.version != second) {
+        assert!(batch.events.iter().all(|e| e.version == first), "{:?}", batch.events);
+        batch = within(store.changes(BUCKET, Some(&batch.cursor), 10)).await.unwrap();
+    }
+    assert_eq!(store.trouble(), None);
+    drop(tasks);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nobody_but_the_named_replicator_may_ask() {
+    let served = Served::start().await;
+    for stranger in ["there", "here/store", "there/store"] {
+        let store = served.dial(stranger, |_| {}).await;
+        trouble(&store).await;
+        assert!(matches!(store.bucket(BUCKET).await, Err(Error::Unavailable(_))), "{stranger}");
+    }
+    let counted = || served.node_metrics.snapshot().callers_refused["unknown_client"];
+    assert!(counted() >= 3, "{}", counted());
+    within(served.connect()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_is_not_ours_is_not_asked() {
+    let served = Served::start().await;
+    let other = served.dial("here", |t| t.identity = certificate::store_id(TRUST, "there")).await;
+    assert!(trouble(&other).await.contains("issued for spiffe://test.example/site/here/store"));
+    assert!(other.has_tls_failed());
+    let other = served.dial("here", |t| t.origin = "there".into()).await;
+    let why = trouble(&other).await;
+    assert!(why.contains("the store belongs to site here"), "{why}");
+    assert!(!other.has_tls_failed());
+    let other = served.dial("here", |t| t.server_name = "elsewhere.example".into()).await;
+    assert!(trouble(&other).await.contains("TLS"));
+    assert!(other.has_tls_failed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_quorum_is_told_and_counted_by_what_was_asked() {
+    let memory: Vec<_> = (0..4).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
+    let served = Served::with(memory.iter().map(|d| d.clone() as Arc<dyn Drive>).collect()).await;
+    let store = served.connect().await;
+    let version = served.objects.put(BUCKET, "key", NewObject::default(), body(b"bytes")).await.unwrap().version;
+    let lost = || {
+        let seen = served.node_metrics.snapshot();
+        (seen.reads_without_quorum, seen.writes_without_quorum)
+    };
+    assert_eq!(lost(), (0, 0));
+    memory[..3].iter().for_each(|drive| drive.set_offline(true));
+    let read = within(store.stat(BUCKET, "other", version.id)).await;
+    assert!(matches!(read, Err(Error::Unavailable(_))), "{read:?}");
+    assert_eq!(lost(), (1, 0));
+    let written = within(store.apply_version(BUCKET, version, Some(body(b"bytes")), None)).await;
+    assert!(matches!(written, Err(Error::Unavailable(_))), "{written:?}");
+    assert_eq!(lost(), (1, 1));
+}
+
+#[test]
+fn an_older_store_is_recognized_by_its_response_to_an_unknown_operation() {
+    let released = "POST /v1/Provision is no operation of this store; it speaks version 1";
+    assert!(super::lacks("Provision", &Error::Invalid(released.into())));
+    assert!(!super::lacks("Provision", &Error::Invalid("invalid bucket policy".into())));
+}
+
+#[tokio::test]
+async fn renewing_a_connection_fails_if_the_store_has_restarted_meanwhile() {
+    let served = Served::start().await;
+    let ((target, identity), tasks) = (served.target("here").await, TaskTracker::new());
+    let dial = |replaced| line::dial(replaced, &target, &identity, &tasks);
+    let (first, _) = dial(None).await.unwrap();
+    let (second, _) = dial(Some(first)).await.unwrap();
+    let (certificates, drives, addr) = served.die().await;
+    let _restarted = Served::over(certificates, drives, addr).await;
+    assert!(dial(Some(second)).await.is_err());
+    assert!(dial(None).await.is_ok());
+}

@@ -1,0 +1,101 @@
+//! A bucket together with its catalog, and the check that the two still belong together.
+use super::ExternalStore;
+use super::catalog::{Catalog, successor};
+use super::notes::{CREATED, MISSING, RECREATED};
+use super::problem::unavailable;
+use super::remote::{PAGE_ENTRIES, Remote};
+use crate::Error;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// How many known keys must be missing before a bucket with a new creation time counts as a different bucket.
+const SAMPLE_KEYS: usize = 32;
+
+/// What an operation on one bucket uses.
+pub struct Bucket<'a> {
+    pub store: &'a ExternalStore,
+    pub catalog: Arc<Catalog>,
+    pub remote: Remote,
+    /// The IDs of versions that the key may have although the store does not list them, oldest first.
+    pub expected_ids: &'a [String],
+}
+
+impl Bucket<'_> {
+    pub fn name(&self) -> &str {
+        &self.remote.bucket
+    }
+
+    pub fn now_millis(&self) -> u64 {
+        self.store.clock.now_millis()
+    }
+
+    /// Checks that the bucket exists and is the one that the catalog describes. A different bucket gets a new catalog, so
+    /// that the versions it lacks are not taken for deleted. Concurrent calls share one check.
+    pub async fn check_identity(&self) -> Result<(), Error> {
+        let called_at = Instant::now();
+        let mut checked_at = self.catalog.checked_at.lock().await;
+        if checked_at.is_some_and(|at| at > called_at) {
+            return Ok(());
+        }
+        let started_at = Instant::now();
+        self.catalog.reload_notes().await?;
+        let missing = self.catalog.note(&MISSING);
+        let created = self.remote.created_millis().await?;
+        if created.is_none()
+            && let Err(error) = self.remote.is_versioned().await
+        {
+            if matches!(error, Error::NoSuchBucket(_)) && missing.is_none() {
+                self.catalog.set_note(&MISSING, Some(self.now_millis())).await?;
+            }
+            return Err(error);
+        }
+        let recorded = self.catalog.note(&CREATED);
+        // A new creation time alone proves nothing, because AWS also changes it when the bucket's policy is edited.
+        let is_same = match (created.zip(recorded), missing) {
+            (Some((created, recorded)), _) => created == recorded || self.has_older(created).await? == Some(true),
+            (None, Some(since)) => self.has_older(since).await? != Some(false),
+            (None, None) => true,
+        };
+        if !is_same {
+            self.store.forget(self.name()).await?;
+            self.store.catalog(self.name()).await?.set_note(&RECREATED, Some(self.now_millis())).await?;
+            return Err(unavailable(
+                "BucketRecreated",
+                "the bucket was recreated; its earlier versions stay at the destinations",
+            ));
+        }
+        if created.is_some() && created != recorded {
+            self.catalog.set_note(&CREATED, created).await?;
+        }
+        if missing.is_some() {
+            self.catalog.set_note(&MISSING, None).await?;
+        }
+        *checked_at = Some(started_at);
+        Ok(())
+    }
+
+    /// Whether the store still has one of the versions that were recorded before a time, or `None` if there were none.
+    async fn has_older(&self, before_millis: u64) -> Result<Option<bool>, Error> {
+        let mut from = String::new();
+        let mut sampled = 0;
+        loop {
+            let (keys, has_more) = self.catalog.keys_from(&from, PAGE_ENTRIES).await?;
+            for key in keys {
+                from = successor(&key.scope.key);
+                let rows = key.saved.into_values().map(|saved| saved.row);
+                let copy = rows.filter(|row| row.pending_since < before_millis).flat_map(|row| row.copies).next();
+                let Some(copy) = copy else { continue };
+                let entries = self.remote.versions_of(&key.scope.key).await?;
+                let entry = entries.iter().find(|entry| entry.store_id == copy.store_id && !entry.replaces(&copy));
+                let is_found = entry.is_some_and(|entry| entry.modified_millis < before_millis);
+                sampled += 1;
+                if is_found || sampled == SAMPLE_KEYS {
+                    return Ok(Some(is_found));
+                }
+            }
+            if !has_more {
+                return Ok((sampled > 0).then_some(false));
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The event feeds of an external store: MinIO's listen API, an SQS queue, and Ceph's bucket notifications.
+//!
+//! An event is only a hint to look at a key. Events can be lost, repeated or reordered, so nothing is recorded from their
+//! contents, and a feed asks for a scan whenever it knows that it may have missed some.
+mod followers;
+mod listen;
+mod record;
+mod sqs;
+mod topic;
+mod webhook;
+
+pub use followers::{FeedStatus, Hints};
+pub use record::{Hint, HintKind};
+pub use webhook::router;
+
+use crate::s3::rest::Rest;
+use followers::{Follower, Followers};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::Worker;
+use tokio::sync::{Mutex, watch};
+
+/// The time before a failed feed is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// Where the events of an external store come from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum EventSettings {
+    /// Only scans detect changes.
+    Off,
+    /// MinIO's listen API, if the store has it.
+    #[default]
+    Listen,
+    /// An SQS queue, read with the store's credentials.
+    Sqs { queue_url: String },
+    /// Notifications that Ceph pushes to [`router`]. With a `url`, the topic and the notifications are created.
+    Webhook { token_file: PathBuf, url: Option<String> },
+}
+
+/// The event feeds of all buckets of one store.
+#[derive(Default)]
+pub struct Events {
+    source: watch::Sender<Option<(Rest, EventSettings)>>,
+    followers: Followers,
+    /// Held by the follower that reads the SQS queue for all buckets.
+    queue_reader: Mutex<()>,
+}
+
+// This is part of the released API. The locks of the followers prevent its automatic implementation.
+impl std::panic::UnwindSafe for Events {}
+
+impl Events {
+    /// Sets the store and the source of its events. Running feeds restart if either has changed.
+    pub fn configure(&self, rest: Rest, settings: EventSettings) {
+        self.source.send_if_modified(|source| {
+            let is_same = source.as_ref().is_some_and(|old| old.0.endpoint() == rest.endpoint() && old.1 == settings);
+            *source = Some((rest, settings));
+            !is_same
+        });
+    }
+
+    /// Passes a bucket's events to `hints` until the future is dropped.
+    pub async fn follow(&self, bucket: &str, hints: Arc<dyn Hints>) {
+        let registration = self.followers.register(bucket, hints);
+        let mut source = self.source.subscribe();
+        loop {
+            let current = source.borrow_and_update().clone();
+            let feed = async {
+                if let Some((rest, settings)) = &current {
+                    self.run(rest, settings, &registration.follower).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = feed => {}
+                _ = source.changed() => {}
+            }
+        }
+    }
+
+    /// Returns the state of a bucket's feed in this process.
+    pub fn status(&self, bucket: &str) -> FeedStatus {
+        self.followers.of(bucket).first().map(|follower| follower.status()).unwrap_or_default()
+    }
+
+    /// Returns how long a bucket's stream of events has been silent, or `None` if it has had no stream.
+    pub(super) fn silence(&self, bucket: &str) -> Option<Duration> {
+        self.followers.of(bucket).first().and_then(|follower| *follower.heard_at.lock()).map(|at| at.elapsed())
+    }
+
+    async fn run(&self, rest: &Rest, settings: &EventSettings, follower: &Follower) {
+        let worker = || Worker::start_temporary(format!("store-events/{}", follower.bucket));
+        follower.set_state(None, None);
+        match settings {
+            EventSettings::Off => {}
+            EventSettings::Listen => listen::follow(rest, follower, &worker()).await,
+            EventSettings::Sqs { queue_url } => {
+                let _reader = self.queue_reader.lock().await;
+                sqs::follow(rest, queue_url, &self.followers, &worker()).await;
+            }
+            EventSettings::Webhook { token_file, url } => {
+                topic::maintain(rest, token_file, url.as_deref(), follower, &worker()).await;
+            }
+        }
+    }
+}
+
+/// Records the outcome of one round of a feed in its worker.
+fn record_pass(worker: &Worker, error: Option<&String>) {
+    worker.sync_pass(|| {
+        if let Some(error) = error {
+            storage_core::worker::fail("Cannot receive the store's events; only scans detect changes.", error);
+        }
+    });
+}

@@ -1,0 +1,180 @@
+//! Describes and creates the buckets of an external store, for `isthmus replicate` and drills.
+use super::failed;
+use crate::external::ExternalStore;
+use crate::external::xml::Element;
+use crate::s3::rest::Request;
+use crate::{Error, ProvisionAnswer, ProvisionRequest, Provisioning, s3};
+use async_trait::async_trait;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::Method;
+use quick_xml::escape::escape;
+use storage_s3::provision::settings::{BucketChange, BucketSettings, EncryptionSetting, RetentionSetting};
+
+/// Enough for a list of 10,000 buckets.
+const DOCUMENT_BYTES_MAX: usize = 4 << 20;
+
+#[async_trait]
+impl Provisioning for ExternalStore {
+    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
+        let mut answer = ProvisionAnswer::default();
+        match request {
+            ProvisionRequest::Describe { bucket } => answer.settings = describe(self, &bucket).await?,
+            ProvisionRequest::List => {
+                let list = read(self.rest().path(Method::GET, "/")).await.map_err(|error| failed("", error))?;
+                answer.buckets = list.texts("Name");
+            }
+            ProvisionRequest::Change(wanted) => {
+                change(self, &wanted).await?;
+                if !wanted.is_dry_run {
+                    answer.settings = describe(self, &wanted.bucket).await?;
+                }
+            }
+            _ => {
+                return Err(Error::Invalid(
+                    "isthmus cannot read or change the users and settings of an external store; use the store's own tools".into(),
+                ));
+            }
+        }
+        Ok(Some(answer))
+    }
+}
+
+/// Returns the settings that protect a bucket's objects. It names no owner, which tells the caller that the rest is unknown.
+async fn describe(store: &ExternalStore, bucket: &str) -> Result<Option<BucketSettings>, Error> {
+    let info = match store.bucket(bucket).await {
+        Err(Error::NoSuchBucket(_)) => return Ok(None),
+        info => info?,
+    };
+    let lock = setting(store, bucket, "object-lock").await?;
+    let number = |name| lock.texts(name).pop().and_then(|text| text.parse::<u32>().ok()).filter(|count| *count > 0);
+    let retention = lock.texts("Mode").pop().zip(number("Years").or(number("Days")));
+    let is_in_years = number("Years").is_some();
+    let methods = setting(store, bucket, "encryption").await?.texts("SSEAlgorithm");
+    let is_chosen =
+        methods.iter().any(|method| method != s3::encryption::SSE_S3 || store.rest().is_encryption_optional());
+    Ok(Some(BucketSettings {
+        id: info.id,
+        versioned: info.versioned,
+        object_lock: info.object_lock,
+        default_retention: retention.map(|(mode, period)| RetentionSetting { mode, period, is_in_years }),
+        // The name of a KMS key means nothing to another store, which encrypts with its own key.
+        default_encryption: is_chosen.then(EncryptionSetting::default),
+        ..BucketSettings::default()
+    }))
+}
+
+async fn change(store: &ExternalStore, change: &BucketChange) -> Result<(), Error> {
+    let BucketChange { bucket, existing_id, source, is_dry_run } = change;
+    if let Some(kind) = source.texts.keys().next() {
+        return Err(Error::Invalid(format!(
+            "cannot copy the {} of bucket {bucket} to an external store; set it with the store's own tools",
+            kind.name()
+        )));
+    }
+    if let Some(id) = existing_id {
+        if store.bucket(bucket).await?.id != *id {
+            return Err(Error::Conflict(format!("bucket {bucket} was deleted and created again; try again")));
+        }
+        return if *is_dry_run { Ok(()) } else { enable_versioning(store, bucket).await };
+    }
+    if let Some(key) = source.default_encryption.as_ref().and_then(|encryption| encryption.key.as_ref()) {
+        return Err(Error::Invalid(format!(
+            "an external store cannot use the master key {key}; create bucket {bucket} there with default encryption first"
+        )));
+    }
+    if *is_dry_run {
+        return Ok(());
+    }
+    create(store, bucket, source.object_lock).await?;
+    let protected = protect(store, bucket, source).await;
+    if protected.is_err() {
+        // A second attempt would accept the unprotected bucket as it is. S3 only deletes an empty bucket.
+        _ = store.rest().object(Method::DELETE, bucket, "").send().await;
+    }
+    protected
+}
+
+/// Sets the default retention and encryption of a new bucket.
+async fn protect(store: &ExternalStore, bucket: &str, source: &BucketSettings) -> Result<(), Error> {
+    if let Some(RetentionSetting { mode, period, is_in_years }) = &source.default_retention {
+        let unit = if *is_in_years { "Years" } else { "Days" };
+        let rule = format!(
+            "<ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>{}</Mode>\
+             <{unit}>{period}</{unit}></DefaultRetention></Rule>",
+            escape(mode)
+        );
+        set(store, bucket, "object-lock", "ObjectLockConfiguration", &rule).await?;
+    }
+    if source.default_encryption.is_some() {
+        let rule = "<Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
+                    </ApplyServerSideEncryptionByDefault></Rule>";
+        set(store, bucket, "encryption", "ServerSideEncryptionConfiguration", rule).await?;
+    }
+    Ok(())
+}
+
+/// Creates a versioned bucket, or fails with [`Error::BucketExists`].
+pub(super) async fn create(store: &ExternalStore, bucket: &str, object_lock: bool) -> Result<(), Error> {
+    // Ceph, and AWS in us-east-1, report success when the owner creates a bucket again.
+    match setting(store, bucket, "versioning").await {
+        Err(Error::NoSuchBucket(_)) => {}
+        found => return found.and(Err(Error::BucketExists)),
+    }
+    let rest = store.rest();
+    let mut request = rest.object(Method::PUT, bucket, "");
+    if object_lock {
+        request = request.header("x-amz-bucket-object-lock-enabled", "true");
+    }
+    let s3::Endpoint { url, region, .. } = rest.endpoint();
+    let request = if url.contains(".amazonaws.com") && region != "us-east-1" {
+        let location = format!("<LocationConstraint>{}</LocationConstraint>", escape(region));
+        with_document(request, "CreateBucketConfiguration", &location)
+    } else {
+        request.bytes(bytes::Bytes::new())
+    };
+    request.send().await.map_err(|error| failed(bucket, error))?;
+    enable_versioning(store, bucket).await
+}
+
+pub(super) async fn enable_versioning(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
+    // Setting it again would remove the prefixes that MinIO excludes from versioning.
+    if setting(store, bucket, "versioning").await?.texts("Status") != ["Enabled"] {
+        set(store, bucket, "versioning", "VersioningConfiguration", "<Status>Enabled</Status>").await?;
+    }
+    store.writer.targets.forget(bucket);
+    store.forget_settings(bucket);
+    Ok(())
+}
+
+/// Reads a bucket configuration. The element is empty if the bucket has none, or the store lacks the feature.
+async fn setting(store: &ExternalStore, bucket: &str, name: &str) -> Result<Element, Error> {
+    match read(store.rest().object(Method::GET, bucket, "").query(name, "")).await {
+        Err(error) if error == s3::Error::NotFound || error.is_refused_with(501) => Ok(Element::default()),
+        document => document.map_err(|error| failed(bucket, error)),
+    }
+}
+
+async fn set(store: &ExternalStore, bucket: &str, name: &str, root: &str, content: &str) -> Result<(), Error> {
+    let request = with_document(store.rest().object(Method::PUT, bucket, "").query(name, ""), root, content);
+    request.send().await.map(drop).map_err(|error| failed(bucket, error))
+}
+
+async fn read(request: Request) -> Result<Element, s3::Error> {
+    let response = request.send().await?;
+    if response.header("content-type").is_some_and(|kind| kind.starts_with("text/html")) {
+        return Err(s3::Error::Unreadable("it is HTML; check that the URL is that of the S3 API".into()));
+    }
+    Element::parse_any(&response.bytes(DOCUMENT_BYTES_MAX).await?)
+}
+
+/// Sets an XML body.
+pub(super) fn with_document(request: Request, root: &str, content: &str) -> Request {
+    let body = format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{content}</{root}>");
+    with_body(request, body.into()).header("content-type", "application/xml")
+}
+
+/// Sets a body and its Content-MD5 header, which S3 requires for configurations and with Object Lock.
+pub(super) fn with_body(request: Request, body: bytes::Bytes) -> Request {
+    request.header("content-md5", STANDARD.encode(fast_md5::digest(&body))).bytes(body)
+}

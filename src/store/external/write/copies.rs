@@ -1,0 +1,387 @@
+//! Creates, updates and deletes the copies of one key's versions in the store, so that it matches the key's rows.
+use super::buckets::with_document;
+use super::verified::verified;
+use super::{failed, plan};
+use crate::external::key::KeyGuard;
+use crate::external::listing::Entry;
+use crate::external::row::{Attributes, Intent, Row, StoredCopy, order_of};
+use crate::external::{Depth, ExternalStore};
+use crate::s3::encryption::{KEY, METHOD};
+use crate::s3::send::{BodyReader, NULL, PutOptions};
+use crate::s3::upload::Parts;
+use crate::s3::{self, Dialect, Target};
+use crate::{Body, Error};
+use futures::StreamExt;
+use hyper::Method;
+use isthmus_link::planted::{self, Planted};
+use std::sync::Arc;
+use storage_core::clock::SKEW_MAX_MILLIS;
+use storage_model::version::guard::{Retention, RetentionMode};
+use storage_model::version::{Birth, Guards, Hlc, Stamp, Version, VersionId, merge};
+
+/// How often the newest version is written again in one call, while clients keep writing to the key.
+const REWRITES_MAX: usize = 4;
+
+/// The exclusive right to write to one key.
+pub(super) struct KeyWriter<'a> {
+    pub store: &'a ExternalStore,
+    pub bucket: &'a str,
+    key: String,
+    pub target: Arc<Target>,
+    pub guard: KeyGuard<'a>,
+    /// The key's entries in the store, newest first, if they are known.
+    pub listed: Option<Vec<Entry>>,
+    /// Whether tags and locks were read under this lock. Until then, changing a copy could undo a client's change.
+    has_read_attributes: bool,
+}
+
+impl<'a> KeyWriter<'a> {
+    pub async fn lock(store: &'a ExternalStore, bucket: &'a str, key: &str) -> Result<Self, Error> {
+        let target = store.writer.targets.get(store, bucket).await?;
+        let guard = store.lock(bucket, key).await?;
+        Ok(KeyWriter { store, bucket, key: key.into(), target, guard, listed: None, has_read_attributes: false })
+    }
+
+    pub fn now_millis(&self) -> u64 {
+        self.store.clock().now_millis()
+    }
+
+    /// Returns a version's row, which is blank if there was none.
+    pub fn row(&mut self, id: VersionId) -> &mut Row {
+        self.guard.rows.entry(id).or_insert_with(|| Row::new(Version::blank(&self.key, id)))
+    }
+
+    /// Whether an object without a row can be written without listing its key first.
+    pub fn can_write_blindly(&self) -> bool {
+        self.target.dialect().orders_by_time()
+            && self.store.state(self.bucket).is_some_and(|state| state.scanned_millis.is_some())
+    }
+
+    /// Records the changes that clients have made to the key.
+    pub async fn refresh(&mut self, depth: Depth) -> Result<(), Error> {
+        self.has_read_attributes |= matches!(depth, Depth::Attributes);
+        self.listed = Some(Box::pin(self.guard.refresh(depth)).await?);
+        Ok(())
+    }
+
+    /// Writes a new copy of a version, and records it. After an error, the intent lets a later listing recognize the copy.
+    pub async fn create(&mut self, version: &Version, body: Option<Body>) -> Result<(), Error> {
+        if self.guard.rows.values().any(|row| plan::has_copy(row, NULL)) {
+            // If versioning has been suspended since the probe, this write would replace the null version.
+            self.target.check().await.map_err(|error| self.failed(error))?;
+        }
+        self.drop_intent(version.id).await?;
+        if version.is_delete_marker() {
+            // Delete markers look alike, so only one can be expected at a time.
+            for row in self.guard.rows.values_mut() {
+                row.intent.take_if(|intent| intent.version.is_delete_marker());
+            }
+        }
+        self.save_intent(version, None).await?;
+        let created = if version.is_delete_marker() {
+            Box::pin(self.put_marker(version)).await
+        } else {
+            Box::pin(self.put_object(version, body)).await.map(Some)
+        };
+        let copy = match created {
+            Ok(copy) => copy,
+            Err(error) => return if self.resolve(version.id).await.unwrap_or(false) { Ok(()) } else { Err(error) },
+        };
+        let row = self.row(version.id);
+        merge::join(&mut row.version, version);
+        row.intent = None;
+        if let Some(copy) = copy {
+            // Given an ID that it already has, Ceph moves that version to the top.
+            row.copies.retain(|old| old.store_id != copy.store_id);
+            row.copies.push(copy);
+        }
+        self.guard.save().await
+    }
+
+    /// Finds out whether a failed write took effect. The longer that is unknown, the more likely a client's delete marker
+    /// is mistaken for ours.
+    async fn resolve(&mut self, id: VersionId) -> Result<bool, Error> {
+        let copies = self.row(id).copies.len();
+        self.refresh(Depth::Listing).await?;
+        self.drop_intent(id).await?;
+        self.guard.save().await?;
+        Ok(self.row(id).copies.len() > copies)
+    }
+
+    async fn save_intent(&mut self, version: &Version, upload_id: Option<String>) -> Result<(), Error> {
+        let intent = Intent {
+            version: version.clone(),
+            upload_id,
+            keeps_id: self.target.dialect().keeps_ids(),
+            started_millis: self.now_millis(),
+        };
+        self.row(version.id).intent = (!planted::has(Planted::IntentNotSaved)).then_some(intent);
+        self.guard.save().await
+    }
+
+    /// Removes a version's intent from the rows in memory, and aborts its multipart upload.
+    async fn drop_intent(&mut self, id: VersionId) -> Result<(), Error> {
+        if let Some(upload_id) = self.row(id).intent.as_ref().and_then(|intent| intent.upload_id.clone()) {
+            self.target.abort_upload(&self.key, &upload_id).await.map_err(|error| self.failed(error))?;
+        }
+        self.row(id).intent = None;
+        Ok(())
+    }
+
+    /// Returns `None` if the store created no delete marker, because the key already reads as deleted.
+    async fn put_marker(&mut self, version: &Version) -> Result<Option<StoredCopy>, Error> {
+        let store_id = match self.target.dialect() {
+            Dialect::Aws => {
+                let response = self.store.rest().object(Method::DELETE, self.bucket, &self.key).send().await;
+                let response = response.map_err(|error| self.failed(error))?;
+                let is_new = |id: &&str| !id.is_empty() && !self.guard.rows.values().any(|row| plan::has_copy(row, id));
+                response.header("x-amz-version-id").filter(is_new).map(str::to_owned)
+            }
+            dialect => {
+                // MinIO removes a marker that it receives twice, and its listings can omit a key.
+                let id = dialect.remote_id(version.id);
+                if self.target.hides(&self.key, &id).await.map_err(|error| self.failed(error))? {
+                    return Ok(Some(StoredCopy::new(id, Attributes::default())));
+                }
+                let id = self.target.put_marker(&outgoing(version)).await.map_err(|error| self.failed(error))?;
+                if dialect == Dialect::Ceph {
+                    // Ceph returns the ID even if it created nothing. The listing matches a new marker with the intent.
+                    return self.refresh(Depth::Listing).await.map(|()| None);
+                }
+                Some(id)
+            }
+        };
+        Ok(store_id.map(|id| StoredCopy::new(id, Attributes::default())))
+    }
+
+    async fn put_object(&mut self, version: &Version, body: Option<Body>) -> Result<StoredCopy, Error> {
+        let mut sent = outgoing(version);
+        // An object that is written again stays under the KMS key that its client has chosen.
+        if let Some(birth) = sent.birth.as_mut().filter(|birth| birth.encryption.is_some())
+            && let Some(earlier) = self.row(version.id).copies.first().map(|copy| copy.store_id.clone())
+            && let Some(headers) = Box::pin(self.store.remote(self.bucket).head(&self.key, &earlier)).await?
+            && let Some((method, key)) = headers.get(METHOD).zip(headers.get(KEY))
+        {
+            birth.headers.extend([(METHOD.into(), method.into()), (KEY.into(), key.into())]);
+        }
+        let birth = sent.birth.as_ref().ok_or(Error::NoSuchVersion)?;
+        let options = PutOptions { object_lock: true, now_millis: self.now_millis() };
+        let (body, mismatch) = verified(body.unwrap_or_else(|| futures::stream::empty().boxed()), birth);
+        let written = if birth.etag.contains('-') && !birth.parts.is_empty() {
+            let upload_id =
+                self.target.begin_upload(&sent, birth, &options).await.map_err(|error| self.failed(error))?;
+            self.save_intent(version, Some(upload_id.clone())).await?;
+            self.upload(&sent, birth, &upload_id, body).await
+        } else {
+            self.target.put(&sent, birth, &options, Some(body)).await
+        };
+        let store_id = written.map_err(|error| mismatch.error().unwrap_or_else(|| self.failed(error)))?;
+        let mut attributes = Attributes::of(version);
+        attributes.retention.take_if(|retention| retention.until_millis <= options.now_millis);
+        Ok(StoredCopy::new(store_id, attributes))
+    }
+
+    async fn upload(&self, version: &Version, birth: &Birth, upload_id: &str, body: Body) -> Result<String, s3::Error> {
+        let mut body = BodyReader::new(body);
+        let mut parts = Parts::new();
+        for part in &birth.parts {
+            let etag = self.target.send_part(version, upload_id, part, &mut body).await?;
+            parts.insert(part.number, (etag, part.size_bytes));
+        }
+        let store_id = self.target.end_upload(version, upload_id, &parts).await?;
+        // Ceph drops the tags and locks that an upload began with.
+        let tags = self.target.tags_to_send(version)?;
+        if !tags.is_empty() {
+            self.target.set_tags(&self.key, &store_id, &tags).await?;
+        }
+        self.target.guard(&self.key, &store_id, &version.guards(), self.now_millis()).await?;
+        Ok(store_id)
+    }
+
+    /// Makes the store match the rows. With `only`, the tags, locks and deletes of other versions are left for later.
+    pub async fn settle(&mut self, only: Option<VersionId>) -> Result<(), Error> {
+        // A copy that cannot be changed must not keep the newest version hidden.
+        let updated = Box::pin(self.update_copies(only)).await;
+        if !self.target.dialect().orders_by_time() && !planted::has(Planted::LateVersionStaysCurrent) {
+            Box::pin(self.uncover_newest()).await?;
+        }
+        Box::pin(self.remove_duplicates()).await?;
+        // Whoever saved an intent has lost the lock, and the listing has shown that the write did not happen.
+        while self.listed.is_some()
+            && let Some(id) = self.find(|row| row.intent.is_some())
+        {
+            self.drop_intent(id).await?;
+            self.guard.save().await?;
+        }
+        updated
+    }
+
+    fn find(&self, matches: impl Fn(&Row) -> bool) -> Option<VersionId> {
+        self.guard.rows.values().find(|row| matches(row)).map(|row| row.version.id)
+    }
+
+    /// Returns the matching copies with their versions, after reading their current tags and locks.
+    async fn select(
+        &mut self,
+        matches: &(dyn Fn(&Version, &StoredCopy) -> bool + Sync),
+    ) -> Result<Vec<(Version, StoredCopy)>, Error> {
+        let has_match = |row: &Row| row.copies.iter().any(|copy| matches(&row.version, copy));
+        if !self.has_read_attributes && self.find(has_match).is_some() {
+            self.refresh(Depth::Attributes).await?;
+        }
+        let all = self.guard.rows.values().flat_map(|row| row.copies.iter().map(move |copy| (&row.version, copy)));
+        Ok(all
+            .filter(|(version, copy)| matches(version, copy))
+            .map(|(version, copy)| (version.clone(), copy.clone()))
+            .collect())
+    }
+
+    async fn update_copies(&mut self, only: Option<VersionId>) -> Result<(), Error> {
+        let now_millis = self.now_millis();
+        let is_due = |version: &Version, copy: &StoredCopy| {
+            only.is_none_or(|id| id == version.id) && plan::is_outdated(version, copy, now_millis)
+        };
+        for (version, copy) in self.select(&is_due).await? {
+            if let Some(purge) = version.purged() {
+                // The release of a hold can arrive together with the delete, whose author has then seen every hold.
+                if copy.attributes.is_held && version.guards().was_held() {
+                    let release = version.guards().hold(false, purge);
+                    self.target
+                        .guard(&self.key, &copy.store_id, &release, now_millis)
+                        .await
+                        .map_err(|error| self.failed(error))?;
+                }
+                self.delete(&version, &copy).await?;
+                continue;
+            }
+            let attributes = self.set_attributes(&version, &copy).await.map_err(|error| self.failed(error))?;
+            if let Some(stored) = self.row(version.id).copies.iter_mut().find(|it| it.store_id == copy.store_id) {
+                stored.attributes = attributes;
+            }
+            self.guard.save().await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a copy the tags and locks of its version, and returns those that it now has.
+    async fn set_attributes(&self, version: &Version, copy: &StoredCopy) -> Result<Attributes, s3::Error> {
+        let now_millis = self.now_millis();
+        let mut wanted = Attributes::of(version);
+        if wanted.tags != copy.attributes.tags {
+            // Only a replica may need a tag that identifies it.
+            let tags = if self.is_local(version) { wanted.tags.clone() } else { self.target.tags_to_send(version)? };
+            self.target.set_tags(&self.key, &copy.store_id, &tags).await?;
+        }
+        if plan::locks_differ(&wanted, &copy.attributes, now_millis) {
+            self.target.guard(&self.key, &copy.store_id, &version.guards(), now_millis).await?;
+        }
+        if plan::retention(&wanted, now_millis).is_none() {
+            wanted.retention = self.end_retention(copy, now_millis).await?;
+        }
+        Ok(wanted)
+    }
+
+    /// Ends a copy's governance retention, and returns what is left of it. Ceph can only shorten one.
+    async fn end_retention(&self, copy: &StoredCopy, now_millis: u64) -> Result<Option<Retention>, s3::Error> {
+        let until_millis = now_millis + SKEW_MAX_MILLIS;
+        if copy.attributes.retention.is_none_or(|retention| retention.until_millis <= until_millis) {
+            return Ok(copy.attributes.retention);
+        }
+        let request = self.store.rest().object(Method::PUT, self.bucket, &self.key).query("retention", "");
+        let request = request.query("versionId", &copy.store_id).header("x-amz-bypass-governance-retention", "true");
+        match with_document(request, "Retention", "").send().await {
+            Err(s3::Error::Refused(_)) => {}
+            removed => return removed.map(|_| None),
+        }
+        let short = Some(Retention { mode: RetentionMode::Governance, until_millis });
+        let guards =
+            Guards::at_birth(short, false, &Stamp::new(Hlc::from_millis(now_millis), self.store.origin().clone()));
+        self.target.guard(&self.key, &copy.store_id, &guards, now_millis).await.map(|()| short)
+    }
+
+    /// Writes the newest version again while another one is on top of it.
+    async fn uncover_newest(&mut self) -> Result<(), Error> {
+        for _ in 0..REWRITES_MAX {
+            let hidden = self.listed.as_ref().and_then(|listed| plan::hidden(&self.guard.rows, listed));
+            let Some((id, is_marker)) = hidden.map(|version| (version.id, version.is_delete_marker())) else {
+                return Ok(());
+            };
+            // Some stores create no delete marker for a key without versions.
+            let is_last_attempt = self.listed.as_ref().is_some_and(Vec::is_empty);
+            let mut body = None;
+            if !is_marker {
+                if !self.has_read_attributes {
+                    self.refresh(Depth::Attributes).await?;
+                    continue;
+                }
+                self.guard.prepare(id).await?;
+                body = Some(self.guard.read(id).await?);
+            }
+            let version = self.row(id).version.clone();
+            self.create(&version, body).await?;
+            self.refresh(Depth::Listing).await?;
+            if is_last_attempt && self.listed.as_ref().is_some_and(Vec::is_empty) {
+                return Ok(());
+            }
+        }
+        Err(Error::Unavailable(format!("key {} is being modified concurrently", self.key)))
+    }
+
+    /// Deletes the older copies of versions that were written again. An object that a local client wrote stays, because
+    /// the client may have saved its version ID.
+    async fn remove_duplicates(&mut self) -> Result<(), Error> {
+        let Some(listed) = &self.listed else { return Ok(()) };
+        if !plan::retire_duplicates(&mut self.guard.rows, listed) && !self.has_read_attributes {
+            return Ok(());
+        }
+        self.guard.save().await?;
+        let original = |row: &Row| listed.iter().rfind(|entry| plan::has_copy(row, &entry.store_id));
+        let local = self
+            .guard
+            .rows
+            .values()
+            .filter(|row| row.copies.len() > 1 && !row.version.is_delete_marker() && self.is_local(&row.version));
+        let originals: Vec<String> = local.filter_map(original).map(|entry| entry.store_id.clone()).collect();
+        let now_millis = self.now_millis();
+        let is_spare = |version: &Version, copy: &StoredCopy| {
+            let must_stay = originals.contains(&copy.store_id) || plan::is_locked(&copy.attributes, now_millis);
+            copy.is_retiring && version.is_live() && !must_stay
+        };
+        for (version, copy) in self.select(&is_spare).await? {
+            // Credentials that may not delete versions leave a harmless duplicate.
+            if let Err(error) = self.delete(&version, &copy).await {
+                storage_core::warn!(bucket = self.bucket, key = self.key, %error, "Cannot delete a duplicate of a version.");
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete(&mut self, version: &Version, copy: &StoredCopy) -> Result<(), Error> {
+        self.target.purge(version, &copy.store_id).await.map_err(|error| self.failed(error))?;
+        self.row(version.id).copies.retain(|other| other.store_id != copy.store_id);
+        if let Some(listed) = &mut self.listed {
+            listed.retain(|entry| entry.store_id != copy.store_id);
+        }
+        self.guard.save().await
+    }
+
+    fn is_local(&self, version: &Version) -> bool {
+        order_of(version).is_some_and(|order| order.origin == *self.store.origin())
+    }
+
+    fn failed(&self, error: s3::Error) -> Error {
+        if matches!(error, s3::Error::Unfit { .. }) {
+            self.store.writer.targets.forget(self.bucket);
+        }
+        failed(self.bucket, error)
+    }
+}
+
+/// Returns a version as the store receives it: never as the null version, and without the identity of an earlier replication.
+fn outgoing(version: &Version) -> Version {
+    let mut version = version.displaced().unwrap_or_else(|| version.clone());
+    if let Some(birth) = &mut version.birth {
+        birth.metadata.retain(|name, _| !name.starts_with("isthmus-source-"));
+    }
+    version
+}

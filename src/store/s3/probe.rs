@@ -1,0 +1,310 @@
+//! Checks whether a bucket can be a replication target, and detects its dialect. The probe reads the bucket's settings, then
+//! writes and deletes a canary object under a reserved key. Problems are reported with reason codes.
+//! `replicator/send/foreign/gate.rs` runs it before anything is sent, and rechecks the settings periodically.
+use super::connect::Endpoint;
+use super::dialect::uuid;
+use super::error::of;
+use super::key;
+use super::rest::Rest;
+use super::send::{NULL, PutOptions};
+use super::vendor::Vendor;
+use super::{Dialect, Error, Target};
+use aws_sdk_s3::config::interceptors::BeforeDeserializationInterceptorContextRef;
+use aws_sdk_s3::config::{ConfigBag, Intercept, RuntimeComponents};
+use aws_sdk_s3::error::BoxError;
+use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockEnabled};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use storage_model::version::guard::{Retention, RetentionMode};
+use storage_model::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
+
+/// The reserved key prefix of probe (canary) objects, which is appended to the rule's prefix.
+pub const CANARY: &str = ".isthmus/canary/";
+/// How long a canary is kept where the bucket has object lock and the credentials may not bypass it. The clocks may differ a little.
+const RETENTION_MILLIS: u64 = 60_000;
+/// The age in milliseconds after which a leftover probe (canary) object can be deleted. Its retention has expired by then.
+pub const CANARY_MILLIS: u64 = 90_000;
+/// Most canaries looked through, and removed, at once.
+const LEFT_MAX: usize = 10_000;
+const SWEPT_MAX: usize = 100;
+
+/// The key prefix, version ID and timestamp of a probe (canary) object.
+#[derive(Clone, Debug)]
+pub struct Canary {
+    pub prefix: String,
+    pub id: VersionId,
+    pub now_millis: u64,
+}
+
+/// Checks the target bucket and selects its S3 dialect (the vendor extensions to use). This is `want` if given. Otherwise it
+/// is the first dialect with which the target preserves version IDs, or plain S3 if there is none.
+///
+/// # Errors
+/// Any [`Error`]; [`Error::Unfit`] says what an operator must fix.
+pub async fn open(endpoint: &Endpoint, bucket: &str, want: Option<Dialect>, canary: &Canary) -> Result<Target, Error> {
+    open_with_key(endpoint, bucket, want, canary, None).await
+}
+
+/// Like [`open`], for a target whose objects are encrypted with this KMS key instead of the bucket's default.
+pub async fn open_with_key(
+    endpoint: &Endpoint,
+    bucket: &str,
+    want: Option<Dialect>,
+    canary: &Canary,
+    kms_key: Option<String>,
+) -> Result<Target, Error> {
+    let client = Rest::new(endpoint).await;
+    let client = client.map_err(|message| Error::Unfit { reason: "EndpointInvalid", message })?;
+    let mut target = Target::new(client, bucket.into(), want.unwrap_or(Dialect::Aws), false);
+    target.encryption.kms_key = kms_key;
+    target.has_lock = target.check().await?;
+    if want.is_some() {
+        return match target.try_canary(canary).await {
+            Ok(true) => Ok(target),
+            Ok(false) => Err(changes_ids(target.dialect, "it assigned a different version ID")),
+            Err(Error::Refused(said) | Error::Denied(said)) if target.dialect.keeps_ids() => {
+                Err(changes_ids(target.dialect, &said))
+            }
+            Err(e) => Err(e),
+        };
+    }
+    for dialect in [Dialect::MinIO, Dialect::RustFs, Dialect::Ceph] {
+        target.dialect = dialect;
+        match target.try_canary(canary).await {
+            Ok(true) => {
+                if dialect == Dialect::MinIO && target.server().await?.to_ascii_lowercase().contains("rustfs") {
+                    target.dialect = Dialect::RustFs;
+                }
+                return Ok(target);
+            }
+            // The target does not know such requests, or assigns its own ids.
+            Ok(false) | Err(Error::Refused(_) | Error::Denied(_) | Error::NotFound) => {}
+            Err(e) => return Err(e),
+        }
+    }
+    target.dialect = Dialect::Aws;
+    target.try_canary(canary).await?;
+    Ok(target)
+}
+
+fn changes_ids(dialect: Dialect, said: &str) -> Error {
+    let name = dialect.name();
+    let message = format!(
+        "the endpoint does not keep version ids in the dialect {name}; set spec.s3.dialect of the Peer to Auto or AWS, or grant the credentials permission to replicate ({said})"
+    );
+    Error::Unfit { reason: "TargetChangesVersionIds", message }
+}
+
+impl Target {
+    /// Checks that the bucket exists and is versioned; returns whether it supports retention and legal hold.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub async fn check(&self) -> Result<bool, Error> {
+        self.requests_sent.fetch_add(2, Ordering::Relaxed);
+        let versioning = self.client.get_bucket_versioning().bucket(&self.bucket).send();
+        match versioning.await.map_err(of) {
+            Ok(versioning) if versioning.status() == Some(&BucketVersioningStatus::Enabled) => {}
+            Ok(_) => return Err(self.unversioned()),
+            Err(Error::NotFound) => {
+                let message =
+                    format!("bucket {} does not exist at the endpoint; create it with versioning enabled", self.bucket);
+                return Err(Error::Unfit { reason: "TargetBucketNotFound", message });
+            }
+            Err(Error::Refused(said) | Error::Denied(said)) => return Err(denied(&self.bucket, &said)),
+            // Some servers answer in another format: the canary will show whether the bucket is versioned.
+            Err(Error::Unreadable(_)) => {}
+            Err(e) => return Err(e),
+        }
+        let lock = self.client.get_object_lock_configuration().bucket(&self.bucket).send();
+        match lock.await.map_err(of) {
+            Ok(lock) => {
+                let enabled = lock.object_lock_configuration().and_then(|c| c.object_lock_enabled());
+                Ok(enabled == Some(&ObjectLockEnabled::Enabled))
+            }
+            // The bucket has no configuration, the server has no such feature, or the credentials may not read it.
+            Err(Error::NotFound | Error::Refused(_) | Error::Denied(_) | Error::Unreadable(_)) => Ok(false),
+            Err(e) => Err(e),
+        }
+    }
+
+    pub(super) fn unversioned(&self) -> Error {
+        let message = format!(
+            "bucket {} at the endpoint is not versioned; enable versioning there (this can take 15 minutes to apply)",
+            self.bucket
+        );
+        Error::Unfit { reason: "TargetNotVersioned", message }
+    }
+
+    /// Probes the target again by writing and deleting a canary object, using the dialect already selected.
+    ///
+    /// # Errors
+    /// Any [`Error`]; [`Error::Unfit`]: nothing can be sent to this bucket.
+    pub async fn try_again(&self, canary: &Canary) -> Result<(), Error> {
+        self.try_canary(canary).await.map(drop)
+    }
+
+    /// Writes a canary object and a delete marker, and purges both. Returns whether the target kept our ids (plain S3
+    /// need not).
+    async fn try_canary(&self, canary: &Canary) -> Result<bool, Error> {
+        let version = self.canary(canary, VersionKind::Object, 0);
+        let birth = version.birth.as_ref().expect("it was just born");
+        let options = PutOptions { object_lock: true, now_millis: canary.now_millis };
+        let put = match self.put(&version, birth, &options, None).await {
+            Ok(id) => id,
+            Err(e) => {
+                if matches!(e, Error::Unfit { reason: "TargetNotVersioned", .. }) {
+                    self.purge_quietly(&version, NULL).await;
+                }
+                return Err(may_not(e, "write objects", "s3:PutObject and, with SSE-KMS, kms:GenerateDataKey"));
+            }
+        };
+        let is_kept = |id: &str, of: &Version| !self.dialect.keeps_ids() || id == uuid(of.id);
+        let mut ids_kept = is_kept(&put, &version);
+        if !ids_kept {
+            self.purge_quietly(&version, &put).await;
+            return Ok(false);
+        }
+        let head = self.head(&version.key, &put).await;
+        let has_metadata = head.as_ref().is_ok_and(|h| h.as_ref().is_some_and(|h| h.identity.is_some()));
+        let has_md5 = head.as_ref().is_ok_and(|h| h.as_ref().is_some_and(|h| h.etag == birth.etag));
+        self.has_md5_etags.store(has_md5, Ordering::Relaxed);
+        let is_ceph = self.is_ceph(&version.key, &put).await;
+        let listed = self.versions_of(&version.key).await;
+        let marker = self.canary(canary, VersionKind::DeleteMarker, 1);
+        let marked = self.put_marker(&marker).await;
+        self.purge_quietly(&version, &put).await;
+        if let Ok(id) = &marked {
+            ids_kept = is_kept(id, &marker);
+            self.purge_quietly(&marker, id).await;
+        }
+        head.map_err(|e| may_not(e, "read objects", "s3:GetObject and s3:GetObjectVersion"))?;
+        listed.map_err(|e| may_not(e, "list versions", "s3:ListBucketVersions"))?;
+        marked.map_err(|e| may_not(e, "delete objects", "s3:DeleteObject"))?;
+        if !has_metadata {
+            let message = "the endpoint does not return user metadata, which identifies replicas, so it cannot be a replication target";
+            return Err(Error::Unfit { reason: "TargetDropsMetadata", message: message.into() });
+        }
+        self.owner_acl.set_needed(is_ceph? && ids_kept);
+        Ok(ids_kept)
+    }
+
+    /// Whether the target can store a key. Any request for another key could change a different object. The first unusual
+    /// key causes a probe below `prefix`.
+    #[doc(hidden)]
+    pub async fn can_store(&self, key: &str, prefix: &str, now_millis: u64) -> Result<bool, Error> {
+        if key::is_portable(key) {
+            return Ok(true);
+        }
+        if self.dialect.has_folders() || self.rest.vendor() == Some(Vendor::Minio) {
+            return Ok(false);
+        }
+        let canary =
+            Canary { prefix: prefix.into(), id: VersionId::from_uuid(storage_drive::entropy::id()), now_millis };
+        self.keeps_all_keys.get_or_try_init(|| Box::pin(self.try_unusual_key(&canary))).await.copied()
+    }
+
+    async fn try_unusual_key(&self, canary: &Canary) -> Result<bool, Error> {
+        let mut version = self.canary(canary, VersionKind::Object, 0);
+        version.key = version.key.replace(CANARY, &format!("{CANARY}/./"));
+        let birth = version.birth.as_ref().expect("it was just born");
+        let options = PutOptions { object_lock: true, now_millis: canary.now_millis };
+        let id = match self.put(&version, birth, &options, None).await {
+            Err(Error::Refused(_)) => return Ok(false),
+            // A proxy that cleans the path breaks the signature, or redirects.
+            Err(Error::Unfit { reason: "CredentialsInvalid" | "WrongRegion", .. }) => {
+                return self.check().await.map(|_| false);
+            }
+            id => id?,
+        };
+        let listed = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFT_MAX).await;
+        self.purge_quietly(&version, &id).await;
+        Ok(listed?.is_some_and(|all| all.iter().any(|found| found.key == version.key)))
+    }
+
+    /// Deletes old probe (canary) objects that were left behind because of Object Lock or a crash.
+    pub async fn sweep(&self, prefix: &str, now_millis: u64) {
+        let Ok(Some(left)) = self.versions_in(None, None, &format!("{prefix}{CANARY}"), LEFT_MAX).await else { return };
+        for one in left.into_iter().take(SWEPT_MAX) {
+            // Its name begins with the time it was made at. A young one may be in use by another link.
+            let name = one.key.rsplit('/').next().unwrap_or_default();
+            let made: u64 = name.split('-').next().and_then(|millis| millis.parse().ok()).unwrap_or_default();
+            if made + CANARY_MILLIS < now_millis {
+                self.purge_quietly(&Version::blank(&one.key, VersionId::from_bytes([1; 16])), &one.remote_id).await;
+            }
+        }
+    }
+
+    fn canary(&self, canary: &Canary, kind: VersionKind, place: u8) -> Version {
+        let mut id = *canary.id.as_bytes();
+        id[15] = id[15].wrapping_add(place).wrapping_add(16 * self.dialect as u8);
+        let id = VersionId::from_bytes(id);
+        let key = format!("{}{CANARY}{}-{}", canary.prefix, canary.now_millis, canary.id);
+        let (hlc, origin) = (Hlc::from_millis(canary.now_millis + u64::from(place)), Origin::new("canary"));
+        // A retention of its own, in the place of the default one of the bucket, which may last for years.
+        let until_millis = canary.now_millis + RETENTION_MILLIS;
+        let retention = self.has_lock.then_some(Retention { mode: RetentionMode::Governance, until_millis });
+        let birth = Birth {
+            // The MD5 of an empty object.
+            etag: "d41d8cd98f00b204e9800998ecf8427e".into(),
+            guards: Guards::at_birth(retention, false, &Stamp::new(hlc, origin.clone())),
+            ..Birth::blank(Order { hlc, origin, version_id: id }, kind)
+        };
+        Version { birth: Some(birth), ..Version::blank(&key, id) }
+    }
+
+    /// Purges a canary without reporting errors: if a lock or missing rights prevent it, a few bytes stay under the
+    /// reserved key.
+    async fn purge_quietly(&self, version: &Version, remote_id: &str) {
+        if let Err(e) = self.purge(version, remote_id).await {
+            storage_core::debug!(key = version.key, error = %e, "Could not delete the probe object at the S3 endpoint.");
+        }
+    }
+
+    /// The name that the server gives itself.
+    async fn server(&self) -> Result<String, Error> {
+        let name = ServerName::default();
+        let request = self.client.head_bucket().bucket(&self.bucket).customize().interceptor(name.clone());
+        request.send().await.map_err(of)?;
+        let name = name.0.lock().clone();
+        Ok(name)
+    }
+}
+
+/// Names the right that is missing, if that is why.
+fn may_not(e: Error, what: &str, right: &str) -> Error {
+    let Error::Denied(said) = e else { return e };
+    let message = format!(
+        "the credentials lack permission to {what} at the target ({said}); allow {right} (may take minutes to apply)"
+    );
+    Error::Unfit { reason: "AccessDenied", message }
+}
+
+fn denied(bucket: &str, said: &str) -> Error {
+    let message = format!(
+        "the credentials lack permission to read the versioning state of bucket {bucket} ({said}); allow s3:GetBucketVersioning"
+    );
+    Error::Unfit { reason: "AccessDenied", message }
+}
+
+/// Keeps the answer's `server` header.
+#[derive(Clone, Debug, Default)]
+struct ServerName(Arc<Mutex<String>>);
+
+impl Intercept for ServerName {
+    fn name(&self) -> &'static str {
+        "ServerName"
+    }
+    fn read_before_deserialization(
+        &self,
+        context: &BeforeDeserializationInterceptorContextRef<'_>,
+        _: &RuntimeComponents,
+        _: &mut ConfigBag,
+    ) -> Result<(), BoxError> {
+        if let Some(server) = context.response().headers().get("server") {
+            *self.0.lock() = server.into();
+        }
+        Ok(())
+    }
+}

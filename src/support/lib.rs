@@ -1,0 +1,17 @@
+//! Formatting, YAML, certificates, HTTPS and the life of a process.
+//!
+//! This crate is internal. The supported API is what `isthmus` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+#[macro_use]
+pub mod words;
+
+pub mod certificate;
+pub mod crash;
+pub mod document;
+pub mod exit;
+pub mod https;
+pub mod rfc2047;
+pub mod shutdown;
+
+const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus")];

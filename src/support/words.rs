@@ -1,0 +1,144 @@
+//! Formats numbers, times and names, the same way on terminals, on the status page, in reports and in the status of
+//! resources. Performs no I/O itself.
+#[macro_use]
+pub mod terminal;
+
+/// Defines an enum whose values are serialized as fixed words. The serialized fields stay strings, so that a release can
+/// read and pass on a word that a later one has added.
+#[macro_export]
+macro_rules! word_enum {
+    ($(#[$meta:meta])* $vis:vis enum $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
+        $(#[$meta])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        $vis enum $name { $($(#[$doc])* $variant,)+ }
+
+        impl $name {
+            /// The serialized form.
+            pub const fn word(self) -> &'static str {
+                match self { $(Self::$variant => $word,)+ }
+            }
+
+            /// Parses the serialized form. Returns `None` for a word that this release does not know.
+            pub fn parse(word: &str) -> Option<Self> {
+                match word { $($word => Some(Self::$variant),)+ _ => None }
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> String {
+                value.word().into()
+            }
+        }
+    };
+}
+
+/// Formats a duration, such as `0.4s` or `4m12s`.
+pub fn seconds(value: f64) -> String {
+    if value < 60.0 {
+        return format!("{value:.1}s");
+    }
+    let whole = value as u64;
+    if whole < 3600 {
+        format!("{}m{:02}s", whole / 60, whole % 60)
+    } else {
+        format!("{}h{:02}m", whole / 3600, whole % 3600 / 60)
+    }
+}
+
+/// Formats a size in binary units, such as `64.0MiB`.
+pub fn bytes(value: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut size = value as f64;
+    let mut unit = 0;
+    while size >= 1024.0 && unit + 1 < UNITS.len() {
+        size /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{value}B") } else { format!("{size:.1}{}", UNITS[unit]) }
+}
+
+/// Formats Unix milliseconds as UTC, such as `2026-11-21 09:14:02Z`.
+pub fn utc(millis: u64) -> String {
+    let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
+    let (year, month, day) = civil(days);
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z")
+}
+
+/// Year, month and day of the day number since 1970-01-01.
+///
+/// # Source
+/// H. Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`; eras of 146,097 days begin in March.
+fn civil(days: u64) -> (u64, u64, u64) {
+    let days = days + 719_468;
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
+    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
+    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+}
+
+/// Formats `bucket/key`, with control characters in the key escaped.
+pub fn object(bucket: &str, key: &str) -> String {
+    format!("{bucket}/{}", printable(key))
+}
+
+/// Escapes text from a user or a peer, so that it stays on one line and cannot control a terminal.
+pub fn printable(text: &str) -> String {
+    terminal::escape(text).into_owned()
+}
+
+/// Formats a count with its noun, whose plural must end in `s`: `1 link`, `2 links`.
+pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
+    let number = number.to_string();
+    let plural = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{plural}")
+}
+
+/// Quotes a word for a POSIX shell, if it needs quoting.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// Joins the first few items, and counts the others: `a, b, c, d, e, and 9995 more`.
+pub fn some_of(items: &[impl AsRef<str>], separator: &str) -> String {
+    const SHOWN: usize = 5;
+    // A slightly longer list is more useful in full.
+    let shown = if items.len() > 2 * SHOWN { SHOWN } else { items.len() };
+    let first = items[..shown].iter().map(AsRef::as_ref).collect::<Vec<&str>>().join(separator);
+    if shown == items.len() { first } else { format!("{first}{separator}and {} more", items.len() - shown) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_read_as_people_write_them() {
+        assert_eq!(seconds(0.44), "0.4s");
+        assert_eq!(seconds(252.0), "4m12s");
+        assert_eq!(seconds(7260.0), "2h01m");
+        assert_eq!(bytes(1023), "1023B");
+        assert_eq!(bytes(64 << 20), "64.0MiB");
+        assert_eq!(object("b", "a\u{1b}[2J/ü"), "b/a\\u{1b}[2J/ü");
+    }
+
+    #[test]
+    fn times_are_dates_of_the_calendar() {
+        for (millis, date) in [
+            (0, "1970-01-01 00:00:00Z"),
+            (951_782_400_000, "2000-02-29 00:00:00Z"),
+            (1_735_689_599_999, "2024-12-31 23:59:59Z"),
+            (4_107_542_400_000, "2100-03-01 00:00:00Z"),
+        ] {
+            assert_eq!(utc(millis), date);
+        }
+    }
+}

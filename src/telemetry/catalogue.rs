@@ -1,0 +1,116 @@
+//! The catalogue of all metrics. `isthmus tools metrics-reference` generates `docs/metrics.md` from it, and tests check that
+//! dashboards and running processes use exactly these metrics.
+mod links;
+mod site;
+mod store;
+
+use std::fmt::Write;
+
+/// Type of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Gauge,
+    Counter,
+    Histogram,
+}
+
+impl Kind {
+    /// Returns the type's name in OpenMetrics.
+    pub fn word(self) -> &'static str {
+        match self {
+            Kind::Gauge => "gauge",
+            Kind::Counter => "counter",
+            Kind::Histogram => "histogram",
+        }
+    }
+}
+
+/// A catalogue entry for one metric, or for several related metrics that share a description.
+#[derive(Clone, Copy, Debug)]
+pub struct Metric {
+    /// The metric names, without the prefix `isthmus_` and, for counters, without the suffix `_total`.
+    pub names: &'static [&'static str],
+    pub kind: Kind,
+    /// The metric's labels, other than `site` and the labels common to its section.
+    pub labels: &'static [&'static str],
+    /// The description for the reference page, in Markdown.
+    pub meaning: &'static str,
+}
+
+/// A section of the metrics reference, whose metrics share a set of labels.
+#[derive(Clone, Copy, Debug)]
+pub struct Section {
+    pub title: &'static str,
+    pub labels: &'static [&'static str],
+    pub metrics: &'static [Metric],
+}
+
+/// All sections of the metrics reference.
+pub const SECTIONS: [Section; 4] = [links::LINKS, links::TRANSFERS, site::SITE, store::STORE];
+
+const fn gauge(names: &'static [&'static str], labels: &'static [&'static str], meaning: &'static str) -> Metric {
+    Metric { names, kind: Kind::Gauge, labels, meaning }
+}
+
+const fn counter(names: &'static [&'static str], labels: &'static [&'static str], meaning: &'static str) -> Metric {
+    Metric { names, kind: Kind::Counter, labels, meaning }
+}
+
+const fn histogram(names: &'static [&'static str], labels: &'static [&'static str], meaning: &'static str) -> Metric {
+    Metric { names, kind: Kind::Histogram, labels, meaning }
+}
+
+/// The name, type and labels of one metric.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Described {
+    /// The name without the prefix `isthmus_` and, for a counter, without the suffix `_total`.
+    pub name: &'static str,
+    pub kind: Kind,
+    /// All of the metric's labels except `site`.
+    pub labels: Vec<&'static str>,
+}
+
+/// Returns every metric in the catalogue.
+pub fn all() -> impl Iterator<Item = Described> {
+    SECTIONS.into_iter().flat_map(|section| {
+        section.metrics.iter().flat_map(move |metric| {
+            let labels = [section.labels, metric.labels].concat();
+            metric.names.iter().map(move |name| Described { name, kind: metric.kind, labels: labels.clone() })
+        })
+    })
+}
+
+/// Returns the metrics reference page as Markdown.
+pub fn page() -> String {
+    let mut page = include_str!("catalogue/head.md").to_owned();
+    for Section { title, labels, metrics } in SECTIONS {
+        let of = if labels.is_empty() { String::new() } else { format!(": labels {}", labels.join(", ")) };
+        _ = write!(page, "\n## {title}{of}\n| Name | Type | Additional labels | Description |\n|---|---|---|---|\n");
+        for Metric { names, kind, labels, meaning } in metrics {
+            let end = if *kind == Kind::Counter { "_total" } else { "" };
+            let names: Vec<_> = names.iter().map(|name| format!("`{name}{end}`")).collect();
+            let (names, kind, labels) = (names.join(", "), kind.word(), labels.join(", "));
+            _ = writeln!(page, "| {names} | {kind} | {labels} | {meaning} |");
+        }
+    }
+    page + "\n" + include_str!("catalogue/tail.md")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn the_page_is_the_one_in_the_tree() {
+        let there = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md")).unwrap();
+        assert!(there == page(), "docs/metrics.md is not what `isthmus tools metrics-reference` writes");
+    }
+
+    #[test]
+    fn no_name_stands_twice_and_no_label_names_a_key() {
+        let names: Vec<_> = all().map(|metric| metric.name).collect();
+        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
+        assert!(all().all(|metric| !metric.labels.contains(&"key")));
+    }
+}

@@ -1,0 +1,75 @@
+//! Logs, traces and metrics. `main.rs` starts logging and tracing with [`init`], the roles (`role.rs`) register the
+//! metrics, and `replicator/admin.rs` serves them. Telemetry never affects the behaviour of the process.
+//!
+//! This crate is internal. The supported API is what `isthmus` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub mod api_server;
+pub mod catalogue;
+mod compact;
+pub mod crashes;
+pub mod dashboard;
+mod drill;
+pub mod exported_spans;
+pub mod failover;
+mod filter;
+mod guarantees;
+pub mod link_records;
+mod link_series;
+mod log;
+mod members;
+pub mod metrics;
+mod nodes;
+pub mod peer_listener;
+mod pools;
+pub mod protection;
+pub mod received;
+mod redundancy;
+pub mod report_gauges;
+mod scans;
+pub mod store;
+pub mod teams;
+pub mod trace;
+mod transport;
+
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::FilterExt;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
+
+const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::telemetry")];
+
+/// Default filter. openraft logs every step of an election, and every message that a stopped node misses.
+const QUIET: &str = "info,openraft=error";
+
+/// Starts logging to standard error: text on a terminal, JSON elsewhere, filtered by `ISTHMUS_LOG`. Also starts the
+/// export of traces if the environment asks for it. Must be called inside the runtime, which sends the traces.
+///
+/// # Errors
+/// An environment variable with an invalid value. Nothing was started.
+pub fn init() -> Result<(), trace::Error> {
+    let is_traced = trace::start()?;
+    let filter = EnvFilter::try_from_env("ISTHMUS_LOG").unwrap_or_else(|_| EnvFilter::new(QUIET));
+    let ceiling = filter::ceiling(filter.max_level_hint().unwrap_or(LevelFilter::TRACE));
+    let directives = filter.to_string();
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    // Tests call this more than once. The first subscriber stays, so errors are ignored.
+    if is_traced {
+        // Spans go to the exporter and not into the log.
+        let off = format!("{}=off", trace::span::TARGET).parse().expect("a target and a level");
+        let log = log::to(std::io::stderr, is_terminal);
+        let spans = tracing_subscriber::registry().with(trace::layer());
+        spans.with(log.with_filter(filter.add_directive(off).and(ceiling))).try_init().ok();
+        trace::say_ignored();
+    } else {
+        tracing_subscriber::registry()
+            .with(log::to(std::io::stderr, is_terminal))
+            .with(ceiling)
+            .with(filter)
+            .try_init()
+            .ok();
+    }
+    filter::warn_about_limited(&directives);
+    Ok(())
+}

@@ -1,0 +1,25 @@
+//! The private API, which a replicator uses to call its local store: directly within one process, or over mutual TLS.
+//!
+//! Most calls are methods of [`storage_object::Objects`].
+//! `message` defines the wire format of requests and replies, `framing` puts them into HTTP bodies, and `serve` is the
+//! server. The client is part of the replicator.
+//!
+//! This crate is internal. The supported API is what `storage_engine` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub mod framing;
+pub mod message;
+pub mod remote;
+pub mod serve;
+
+pub use bucket::BucketInfo;
+pub use health::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
+pub use lost::{LostEntry, LostList};
+pub use message::drill::{DrillReply, DrillRequest};
+pub use message::piece::PieceRequest;
+pub use message::remote::{RemoteAnswer, RemoteRead};
+pub use pool_admin::{PoolList, PoolRequest};
+pub use pools::{DrainReport, PoolReport, SetReport};
+pub use storage_object::admin::{bucket, drill, health, lost, pool_admin, pools};
+
+const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::api")];

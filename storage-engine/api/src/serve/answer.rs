@@ -1,0 +1,88 @@
+//! Builds the HTTP response of a private API call. The messages and bytes after the first message are encoded as they are sent.
+use crate::framing::{append, framed};
+use crate::message::{ApiAnswer, ApiReply, ERROR_TRAILER, error_to_bytes};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt;
+use futures::stream;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{HeaderMap, HeaderValue};
+use hyper::{Response, StatusCode};
+use std::convert::Infallible;
+use storage_object::{Body, Error};
+
+/// Messages of a list are sent in pieces of about this size.
+const PIECE_BYTES: usize = 64 << 10;
+
+pub(super) type HttpAnswer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+/// The outcome of a private API request: the reply, and the payload that follows it in the response body.
+pub(super) type RequestOutcome = Result<(ApiAnswer, Payload), Error>;
+
+/// The data that follows the reply message in a response body.
+pub(super) enum Payload {
+    Nothing,
+    Messages(Box<dyn Iterator<Item = Vec<u8>> + Send>),
+    Bytes(Body),
+}
+
+pub(super) fn listed(versions: Vec<storage_model::version::Version>) -> (ApiAnswer, Payload) {
+    (ApiAnswer::Versions, follow(versions))
+}
+
+pub(super) fn follow(versions: Vec<storage_model::version::Version>) -> Payload {
+    Payload::Messages(Box::new(versions.into_iter().map(|v| v.to_bytes())))
+}
+
+pub(super) fn respond(status: u16, outcome: RequestOutcome) -> HttpAnswer {
+    let body = match outcome {
+        Err(error) => whole(framed(&error_to_bytes(&error))),
+        Ok((answer, follows)) => {
+            let head = ApiReply::from(answer).to_bytes();
+            match follows {
+                Payload::Nothing => whole(framed(&head)),
+                Payload::Messages(messages) => in_pieces(head, messages),
+                Payload::Bytes(bytes) => with_bytes(framed(&head), bytes),
+            }
+        }
+    };
+    let mut response = Response::new(body);
+    *response.status_mut() = StatusCode::from_u16(status).expect("statuses are constants between 200 and 507");
+    response
+}
+
+fn whole(bytes: Bytes) -> UnsyncBoxBody<Bytes, Infallible> {
+    Full::new(bytes).boxed_unsync()
+}
+
+/// The head and the messages after it, encoded while they are sent.
+fn in_pieces(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) -> UnsyncBoxBody<Bytes, Infallible> {
+    let mut messages = std::iter::once(head).chain(messages);
+    let pieces = std::iter::from_fn(move || {
+        let mut piece = BytesMut::new();
+        while piece.len() < PIECE_BYTES {
+            let Some(message) = messages.next() else { break };
+            append(&mut piece, &message);
+        }
+        (!piece.is_empty()).then(|| Ok(Frame::data(piece.freeze())))
+    });
+    StreamBody::new(stream::iter(pieces)).boxed_unsync()
+}
+
+/// The head and the bytes. If the bytes break off, the trailers say why.
+fn with_bytes(head: Bytes, bytes: Body) -> UnsyncBoxBody<Bytes, Infallible> {
+    let bytes = bytes.map(|piece| piece.map_or_else(|err| Frame::trailers(to_trailers(err)), Frame::data));
+    let frames = stream::once(std::future::ready(Frame::data(head))).chain(bytes).map(Ok);
+    StreamBody::new(frames).boxed_unsync()
+}
+
+fn to_trailers(err: std::io::Error) -> HeaderMap {
+    let error = err.downcast::<Error>().unwrap_or_else(|err| Error::Unavailable(err.to_string()));
+    let value = HeaderValue::from_str(&STANDARD.encode(error_to_bytes(&error)));
+    HeaderMap::from_iter([(
+        hyper::header::HeaderName::from_static(ERROR_TRAILER),
+        value.expect("base64 is visible ASCII"),
+    )])
+}

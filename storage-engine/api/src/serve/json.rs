@@ -1,0 +1,95 @@
+//! Answers the operations whose request is one JSON message, as is the payload of their reply.
+use super::ApiServer;
+use super::answer::{HttpAnswer, Payload, RequestOutcome, respond};
+use crate::framing::MessageReader;
+use crate::message::{ApiAnswer, UNKNOWN_OPERATION, status_of};
+use hyper::body::Incoming;
+use std::time::Duration;
+use storage_core::feed::activity;
+use storage_core::shared_buckets;
+use storage_core::team_buckets;
+use storage_object::holds;
+use storage_object::migration::FORWARDING_OPERATION;
+use storage_object::{Error, journal, locations, site_roles};
+use storage_s3::admin::relay::SEND_OPERATION;
+use storage_s3::provision::endpoint;
+use storage_s3::remote_upload;
+use storage_s3::serving;
+use storage_services::account::sharing;
+
+pub(super) const OPERATIONS: &[&str] = &[
+    sharing::OPERATION,
+    activity::OPERATION,
+    shared_buckets::OPERATION,
+    team_buckets::OPERATION,
+    endpoint::OPERATION,
+    journal::OPERATION,
+    holds::OPERATION,
+    site_roles::OPERATION,
+    serving::OPERATION,
+    remote_upload::OPERATION,
+    locations::OPERATION,
+    SEND_OPERATION,
+    FORWARDING_OPERATION,
+];
+
+/// Answers one of the [`OPERATIONS`].
+pub(super) async fn answer(server: &ApiServer, operation: &str, body: Incoming) -> HttpAnswer {
+    let outcome = Box::pin(run(server, operation, body)).await;
+    respond(outcome.as_ref().map_or_else(status_of, |_| 200), outcome)
+}
+
+async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutcome {
+    if server.is_read_only && operation != locations::OPERATION {
+        return Err(Error::Unavailable("the store has no primary node".into()));
+    }
+    let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
+    let message = MessageReader::new(body).message().await?.unwrap_or_default();
+    let response = match (operation, &server.accounts) {
+        (activity::OPERATION, _) => {
+            let (token, wait_millis): (String, u64) = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&server.objects.activity(&token, Duration::from_millis(wait_millis)).await?)
+        }
+        (sharing::OPERATION, Some(accounts)) => {
+            serde_json::to_vec(&accounts.share(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (shared_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.share_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (team_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.team_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (endpoint::OPERATION, _) => match &server.provisioner {
+            Some(provisioner) => serde_json::to_vec(&provisioner.endpoint().await?),
+            None => return Err(Error::Invalid(format!("{operation} {UNKNOWN_OPERATION}"))),
+        },
+        (journal::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (holds::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.holds(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (site_roles::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.failover(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (remote_upload::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.serve_upload(serde_json::from_slice(&message).map_err(invalid)?).await)
+        }
+        (serving::OPERATION, _) => {
+            let verdict = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&serving::exchange(&server.objects, verdict).await)
+        }
+        (FORWARDING_OPERATION, _) => {
+            serde_json::to_vec(&server.objects.forwarding(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (locations::OPERATION, _) => serde_json::to_vec(&server.objects.locations()),
+        (SEND_OPERATION, _) => {
+            let (method, path, body) = serde_json::from_slice(&message).map_err(invalid)?;
+            let reply =
+                server.relay.send(method, path, body).await.map_err(|error| Error::Unavailable(error.to_string()))?;
+            serde_json::to_vec(&(reply.status, String::from_utf8_lossy(&reply.body)))
+        }
+        _ => return Err(Error::Invalid(format!("{operation} {UNKNOWN_OPERATION}"))),
+    };
+    Ok((ApiAnswer::Done, Payload::Messages(Box::new(std::iter::once(response.map_err(invalid)?)))))
+}

@@ -1,0 +1,25 @@
+//! The parts of the store that do not use its objects: time, workers, listeners, policies, encryption and the change feed.
+//!
+//! This crate is internal. The supported API is what `storage_engine` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub mod access;
+pub mod bucket_pattern;
+pub mod clock;
+pub mod durable;
+pub mod feed;
+pub mod identity;
+pub mod lifecycle;
+pub mod listen;
+pub mod log;
+pub mod metrics;
+mod non_exhaustive;
+pub mod percent;
+pub mod release;
+pub mod seal;
+pub mod shared_buckets;
+pub mod team_buckets;
+pub mod trace;
+pub mod worker;
+
+const LOG_TARGETS: crate::log::Targets = &[("", "storage_engine")];

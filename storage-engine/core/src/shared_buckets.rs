@@ -1,0 +1,18 @@
+//! Decides how stores share their buckets and bucket settings. Pure.
+//!
+//! Each store has one `entry` per bucket name, which is a state-based CRDT. It tells a peer about the names in its `scope`
+//! through a `stream` of notices. `merge` compares two notices and says what to change, and `standing` says whether the two
+//! stores agree. `s3/bucket/sharing.rs` does the I/O, and replicators carry the messages (`request`).
+//!
+//! See `docs/design/site-replication.md`.
+pub mod entry;
+pub mod merge;
+pub mod notice;
+mod request;
+pub mod scope;
+pub mod standing;
+pub mod stream;
+
+pub use request::{Binding, BucketState, BucketStatus, OPERATION, PeerStatus, Request, Response, Status};
+pub use scope::{ClassScope, Scope};
+pub use stream::Message;

@@ -1,0 +1,324 @@
+//! The store operations that failover drills use.
+//!
+//! The replicator creates temporary buckets for a drill, writes and reads them like a client, and deletes them with their
+//! contents. In a user's bucket, a drill may do only two things: use keys that contain the drill's ID, and block S3 requests
+//! for a limited time (a fence). Everything else is refused, because the replicator is not an S3 user of the store.
+use crate::{Conditions, Error, ListEntry, ListQuery, NewObject, Objects, Versioning};
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, TryStreamExt};
+use std::io;
+use std::time::Duration;
+use storage_model::version::VersionId;
+
+/// One step of a failover drill on a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DrillRequest {
+    /// Creates a temporary drill bucket with versioning enabled.
+    Make,
+    /// Deletes a drill bucket with all its versions. It succeeds if the bucket does not exist.
+    Remove,
+    Put {
+        key: String,
+        bytes: Bytes,
+    },
+    /// Deletes the key by adding a delete marker.
+    Delete {
+        key: String,
+    },
+    /// Reads all data of the key's latest version.
+    Read {
+        key: String,
+    },
+    /// Deletes every version under a drill's prefix. A version under retention or legal hold is hidden with a delete
+    /// marker instead. It succeeds if the bucket does not exist.
+    Clear {
+        prefix: String,
+    },
+    /// Fences the bucket: rejects S3 writes to it for at most `ttl_millis`, and reads too if `shuts_reads` is set. A TTL of 0
+    /// lifts this drill's fence.
+    ///
+    /// The call waits for in-flight writes to finish. With `shuts_reads` it returns immediately, to simulate the sudden
+    /// loss of a site.
+    Fence {
+        drill: String,
+        shuts_reads: bool,
+        ttl_millis: u64,
+    },
+}
+
+/// The result of a drill step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DrillReply {
+    Nothing,
+    /// The ID of the version that was created.
+    Made(VersionId),
+    Read(Bytes),
+}
+
+/// The name prefix of the temporary buckets that drills create.
+pub const PREFIX: &str = crate::bucket::name::DRILL_PREFIX;
+/// In a user's bucket the keys of a drill contain this and its id.
+const PLACE: &str = "isthmus-drill/";
+/// The maximum size of an object that a drill writes or reads.
+pub const OBJECT_BYTES_MAX: usize = 1 << 20;
+/// Versions listed at once for removal.
+const PAGE: usize = 500;
+/// Versions removed at the same time; they share the syncs of the drives.
+const AT_ONCE: usize = 32;
+
+/// Returns the key prefix under which drill `id` may write in a user's bucket. It begins with `prefix`.
+pub fn place(prefix: &str, id: &str) -> String {
+    format!("{prefix}{PLACE}{id}/")
+}
+
+/// The part of a key that marks a probe, which tests whether a site can serve clients.
+const PROBES: &str = "/probes/";
+
+/// Whether `id` is a valid drill ID. The ID becomes part of bucket names, keys and file names.
+pub fn is_id(id: &str) -> bool {
+    (8..=32).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
+}
+
+/// Whether a key, or every key with this prefix, belongs to some drill.
+fn is_in_place(key: &str) -> bool {
+    let is_place =
+        |(at, found): (usize, &str)| key[at + found.len()..].split_once('/').is_some_and(|(id, _)| is_id(id));
+    key.match_indices(PLACE).any(is_place)
+}
+
+/// Checks that a request affects only a drill's own bucket or keys.
+///
+/// # Errors
+/// [`Error::Invalid`] if it does not.
+pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
+    let is_its_place = match request {
+        DrillRequest::Make | DrillRequest::Remove => false,
+        DrillRequest::Fence { drill, .. } => is_id(drill),
+        DrillRequest::Put { key, .. }
+        | DrillRequest::Delete { key }
+        | DrillRequest::Read { key }
+        | DrillRequest::Clear { prefix: key } => is_in_place(key),
+    };
+    if !bucket.starts_with(PREFIX) && !is_its_place {
+        let why = format!(
+            "a drill cannot write to bucket {bucket}: it may only use buckets named {PREFIX}* and keys under \
+             {PLACE}ID/"
+        );
+        return Err(Error::Invalid(why));
+    }
+    Ok(())
+}
+
+/// Implements [`Objects::drill`].
+pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+    check_scope(bucket, &request)?;
+    // Only the workload stands for clients, and waits for synchronous replication like them.
+    let is_workload = match &request {
+        DrillRequest::Put { key, .. } | DrillRequest::Delete { key } => !key.contains(PROBES),
+        _ => false,
+    };
+    let step = Box::pin(drill_step(objects, bucket, request));
+    if is_workload { step.await } else { crate::coordination::exempt(step).await }
+}
+
+async fn drill_step(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+    match request {
+        DrillRequest::Make => objects.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing),
+        DrillRequest::Remove => remove_drill_bucket(objects, bucket).await.map(|()| DrillReply::Nothing),
+        DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => Err(Error::Invalid(format!(
+            "a drill object of {} bytes exceeds the limit of {OBJECT_BYTES_MAX} bytes",
+            bytes.len()
+        ))),
+        DrillRequest::Put { key, bytes } => {
+            let body = futures::stream::iter([Ok::<_, io::Error>(bytes)]).boxed();
+            Ok(DrillReply::Made(objects.put(bucket, &key, NewObject::default(), body).await?.version.id))
+        }
+        DrillRequest::Delete { key } => {
+            let deleted = objects.delete(bucket, &key, None, Conditions::default(), false).await?;
+            let made = deleted.version_id.map(DrillReply::Made);
+            made.ok_or_else(|| {
+                Error::Invalid(format!(
+                    "the delete created no delete marker in bucket {bucket}; check that versioning is enabled"
+                ))
+            })
+        }
+        DrillRequest::Read { key } => read_whole(objects, bucket, &key).await.map(DrillReply::Read),
+        DrillRequest::Fence { drill, ttl_millis: 0, .. } => {
+            objects.fences().lift(bucket, &drill);
+            Ok(DrillReply::Nothing)
+        }
+        DrillRequest::Fence { drill, shuts_reads, ttl_millis } => {
+            objects.fences().set(bucket, &drill, shuts_reads, Duration::from_millis(ttl_millis));
+            if !shuts_reads && !objects.fences().drain_writes(bucket).await {
+                let why =
+                    format!("bucket {bucket} is fenced, but writes that started before the fence are still in flight");
+                return Err(Error::Conflict(why));
+            }
+            Ok(DrillReply::Nothing)
+        }
+        DrillRequest::Clear { prefix } => clear_prefix(objects, bucket, prefix).await.map(|()| DrillReply::Nothing),
+    }
+}
+
+async fn clear_prefix(objects: &Objects, bucket: &str, prefix: String) -> Result<(), Error> {
+    let mut after = None;
+    loop {
+        let list = ListQuery { prefix: prefix.clone(), after, limit: PAGE, versions: true, ..ListQuery::default() };
+        let page = match objects.list(bucket, list).await {
+            Err(Error::NoSuchBucket(_)) => return Ok(()),
+            page => page?,
+        };
+        let mut keys: Vec<Vec<ListEntry>> = Vec::new();
+        for entry in page.entries {
+            match keys.last_mut().filter(|key| key[0].version.key == entry.version.key) {
+                Some(key) => key.push(entry),
+                None => keys.push(vec![entry]),
+            }
+        }
+        let cleared = futures::stream::iter(keys).map(|key| clear_key(objects, bucket, key));
+        cleared.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Delete markers are removed last; one stays if it hides a version that cannot be removed.
+async fn clear_key(objects: &Objects, bucket: &str, versions: Vec<ListEntry>) -> Result<(), Error> {
+    let Some(key) = versions.first().map(|entry| entry.version.key.clone()) else { return Ok(()) };
+    let (markers, with_data): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());
+    let mut is_all_gone = true;
+    for entry in with_data {
+        match objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await {
+            Ok(_) => {}
+            Err(Error::Guarded(_)) => is_all_gone = false,
+            Err(other) => return Err(other),
+        }
+    }
+    if is_all_gone {
+        for entry in markers {
+            objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await?;
+        }
+    } else if !versions[0].version.is_delete_marker() {
+        objects.delete(bucket, &key, None, Conditions::default(), false).await?;
+    }
+    Ok(())
+}
+
+async fn remove_drill_bucket(objects: &Objects, bucket: &str) -> Result<(), Error> {
+    loop {
+        let page = match objects.versions_after(bucket, None, PAGE).await {
+            Err(Error::NoSuchBucket(_)) => return Ok(()),
+            page => page?,
+        };
+        if page.is_empty() {
+            return match objects.delete_bucket(bucket).await {
+                Err(Error::NoSuchBucket(_)) => Ok(()),
+                deleted => deleted,
+            };
+        }
+        let purges = futures::stream::iter(page).map(|version| async move {
+            let purged = objects.delete(bucket, &version.key, Some(version.id), Conditions::default(), false);
+            purged.await.map(drop)
+        });
+        purges.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+    }
+}
+
+async fn read_whole(objects: &Objects, bucket: &str, key: &str) -> Result<Bytes, Error> {
+    let opened = objects.open(bucket, key, None).await?;
+    let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
+    if size > OBJECT_BYTES_MAX as u64 {
+        return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
+    }
+    let mut body = opened.read(0..size);
+    let mut whole = BytesMut::new();
+    while let Some(piece) = body.try_next().await.map_err(Error::Body)? {
+        whole.extend_from_slice(&piece);
+    }
+    Ok(whole.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{Set, versions};
+    use crate::{BucketLock, Protection};
+
+    #[test]
+    fn a_place_bears_an_id_and_nothing_else_is_one() {
+        for prefix in ["", "a/", "2026-"] {
+            assert!(is_in_place(&place(prefix, "0123456789ab")), "{prefix}");
+            assert!(is_in_place(&(place(prefix, "0123456789ab") + "writes/1")), "{prefix}");
+        }
+        for other in
+            ["", "a", "isthmus-drill/", "isthmus-drill/0123456789ab", "isthmus-drill/x/y", "isthmus-drill/A1234567/y"]
+        {
+            assert!(!is_in_place(other), "{other}");
+        }
+    }
+
+    #[tokio::test]
+    async fn in_a_users_bucket_a_drill_writes_and_clears_only_its_own_keys() {
+        let objects = Set::new().start();
+        objects.create_bucket("orders", Versioning::Enabled).await.unwrap();
+        let (place, mine) = (place("a/", "0123456789ab"), "a/isthmus-drill/notes");
+        let put = |key: &str| DrillRequest::Put { key: key.into(), bytes: "x".into() };
+        for key in [mine, "a/1", "isthmus-drill/"] {
+            assert!(matches!(objects.drill("orders", put(key)).await, Err(Error::Invalid(_))), "{key}");
+            let body = futures::stream::iter([Ok::<_, io::Error>(Bytes::from("users"))]).boxed();
+            objects.put("orders", key, NewObject::default(), body).await.unwrap();
+        }
+        for act in [DrillRequest::Make, DrillRequest::Remove, DrillRequest::Clear { prefix: "a/".into() }] {
+            assert!(matches!(objects.drill("orders", act.clone()).await, Err(Error::Invalid(_))), "{act:?}");
+        }
+        for key in ["1", "1", "2"] {
+            objects.drill("orders", put(&format!("{place}{key}"))).await.unwrap();
+        }
+        objects.drill("orders", DrillRequest::Delete { key: format!("{place}1") }).await.unwrap();
+        assert_eq!(versions(&objects, "orders").await.len(), 3 + 4);
+        objects.drill("orders", DrillRequest::Clear { prefix: place.clone() }).await.unwrap();
+        let left: Vec<_> = versions(&objects, "orders").await.into_iter().map(|(key, _)| key).collect();
+        assert_eq!(left, ["a/1", mine, "isthmus-drill/"]);
+        let gone = DrillRequest::Clear { prefix: place };
+        assert_eq!(objects.drill("nobodys", gone).await.unwrap(), DrillReply::Nothing, "a bucket that is not there");
+    }
+
+    #[tokio::test]
+    async fn what_is_guarded_in_a_place_is_hidden_by_one_marker_and_stays_so() {
+        let objects = Set::new().start();
+        objects.create_bucket("locked", Versioning::Enabled).await.unwrap();
+        objects.set_lock("locked", BucketLock::default()).await.unwrap();
+        let place = place("", "0123456789ab");
+        let hold = Protection { legal_hold: true, ..Protection::default() };
+        for (key, protection) in [("held", hold), ("free", Protection::default())] {
+            let body = futures::stream::iter([Ok::<_, io::Error>(Bytes::from("x"))]).boxed();
+            let put = NewObject { protection, ..NewObject::default() };
+            objects.put("locked", &format!("{place}{key}"), put, body).await.unwrap();
+        }
+        for _ in 0..2 {
+            objects.drill("locked", DrillRequest::Clear { prefix: place.clone() }).await.unwrap();
+            let list = ListQuery { prefix: place.clone(), limit: 10, versions: true, ..ListQuery::default() };
+            let left = objects.list("locked", list).await.unwrap().entries;
+            let shown: Vec<_> = left.iter().map(|e| (&*e.version.key, e.version.is_delete_marker())).collect();
+            let held = format!("{place}held");
+            assert_eq!(shown, [(&*held, true), (&*held, false)]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_fence_is_lifted_only_by_its_own_drill() {
+        let objects = Set::new().start();
+        let fence =
+            |drill: &str, ttl_millis| DrillRequest::Fence { drill: drill.into(), shuts_reads: false, ttl_millis };
+        let is_shut = || objects.fences().check("orders", true).is_some();
+        assert!(matches!(objects.drill("orders", fence("a person", 1_000)).await, Err(Error::Invalid(_))));
+        objects.drill("orders", fence("0123456789ab", 60_000)).await.unwrap();
+        assert!(is_shut());
+        objects.drill("orders", fence("ba9876543210", 0)).await.unwrap();
+        assert!(is_shut(), "another's");
+        objects.drill("orders", fence("0123456789ab", 0)).await.unwrap();
+        assert!(!is_shut());
+    }
+}

@@ -1,0 +1,156 @@
+//! Garbage collection: frees the space of deleted, overwritten and aborted data.
+//!
+//! Each drive records the blobs that a version has stopped referencing. After a grace period, [`Collector`] frees them
+//! unless another version references them or a read is in progress, and then triggers log compaction. It also cleans up
+//! after finished multipart uploads and chunked transfers. It frees no space on a drive that another process maintains.
+mod shards;
+mod uploads;
+
+use super::lifecycle::clean_passes;
+use crate::Error;
+use crate::metadata::bucket::Buckets;
+use crate::metadata::feed::Feed;
+use crate::metadata::leftovers::{Leftover, Leftovers};
+use crate::metadata::quotas::Quotas;
+use crate::metadata::system::SystemObjects;
+use crate::pool::{SetId, Sets};
+use crate::request::replica::pieces::{clean_applied, clean_pieces};
+use crate::set::ErasureSet;
+use shards::ShardCollector;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::{self, Worker};
+use storage_drive::sync::Mutex;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use uploads::UploadCleaner;
+
+/// How often what was left behind is deleted.
+const CLEAN_EVERY: Duration = Duration::from_secs(60);
+/// How often all uploads are searched for what a process left behind that was killed.
+const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
+/// How long bytes stay after the last version stopped to need them: who found the version before that may still begin to read.
+pub(crate) const GRACE: Duration = Duration::from_secs(60);
+/// The warning for any step of [`Collector::clean`] that fails.
+const CLEANUP_FAILED: &str = "Cleanup of interrupted uploads and transfers failed and will be retried.";
+
+/// The garbage collector, which frees space on the drives of one store.
+pub struct Collector {
+    sets: Arc<Sets>,
+    system: Arc<SystemObjects>,
+    buckets: Arc<Buckets>,
+    feed: Arc<Feed>,
+    quotas: Arc<Quotas>,
+    leftovers: Arc<Leftovers>,
+    grace: Duration,
+    by_set: Mutex<BTreeMap<SetId, Arc<ShardCollector>>>,
+    /// When all documents were searched last.
+    searched: Mutex<Option<Instant>>,
+}
+
+impl Collector {
+    pub(crate) fn over(
+        sets: Arc<Sets>,
+        system: Arc<SystemObjects>,
+        buckets: Arc<Buckets>,
+        feed: Arc<Feed>,
+        quotas: Arc<Quotas>,
+        leftovers: Arc<Leftovers>,
+        grace: Duration,
+    ) -> Self {
+        Collector {
+            sets,
+            system,
+            buckets,
+            feed,
+            quotas,
+            leftovers,
+            grace,
+            by_set: Mutex::default(),
+            searched: Mutex::default(),
+        }
+    }
+
+    /// Collects garbage until `stop` is cancelled. The future may be dropped at any time.
+    pub async fn run(&self, stop: &CancellationToken) {
+        let drives = self.sets.for_each(|set| self.of_set(set).run());
+        let rest = async {
+            let worker = Worker::start("cleanup");
+            loop {
+                sleep(CLEAN_EVERY).await;
+                worker.try_pass(CLEANUP_FAILED, self.clean()).await;
+            }
+        };
+        tokio::select! {
+            () = stop.cancelled() => {}
+            _ = async { tokio::join!(drives, rest) } => {}
+        }
+    }
+
+    /// Deletes the leftovers of interrupted writes, finished multipart uploads and finished transfers.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub async fn clean(&self) -> Result<(), Error> {
+        for set in self.sets.in_use() {
+            for drive in &set.drives {
+                // One that is away is cleaned when it is back.
+                if let Err(err) = self.of_set(set.clone()).free_strays(drive).await {
+                    worker::fail(CLEANUP_FAILED, format_args!("drive {}: {err}", set.drive_number(drive.slot())));
+                }
+            }
+        }
+        let leftovers = self.leftovers.take();
+        for leftover in leftovers {
+            // What cannot be deleted now is found by the search.
+            if let Err(err) = self.delete(leftover).await {
+                worker::fail(CLEANUP_FAILED, err);
+            }
+        }
+        let searched = *self.searched.lock();
+        if searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
+            let buckets = self.buckets.list().await?.into_iter().map(|bucket| bucket.id).collect();
+            self.uploads().clean_uploads(&buckets).await?;
+            clean_pieces(&self.system, &buckets).await?;
+            clean_passes(&self.system, &buckets).await?;
+            self.feed.clean_consumers().await?;
+            *self.searched.lock() = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    fn uploads(&self) -> UploadCleaner<'_> {
+        UploadCleaner { system: &self.system, quotas: &self.quotas, leftovers: &self.leftovers }
+    }
+
+    async fn delete(&self, leftover: Leftover) -> Result<(), Error> {
+        match leftover {
+            Leftover::Pieces(bucket, version) => clean_applied(&self.system, bucket, version).await,
+            Leftover::Upload(key) => match self.system.document(&key).await? {
+                Some(document) => self.uploads().clean_upload(&document, true).await,
+                None => Ok(()),
+            },
+        }
+    }
+
+    /// Runs one round of garbage collection on all drives.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]: a drive does not answer, or it is not known which buckets have object lock.
+    pub async fn collect(&self) -> Result<(), Error> {
+        for set in self.sets.in_use() {
+            for drive in &set.drives {
+                self.of_set(set.clone()).collect_from(drive).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn of_set(&self, set: Arc<ErasureSet>) -> Arc<ShardCollector> {
+        let mut sets = self.by_set.lock();
+        sets.entry(set.id)
+            .or_insert_with(|| Arc::new(ShardCollector::new(self.buckets.clone(), set, self.grace)))
+            .clone()
+    }
+}

@@ -1,0 +1,225 @@
+//! [`ShardCollector`]: frees the shards that no version needs, and compacts the logs, on the drives of one erasure set.
+use crate::error::unavailable;
+use crate::metadata::bucket::Buckets;
+use crate::set::ErasureSet;
+use crate::{Bucket, Error};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+use storage_core::metrics::kept::KeptBytes;
+use storage_core::worker::{self, Worker};
+use storage_drive::interface::{DriveMaintenance, RequestError, StoreDrive};
+use storage_drive::sync::Mutex;
+use storage_drive::{DroppedBlob, Lsn, Space};
+use storage_model::record::BucketId;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+/// How often the drives are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The grace period on a drive that is short of space.
+const SHORT_GRACE: Duration = Duration::from_secs(15);
+/// Blobs that a drive frees at a time; its writes wait meanwhile.
+const BLOBS_AT_ONCE: usize = 250;
+/// How often blobs that had to stay are looked at again.
+const AGAIN_EVERY: Duration = Duration::from_secs(600);
+
+pub(super) struct ShardCollector {
+    buckets: Arc<Buckets>,
+    set: Arc<ErasureSet>,
+    grace: Duration,
+    places: Vec<Mutex<DrivePlace>>,
+}
+
+/// How far the collector is with one drive.
+struct DrivePlace {
+    incarnation: Option<Uuid>,
+    /// When its log ended where.
+    heads: VecDeque<(Instant, Lsn)>,
+    /// What was dropped before this place was dealt with, or has to stay for now.
+    next: Lsn,
+    /// What has to stay.
+    kept: KeptBytes,
+    /// When that began with the first one.
+    begun: Instant,
+    /// The directory with shard files that is searched next.
+    folder: u8,
+    /// By directory, the files found there that no record names.
+    strays: BTreeMap<u8, BTreeSet<Uuid>>,
+}
+
+impl ShardCollector {
+    pub(super) fn new(buckets: Arc<Buckets>, set: Arc<ErasureSet>, grace: Duration) -> Self {
+        let places = set.drives.iter().map(|drive| Mutex::new(DrivePlace::new(drive.incarnation()))).collect();
+        ShardCollector { buckets, set, grace, places }
+    }
+
+    /// Collects garbage until the future is dropped.
+    pub(super) async fn run(self: Arc<Self>) {
+        let drives = join_all(self.set.drives.iter().map(async |drive| {
+            let worker = Worker::start(format!("gc/{}", self.set.drive_number(drive.slot())));
+            // Writes are only paced during a pass, so they could fill a drive with little room before the first one.
+            if !(drive.takes_writes() && Space::from(drive.space()).is_short()) {
+                sleep(LOOK_EVERY).await;
+            }
+            loop {
+                worker
+                    .try_pass("Garbage collection failed on a drive and will be retried.", self.collect_from(drive))
+                    .await;
+                sleep(LOOK_EVERY).await;
+            }
+        }));
+        drives.await;
+    }
+
+    pub(super) async fn collect_from(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), Error> {
+        let Some(local) = drive.maintenance() else { return Ok(()) };
+        let _freeing = self.set.backpressure.freeing();
+        // Freeing comes first, because what is freed need not be copied.
+        loop {
+            self.free_dropped(drive, local).await?;
+            if !self.compact_segment(drive, local).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Compacts one log segment, if one qualifies. That can take minutes, so deleted data is freed meanwhile.
+    async fn compact_segment(&self, drive: &Arc<dyn StoreDrive>, local: &dyn DriveMaintenance) -> Result<bool, Error> {
+        let ended = CancellationToken::new();
+        let compact = async {
+            let _ends = ended.drop_guard_ref();
+            local.compact(Space::from(drive.space()).least_dead()).await.map_err(unavailable)
+        };
+        let free = async {
+            while timeout(LOOK_EVERY, ended.cancelled()).await.is_err() {
+                self.free_dropped(drive, local).await?;
+            }
+            Ok(())
+        };
+        let (compacted, freed) = tokio::join!(compact, free);
+        freed.and(compacted)
+    }
+
+    async fn free_dropped(&self, drive: &Arc<dyn StoreDrive>, local: &dyn DriveMaintenance) -> Result<(), Error> {
+        let grace = if Space::from(drive.space()).is_short() { self.grace.min(SHORT_GRACE) } else { self.grace };
+        let mut locked: Option<BTreeMap<BucketId, Bucket>> = None;
+        let (mut from, through) = self.place(drive).begin(&**drive, grace);
+        while from <= through {
+            let found = local.dropped_blobs(from, through, BLOBS_AT_ONCE).await.map_err(unavailable)?;
+            let (is_last, last) = (found.len() < BLOBS_AT_ONCE, found.last().map_or(through, |dropped| dropped.lsn));
+            if locked.is_none() && !found.is_empty() {
+                let buckets = self.buckets.list().await?.into_iter();
+                locked =
+                    Some(buckets.filter(|bucket| bucket.lock.is_some()).map(|bucket| (bucket.id, bucket)).collect());
+            }
+            let (mut free, mut staying) = (Vec::new(), Vec::new());
+            for dropped in found {
+                let bucket = locked.as_ref().and_then(|locked| locked.get(&dropped.bucket));
+                let is_shared = self.set.is_needed_elsewhere(&**drive, dropped.bucket, dropped.blob).await;
+                match !is_shared && self.may_free(&**drive, dropped.blob, bucket).await {
+                    true => free.push(dropped),
+                    false => {
+                        let is_locked = bucket.is_some() && !self.set.pins.has(dropped.blob);
+                        staying.push((dropped, is_locked));
+                    }
+                }
+            }
+            // One version may have dropped more than a page.
+            from = match is_last {
+                true => through + 1,
+                false => last + u64::from(free.is_empty()),
+            };
+            local.free_blobs(free).await.map_err(unavailable)?;
+            // The others are met again on the next page.
+            staying.retain(|(dropped, _)| dropped.lsn < from);
+            let kept = measure(local, staying).await;
+            let mut place = self.place(drive);
+            (place.next, place.kept) = (from, place.kept + kept);
+        }
+        self.set.metrics.kept.set(self.set.drive_number(drive.slot()), self.place(drive).kept);
+        Ok(())
+    }
+
+    /// Whether a blob that a drive stopped to need can go there. `locked`: its bucket, if that has object lock.
+    ///
+    /// A guard that the delete had not seen makes it void, and then the bytes are needed. Another site may send one at
+    /// any time; one that was set here stands on some drive.
+    async fn may_free(&self, drive: &dyn StoreDrive, blob: Uuid, locked: Option<&Bucket>) -> bool {
+        match locked {
+            _ if self.set.pins.has(blob) => false,
+            None => true,
+            // The shard goes when its tombstone is packed. Then only this note of it is left.
+            Some(bucket) if bucket.keeps_purged() => {
+                bucket.packed_through.is_some()
+                    && matches!(
+                        drive.shard_bytes(blob).await,
+                        Err(RequestError::Failed(storage_drive::Error::NoShard { .. }))
+                    )
+            }
+            Some(_) => {
+                let needs = join_all(self.set.drives.iter().map(|drive| drive.needs_blob(blob))).await;
+                if let Some(err) = needs.iter().find_map(|needs| needs.as_ref().err()) {
+                    worker::fail("Deleted data in a bucket with Object Lock is kept until every drive responds.", err);
+                }
+                needs.iter().all(|needs| matches!(needs, Ok(false)))
+            }
+        }
+    }
+
+    /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
+    /// all directories are searched in between.
+    pub(super) async fn free_strays(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), storage_drive::Error> {
+        let Some(local) = drive.maintenance() else { return Ok(()) };
+        let folder = self.place(drive).folder;
+        let found = local.unnamed_blobs(folder).await?;
+        let found: BTreeSet<Uuid> = found.into_iter().filter(|blob| !self.set.pins.has(*blob)).collect();
+        let before = {
+            let mut place = self.place(drive);
+            place.folder = folder.wrapping_add(1);
+            place.strays.insert(folder, found.clone()).unwrap_or_default()
+        };
+        let stray = |blob: &Uuid| DroppedBlob { lsn: 0, blob: *blob, bucket: BucketId::SYSTEM };
+        local.free_blobs(found.intersection(&before).map(stray).collect()).await
+    }
+
+    fn place(&self, drive: &Arc<dyn StoreDrive>) -> MutexGuard<'_, DrivePlace> {
+        self.places[drive.slot()].lock()
+    }
+}
+
+/// The bytes of blobs that have to stay. Each comes with whether object lock keeps it; if not, somebody reads it.
+async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
+    let mut kept = KeptBytes::default();
+    for (dropped, is_locked) in staying {
+        let sum = if is_locked { &mut kept.for_locks } else { &mut kept.for_readers };
+        *sum += drive.dead_shard_bytes(dropped.blob).await.unwrap_or(0);
+    }
+    kept
+}
+
+impl DrivePlace {
+    fn new(incarnation: Option<Uuid>) -> Self {
+        let (heads, strays) = (VecDeque::new(), BTreeMap::new());
+        DrivePlace { incarnation, heads, next: 0, kept: KeptBytes::default(), begun: Instant::now(), folder: 0, strays }
+    }
+
+    /// Between which places of the log blobs were dropped that can be freed now.
+    fn begin(&mut self, drive: &dyn StoreDrive, grace: Duration) -> (Lsn, Lsn) {
+        if self.incarnation != drive.incarnation() {
+            *self = DrivePlace::new(drive.incarnation());
+        }
+        if self.begun.elapsed() > AGAIN_EVERY {
+            (self.begun, self.next, self.kept) = (Instant::now(), 0, KeptBytes::default());
+        }
+        self.heads.push_back((Instant::now(), *drive.head().borrow()));
+        let is_over = |(at, _): &(Instant, Lsn)| at.elapsed() >= grace;
+        while self.heads.get(1).is_some_and(is_over) {
+            self.heads.pop_front();
+        }
+        let through = self.heads.front().filter(|head| is_over(head)).map(|(_, lsn)| *lsn);
+        through.map_or((1, 0), |through| (self.next, through))
+    }
+}

@@ -1,0 +1,343 @@
+//! Applies bucket lifecycle rules: expires objects, deletes noncurrent versions, moves data to tiers and aborts
+//! incomplete uploads.
+//!
+//! [`Expirer`] runs in the background and throttles itself while clients are active. It scans each bucket that has
+//! rules once a day, and after the rules change. `walk` finds the versions that are due, `removal` deletes them if they
+//! are still due, `moves` transitions data to tiers, and `pass` saves the progress. `forecast` is a dry run, and
+//! computes the expiration date that clients see.
+//!
+//! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
+//! received it.
+mod forecast;
+mod moves;
+mod pass;
+pub(crate) mod removal;
+pub(crate) mod walk;
+
+pub(crate) use forecast::Lifecycles;
+pub use forecast::{Forecast, ForecastRow, LifecycleAnswer, LifecycleQuestion, LifecycleState};
+pub use pass::LifecyclePass;
+pub(crate) use pass::clean_passes;
+pub use walk::Place;
+
+use crate::metadata::bucket::Buckets;
+use crate::metadata::feed::Feed;
+use crate::metadata::freshness::{Freshness, LastVerdict};
+use crate::metadata::system::SystemObjects;
+use crate::metadata::tier::Tiers;
+use crate::pool::Sets;
+use crate::request::operation::Operations;
+use crate::request::writer::VersionWriter;
+use crate::{Bucket, DocumentKind, Error};
+use futures::StreamExt;
+use removal::Remover;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::lifecycle::{Due, Lifecycle};
+use storage_core::worker::{self, Worker};
+use storage_drive::sync::Mutex;
+use storage_model::version::{Hlc, Origin, Stamp};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use walk::DueFinder;
+
+const LOG_TARGET: &str = "storage_engine::object::lifecycle";
+
+/// How often the buckets are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The delay before changed rules are applied, so that an operator can review what they would remove.
+const SETTLE_MILLIS: u64 = 5 * 60_000;
+/// How long replicated buckets wait for a replicator's first verdict. The store may no longer have a replicator.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
+/// When what had to wait is looked at again.
+const AGAIN_MILLIS: u64 = 3_600_000;
+/// How long one bucket is worked on before the next one has its turn.
+const TURN: Duration = Duration::from_secs(60);
+/// How often it is kept how far a pass is. A restart repeats at most this much.
+const KEEP_EVERY: Duration = Duration::from_secs(20);
+/// Versions removed at the same time while nobody else uses the store, so that the drives write them together.
+const AT_ONCE: usize = 32;
+/// The number of versions removed concurrently while clients are active. A steady trickle affects clients less than
+/// occasional bursts.
+const BESIDE_CLIENTS: usize = 4;
+/// Versions removed one after the other before clients are looked for.
+const ROUNDS: usize = 16;
+
+/// The background task that applies the lifecycle rules of all buckets in a store.
+pub struct Expirer {
+    sets: Arc<Sets>,
+    system: Arc<SystemObjects>,
+    buckets: Arc<Buckets>,
+    feed: Arc<Feed>,
+    tiers: Arc<Tiers>,
+    writer: Arc<VersionWriter>,
+    operations: Arc<Operations>,
+    freshness: Arc<LastVerdict>,
+    /// How far each bucket is, by name, as this process knows it. It alone writes that.
+    passes: Mutex<BTreeMap<String, LifecyclePass>>,
+}
+
+/// A bucket's lifecycle rules, with the time and origin of their last change.
+struct SetRules {
+    rules: Lifecycle,
+    stamp: Stamp,
+}
+
+impl SetRules {
+    /// Reads a bucket's lifecycle rules with that of its history window, or returns `None` if it has none.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], or [`Error::Corrupt`] if the rules cannot be parsed, in which case none is applied.
+    async fn read(buckets: &Buckets, tiers: &Tiers, bucket: &Bucket) -> Result<Option<SetRules>, Error> {
+        let document = buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
+        let (text, stamp) = document.map_or((None, None), |document| (document.text, Some(document.stamp)));
+        let window = buckets.history_window(bucket).await?;
+        let stamp = stamp.max(window.map(|window| Stamp::new(Hlc::from_bits(window.hlc), Origin::lifecycle())));
+        let Some(stamp) = stamp.filter(|_| text.is_some() || window.is_some()) else { return Ok(None) };
+        let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
+        if let Some(window) = window {
+            rules.add_history_window(window.days);
+        }
+        // Rules from another site may name tiers that only that site has.
+        rules.retain_classes(|class| tiers.has(class));
+        Ok(Some(SetRules { rules, stamp }))
+    }
+}
+
+impl Expirer {
+    pub(crate) fn over(
+        sets: Arc<Sets>,
+        system: Arc<SystemObjects>,
+        buckets: Arc<Buckets>,
+        feed: Arc<Feed>,
+        tiers: Arc<Tiers>,
+        writer: Arc<VersionWriter>,
+        operations: Arc<Operations>,
+        freshness: Arc<LastVerdict>,
+    ) -> Self {
+        Expirer { sets, system, buckets, feed, tiers, writer, operations, freshness, passes: Mutex::default() }
+    }
+
+    /// Applies lifecycle rules until `stop` is cancelled. The future may be dropped at any time.
+    pub async fn run(&self, stop: &CancellationToken) {
+        let work = async {
+            let worker = Worker::start("lifecycle");
+            let began = Instant::now();
+            loop {
+                let is_behind = self.is_behind(began);
+                let is_busy = worker
+                    .try_pass("Lifecycle processing failed and will be retried.", self.scan_buckets(TURN, is_behind))
+                    .await;
+                if is_busy != Some(true) {
+                    let caught_up = async {
+                        while self.is_behind(began) {
+                            sleep(Duration::from_secs(1)).await;
+                        }
+                    };
+                    if is_behind { _ = timeout(LOOK_EVERY, caught_up).await } else { sleep(LOOK_EVERY).await }
+                }
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    /// Runs the lifecycle scan of each bucket that has work due, and spends about the duration `turn` on each bucket.
+    /// Returns whether any scan is unfinished.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]: the buckets cannot be listed.
+    pub async fn take_turns(&self, turn: Duration) -> Result<bool, Error> {
+        self.scan_buckets(turn, false).await
+    }
+
+    /// Whether the store may lack its peers' changes, such as a removed rule or delete marker. The task began at `began`.
+    fn is_behind(&self, began: Instant) -> bool {
+        match self.freshness.update_freshness(None).freshness {
+            Freshness::Unchecked => began.elapsed() < VERDICT_TIMEOUT,
+            Freshness::Resyncing | Freshness::CatchingUp => true,
+            Freshness::Current => false,
+        }
+    }
+
+    async fn scan_buckets(&self, turn: Duration, is_behind: bool) -> Result<bool, Error> {
+        // By a clock that is wrong everything may look old.
+        if let Some(doubt) = self.sets.clock.doubt() {
+            worker::postpone(doubt);
+            return Ok(false);
+        }
+        let mut is_busy = false;
+        for bucket in self.buckets.buckets_that_may_have(DocumentKind::Lifecycle).await? {
+            if is_behind && !bucket.is_only_here {
+                worker::postpone("until the site has caught up with its peers");
+                continue;
+            }
+            match self.tend(&bucket, turn).await {
+                Ok(is_left) => is_busy |= is_left,
+                Err(err) => worker::fail(
+                    "Lifecycle processing of a bucket failed and will be retried.",
+                    format_args!("bucket {}: {err}", bucket.name),
+                ),
+            }
+        }
+        Ok(is_busy)
+    }
+
+    /// Starts a scan of the bucket if one is due, or resumes the current one. Returns whether the scan is unfinished.
+    async fn tend(&self, bucket: &Bucket, turn: Duration) -> Result<bool, Error> {
+        // The old store applies the rules until the cutover.
+        if bucket.is_migrating() || self.has_only_idle_window(bucket).await? {
+            return Ok(false);
+        }
+        let Some(set) = SetRules::read(&self.buckets, &self.tiers, bucket).await? else { return Ok(false) };
+        let held = self.passes.lock().get(&bucket.name).cloned();
+        let mut held = match held.filter(|pass| pass.bucket == Some(bucket.id)) {
+            Some(held) => held,
+            None => LifecyclePass::read(&self.system, bucket.id).await?,
+        };
+        let now = self.sets.clock.now_millis();
+        if held.notes(bucket.id, &set.stamp, now) {
+            held.save(&self.system).await?;
+            self.remember(&bucket.name, held);
+            return Ok(false);
+        }
+        let mut pass = match held.begins_at() {
+            None => held,
+            Some(at) if at <= now => LifecyclePass::begin(bucket.id, &set.stamp, now),
+            Some(_) => {
+                self.remember(&bucket.name, held);
+                return Ok(false);
+            }
+        };
+        let worked = self.go_on(bucket, &set, &mut pass, turn).await;
+        let is_left = pass.ended_millis.is_none();
+        pass.save(&self.system).await?;
+        self.remember(&bucket.name, pass);
+        worked.map(|()| is_left)
+    }
+
+    /// Whether the bucket's only rule is a history window that is not due. Such a bucket needs no read from the drives.
+    async fn has_only_idle_window(&self, bucket: &Bucket) -> Result<bool, Error> {
+        let Some(window) = self.buckets.history_window(bucket).await? else { return Ok(false) };
+        let now = self.sets.clock.now_millis();
+        let is_idle = |pass: &LifecyclePass| pass.rules_set.bits() == window.hlc && pass.begins_at() > Some(now);
+        Ok(self.buckets.is_unconfigured(bucket.id) && self.passes.lock().get(&bucket.name).is_some_and(is_idle))
+    }
+
+    fn remember(&self, bucket: &str, pass: LifecyclePass) {
+        self.passes.lock().insert(bucket.to_owned(), pass);
+    }
+
+    async fn go_on(
+        &self,
+        bucket: &Bucket,
+        set: &SetRules,
+        pass: &mut LifecyclePass,
+        turn: Duration,
+    ) -> Result<(), Error> {
+        let (begun, mut kept, mut at_once) = (Instant::now(), Instant::now(), BESIDE_CLIENTS);
+        if pass.place.is_none() {
+            self.abort_uploads(bucket, &set.rules, pass).await?;
+        }
+        loop {
+            worker::progress(format_args!("bucket {}: {} keys scanned", bucket.name, pass.keys));
+            let (place, until) = (pass.place.as_ref(), pass.begun_millis);
+            let page = DueFinder { sets: &self.sets, tiers: &self.tiers }
+                .due_page(bucket.id, &set.rules, place, until, &mut |_| {})
+                .await?;
+            if !self.move_all(bucket, &page.moves, begun + turn, pass).await? {
+                return Ok(());
+            }
+            let mut due = page.due.as_slice();
+            while !due.is_empty() {
+                let (batch, later) = due.split_at(due.len().min(at_once * ROUNDS));
+                let started = Instant::now();
+                if !self.carry_out(bucket, set, batch, at_once, pass).await? {
+                    return Ok(());
+                }
+                at_once = if self.has_clients(started.elapsed()).await { BESIDE_CLIENTS } else { AT_ONCE };
+                due = later;
+            }
+            pass.keys += page.keys;
+            pass.postponed += u64::from(page.is_cut);
+            match page.next {
+                Some(next) => pass.place = Some(next),
+                None => {
+                    pass.end(self.sets.clock.now_millis());
+                    return Ok(());
+                }
+            }
+            if kept.elapsed() >= KEEP_EVERY {
+                pass.save(&self.system).await?;
+                kept = Instant::now();
+            }
+            if begun.elapsed() >= turn {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Removes these versions, `at_once` of them at the same time. `false`: the rules were changed or taken away, and nothing
+    /// was removed.
+    async fn carry_out(
+        &self,
+        bucket: &Bucket,
+        set: &SetRules,
+        due: &[Due],
+        at_once: usize,
+        pass: &mut LifecyclePass,
+    ) -> Result<bool, Error> {
+        if SetRules::read(&self.buckets, &self.tiers, bucket).await?.is_none_or(|now| now.stamp != set.stamp) {
+            return Ok(false);
+        }
+        let floors = self.feed.floors(bucket.id).await?;
+        let remover = Remover { sets: &self.sets, writer: &self.writer, feed: &self.feed, origin: &self.system.origin };
+        let remove = |due| remover.remove(bucket, &set.rules, &floors, due);
+        let removals: Vec<_> = due.iter().map(remove).collect();
+        let mut removals = futures::stream::iter(removals).buffer_unordered(at_once);
+        while let Some((due, removed)) = removals.next().await {
+            removed.name().into_iter().for_each(|name| self.sets.metrics.removed_by_lifecycle(name));
+            pass.count(due, &removed);
+        }
+        Ok(true)
+    }
+
+    async fn abort_uploads(&self, bucket: &Bucket, rules: &Lifecycle, pass: &mut LifecyclePass) -> Result<(), Error> {
+        if rules.rules.iter().all(|rule| rule.aborts_after_days.is_none()) {
+            return Ok(());
+        }
+        let uploads = match self.operations.uploads(&bucket.name, "").await {
+            // One that this program cannot read keeps none of the objects.
+            Err(Error::Corrupt(why)) => {
+                tracing::warn!(target: LOG_TARGET, bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
+                worker::fail_quietly(format_args!("cannot list the uploads of bucket {}: {why}", bucket.name));
+                pass.postponed += 1;
+                return Ok(());
+            }
+            uploads => uploads?,
+        };
+        for upload in uploads {
+            let end = rules.upload_end(&upload.key, upload.initiated_millis);
+            if end.is_none_or(|(at, _)| at.millis() > pass.begun_millis) {
+                continue;
+            }
+            match self.operations.abort_upload(&bucket.name, &upload.key, &upload.id).await {
+                Ok(()) => {
+                    self.sets.metrics.removed_by_lifecycle("upload");
+                    pass.uploads += 1;
+                }
+                Err(Error::NoSuchUpload) => {}
+                Err(err) => return Err(err),
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the drives alone for a moment, and sees whether clients use them.
+    async fn has_clients(&self, worked: Duration) -> bool {
+        let requests = || self.sets.requests();
+        let before = requests();
+        sleep(worked / 10).await;
+        requests() != before
+    }
+}

@@ -1,0 +1,283 @@
+//! Expires one version, after checking again that it is still due.
+//!
+//! Delete markers and deletions of a null version are conditional writes, which verify that the version is still the
+//! latest and still matches the rule. Permanently deleting any other version is a merge, which cannot be conditional.
+//! So the version is read directly before and after the delete. If it changed in between and no longer matches a rule,
+//! the delete is cancelled by writing an Object Lock entry that it had not seen, and the version survives.
+use crate::metadata::feed::Feed;
+use crate::metadata::feed::floors::Floors;
+use crate::pool::Sets;
+use crate::request::operation::put::marker;
+use crate::request::writer::VersionWriter;
+use crate::set::ballot::{NewId, RecordDraft, Test};
+use crate::set::blob::BlobSet;
+use crate::set::resolve::newest;
+use crate::{Bucket, Error, Versioning};
+use storage_core::lifecycle::{Due, Fate, Lifecycle};
+use storage_core::worker;
+use storage_drive::sync::Mutex;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Guards, Hlc, MadeBy, Order, Origin, Purges, Stamp, Version, VersionId};
+
+/// How often a version whose time has changed meanwhile is tried again.
+const RACES_MAX: usize = 4;
+const RACE: &str = "version unchanged since it became due";
+
+/// The outcome of expiring a version that was due.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Removed {
+    /// The version expired: a delete marker hides it or, without versioning, it was deleted.
+    Expired,
+    /// The version was permanently deleted.
+    Purged,
+    /// A delete marker was removed.
+    Marker,
+    /// The version is no longer due, because it was changed or a newer one was written.
+    Changed,
+    /// A retention or a legal hold forbids it.
+    Guarded,
+    /// This consumer of the bucket does not have all of it.
+    Lacking(String),
+    /// Too few drives answered. The next pass finds it again.
+    Failed,
+}
+
+impl Removed {
+    /// Returns the outcome's label in the metrics, or `None` if the version was not removed.
+    pub(crate) fn name(&self) -> Option<&'static str> {
+        match self {
+            Removed::Expired => Some("expired"),
+            Removed::Purged => Some("purged"),
+            Removed::Marker => Some("marker"),
+            _ => None,
+        }
+    }
+}
+
+/// Removes the versions that lifecycle rules have made due.
+pub(crate) struct Remover<'a> {
+    pub(crate) sets: &'a Sets,
+    pub(crate) writer: &'a VersionWriter,
+    /// Knows which consumers have not received a version yet.
+    pub(crate) feed: &'a Feed,
+    pub(crate) origin: &'a Origin,
+}
+
+impl Remover<'_> {
+    /// Removes a version that is due, unless it must be postponed or is no longer due.
+    pub(crate) async fn remove<'d>(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        floors: &Floors,
+        due: &'d Due,
+    ) -> (&'d Due, Removed) {
+        let removed = self.try_to_remove(bucket, rules, floors, due).await.unwrap_or_else(|err| match err {
+            Error::PreconditionFailed(RACE) => Removed::Changed,
+            Error::Guarded(_) => Removed::Guarded,
+            err => {
+                worker::fail(
+                    "Expiration of a version failed and will be retried.",
+                    format_args!(
+                        "bucket {}, key {:?}, version {}: {err}",
+                        bucket.name, due.version.key, due.version.id
+                    ),
+                );
+                Removed::Failed
+            }
+        });
+        (due, removed)
+    }
+
+    async fn try_to_remove(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        floors: &Floors,
+        due: &Due,
+    ) -> Result<Removed, Error> {
+        if due.is_held {
+            return Ok(Removed::Guarded);
+        }
+        if let Some(consumer) = self.feed.lacking(floors, bucket.id, &due.version).await? {
+            return Ok(Removed::Lacking(consumer));
+        }
+        match due.fate {
+            Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
+            Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
+            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due).await,
+            _ => self.purge_due(bucket.id, rules, due).await,
+        }
+    }
+
+    /// Puts the marker above the latest version that every site would put there.
+    async fn hide(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+        let (key, mut at) = (due.version.key.as_str(), due.at);
+        for _ in 0..RACES_MAX {
+            let marker = Version::expiry_marker(key, &due.order, at);
+            let make = |_: Hlc, _: VersionId, _: Option<Order>| marker.clone();
+            let due_now = Mutex::new(None);
+            let test = |records: &[Record]| {
+                let now = latest_due(rules, records).filter(|now| now.order == due.order).map(|now| now.at);
+                *due_now.lock() = now;
+                if now == Some(at) { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
+            };
+            match self.sets.write(draft(bucket, key, NewId::Given(marker.id), &make, &test)).await {
+                Ok(_) => {
+                    return Ok(match self.is_covered(bucket, rules, due).await? {
+                        true => Removed::Expired,
+                        false => {
+                            self.purge_by_lifecycle(bucket, &marker, at).await?;
+                            Removed::Changed
+                        }
+                    });
+                }
+                // Somebody had removed this marker, so it is due at another time.
+                Err(Error::PreconditionFailed(RACE)) => {
+                    let now = due_now.into_inner();
+                    match now.filter(|now| *now != at && now.millis() <= self.sets.clock.now_millis()) {
+                        Some(now) => at = now,
+                        None => return Ok(Removed::Changed),
+                    }
+                }
+                Err(err) => return Err(err),
+            }
+        }
+        Ok(Removed::Changed)
+    }
+
+    /// Whether the rule still covers the version that was just hidden. Tags join a version without asking for a promise.
+    async fn is_covered(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<bool, Error> {
+        let Some(rule) = due.rule.map(|rule| &rules.rules[rule]).filter(|rule| !rule.covers.tags.is_empty()) else {
+            return Ok(true);
+        };
+        let now = self.sets.read_one(bucket, &due.version.key, due.version.id).await?;
+        Ok(now.is_none_or(|(record, _)| rule.covers.has(&record.version)))
+    }
+
+    /// Deletes the latest version as a client would: permanently without versioning, or with a null delete marker if
+    /// versioning is suspended.
+    async fn delete_unversioned(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+        let key = due.version.key.as_str();
+        let make = |hlc: Hlc, version_id, base| {
+            let mut version = marker(key, Order { hlc, origin: self.origin.clone(), version_id }, base);
+            version.birth.as_mut().into_iter().for_each(|birth| birth.made_by = MadeBy::LIFECYCLE);
+            if bucket.versioning == Versioning::Unversioned {
+                version.purges = self.writer.stamp(hlc).into();
+            }
+            version
+        };
+        let test = |records: &[Record]| {
+            let is_due = latest_due(rules, records).is_some_and(|now| now.order == due.order && now.at <= due.at);
+            if is_due { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
+        };
+        self.writer.replace_null(bucket, draft(bucket.id, key, NewId::Null, &make, &test), Origin::lifecycle()).await?;
+        Ok(Removed::Expired)
+    }
+
+    /// Deletes a null version below the latest one, or a null marker with nothing below it.
+    async fn purge_null_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+        let key = due.version.key.as_str();
+        // The null version is one register: its purge must sort above it.
+        let at = due.at.max(due.order.hlc.next());
+        let make = |_: Hlc, version_id, _: Option<Order>| {
+            let order = Order { hlc: at, origin: due.order.origin.clone(), version_id };
+            let mut version = marker(key, order, Some(due.order.clone()));
+            version.purges = Stamp::new(at, Origin::lifecycle()).into();
+            version
+        };
+        let test = |records: &[Record]| {
+            let null = records.iter().find(|record| record.id().is_null() && record.version.is_live());
+            let null = null.filter(|null| null.version.birth.as_ref().is_some_and(|birth| birth.order == due.order));
+            let is_latest = newest(records).is_some_and(|latest| latest.id().is_null());
+            match null.is_some_and(|null| is_still_due(rules, due, &null.version, is_latest)) {
+                true => Ok(()),
+                false => Err(Error::PreconditionFailed(RACE)),
+            }
+        };
+        self.writer.replace_null(bucket, draft(bucket.id, key, NewId::Null, &make, &test), Origin::lifecycle()).await?;
+        Ok(Removed::from(due.fate))
+    }
+
+    async fn purge_due(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+        let (key, id) = (due.version.key.as_str(), due.version.id);
+        let Some((now, is_latest)) = self.sets.read_one(bucket, key, id).await? else { return Ok(Removed::Changed) };
+        if !now.version.is_live() || !is_still_due(rules, due, &now.version, is_latest) {
+            return Ok(Removed::Changed);
+        }
+        self.purge_by_lifecycle(bucket, &now.version, due.at).await?;
+        if due.fate == Fate::Purge { self.check_purge(bucket, rules, due).await } else { Ok(Removed::Marker) }
+    }
+
+    /// After a permanent delete, checks that the lifecycle rules still called for deleting the version. Restores the
+    /// version if they did not.
+    pub(crate) async fn check_purge(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+        let (key, id) = (due.version.key.as_str(), due.version.id);
+        let (after, latest) =
+            futures::future::try_join(self.sets.read_one(bucket, key, id), self.sets.read_latest(bucket, key)).await?;
+        let Some((after, _)) = after else { return Ok(Removed::Purged) };
+        if after.version.has_void_purge() {
+            return Ok(Removed::Guarded);
+        }
+        let order = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.clone());
+        let is_latest = latest.is_none_or(|latest| order(&latest).is_none_or(|latest| latest < due.order));
+        if is_still_due(rules, due, &after.version, is_latest) {
+            return Ok(Removed::Purged);
+        }
+        self.revive(bucket, &after.version).await?;
+        Ok(Removed::Changed)
+    }
+
+    /// Permanently deletes a version, and marks the delete as made by a lifecycle rule rather than by a site.
+    ///
+    /// # Errors
+    /// [`Error::Guarded`], [`Error::Unavailable`], [`Error::Full`].
+    pub(crate) async fn purge_by_lifecycle(&self, bucket: BucketId, version: &Version, at: Hlc) -> Result<(), Error> {
+        let seen = version.guards();
+        seen.permit_purge(at.millis())?;
+        let purges = Purges::one(seen, Stamp::new(at, Origin::lifecycle()));
+        let purge = Version { purges, ..Version::blank(&version.key, version.id) };
+        self.writer.join(bucket, purge, version, None).await
+    }
+
+    /// Cancels the permanent delete of a version by setting a legal hold and removing it at once. The delete becomes
+    /// invalid because its author had not seen that hold.
+    async fn revive(&self, bucket: BucketId, purged: &Version) -> Result<(), Error> {
+        let stamp = self.writer.stamp(self.sets.clock.stamp(purged.max_hlc()));
+        let mut later_guards = Guards::default().hold(true, &stamp);
+        later_guards.join(&later_guards.hold(false, &stamp));
+        let guard = Version { later_guards, ..Version::blank(&purged.key, purged.id) };
+        self.writer.join(bucket, guard, purged, None).await
+    }
+}
+
+impl From<Fate> for Removed {
+    fn from(fate: Fate) -> Removed {
+        match fate {
+            Fate::Expire => Removed::Expired,
+            Fate::Purge => Removed::Purged,
+            Fate::RemoveMarker | Fate::Uncover => Removed::Marker,
+        }
+    }
+}
+
+/// A draft without bytes.
+fn draft<'a>(
+    bucket: BucketId,
+    key: &'a str,
+    id: NewId,
+    make: &'a (dyn Fn(Hlc, VersionId, Option<Order>) -> Version + Sync),
+    test: Test<'a>,
+) -> RecordDraft<'a> {
+    RecordDraft { bucket, key, id, make, data: BlobSet::default(), test: Some(test), traceparent: None }
+}
+
+fn latest_due(rules: &Lifecycle, records: &[Record]) -> Option<Due> {
+    rules.latest_due(records.iter().map(|record| &record.version)).filter(|due| due.fate == Fate::Expire)
+}
+
+/// Whether a version that is to be permanently deleted still has the place and the tags by which it was due.
+fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
+    let is_covered = due.rule.is_none_or(|rule| rules.applies(&rules.rules[rule], now));
+    is_covered && is_latest == (due.fate != Fate::Purge)
+}

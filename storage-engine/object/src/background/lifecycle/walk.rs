@@ -1,0 +1,149 @@
+//! Scans the prefixes of a bucket's lifecycle rules, page by page, for versions that are due.
+use crate::Error;
+use crate::metadata::tier::Tiers;
+use crate::pool::Sets;
+use crate::set::scan::Depth;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use storage_core::lifecycle::{Due, History, Lifecycle, Transition};
+use storage_model::record::{BucketId, Record};
+use storage_model::version::VersionKind;
+
+/// Keys read at a time; few where a test needs several pages.
+const KEYS: usize = if cfg!(test) { 50 } else { 1_000 };
+/// Versions read at a time of a key with many of them.
+const VERSIONS: usize = 1_000;
+/// Most versions of one key that one page has: some 50 MB.
+const DUE_OF_KEY_MAX: usize = 50_000;
+
+/// The position at which a lifecycle scan resumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LifecyclePosition")]
+pub struct Place {
+    /// The rule prefix that is being scanned.
+    pub prefix: String,
+    /// The last key that was read under that prefix.
+    pub after: Option<String>,
+}
+
+/// The lifecycle actions that are due in one page of keys.
+pub(crate) struct DuePage {
+    pub(crate) due: Vec<Due>,
+    /// The versions that are due to move to a storage tier.
+    pub(crate) moves: Vec<(Record, Transition)>,
+    pub(crate) keys: u64,
+    /// Whether some key has more due versions than this page includes.
+    pub(crate) is_cut: bool,
+    /// Where the next page begins, or `None` if this is the last.
+    pub(crate) next: Option<Place>,
+}
+
+/// Finds the versions that lifecycle rules have made due. It changes nothing, so a dry run uses it too.
+pub(crate) struct DueFinder<'a> {
+    pub(crate) sets: &'a Sets,
+    /// Knows which versions have been moved to a tier already.
+    pub(crate) tiers: &'a Tiers,
+}
+
+impl DueFinder<'_> {
+    /// Finds the lifecycle actions that are due by `until_millis` in one page of keys, starting at `place` or at the
+    /// first key. `sees` is called with the key of every readable object.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]. A partial page is never returned.
+    pub(crate) async fn due_page(
+        &self,
+        bucket: BucketId,
+        rules: &Lifecycle,
+        place: Option<&Place>,
+        until_millis: u64,
+        sees: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<DuePage, Error> {
+        let mut page = DuePage { due: Vec::new(), moves: Vec::new(), keys: 0, is_cut: false, next: None };
+        let mut prefixes = rules.prefixes().into_iter();
+        // The rules may have changed since the position was saved.
+        let is_ahead = |prefix: &&str| place.is_none_or(|place| *prefix >= place.prefix.as_str());
+        let Some(prefix) = prefixes.find(is_ahead) else { return Ok(page) };
+        let after = place.filter(|place| place.prefix == prefix).and_then(|place| place.after.as_deref());
+        let scan = self.sets.scan(bucket, prefix, after, KEYS, Depth::Few).await?;
+        for scanned in scan.keys {
+            let mut key = KeyWalk {
+                history: History::until(rules, until_millis),
+                until_millis,
+                due: Vec::new(),
+                moves: Vec::new(),
+                latest: None,
+            };
+            match scanned.has_more {
+                false => self.take_some(&scanned.records, &mut key).await?,
+                true => page.is_cut |= !self.take_all(bucket, &scanned.key, &mut key).await?,
+            }
+            page.keys += 1;
+            if key.latest == Some(VersionKind::Object) {
+                sees(&scanned.key);
+            }
+            page.moves.append(&mut key.moves);
+            page.due.extend(key.end());
+        }
+        let next = scan.through.map(|after| Place { prefix: prefix.to_owned(), after: Some(after) });
+        page.next = next.or_else(|| Some(Place { prefix: prefixes.next()?.to_owned(), after: None }));
+        Ok(page)
+    }
+
+    async fn take_some(&self, records: &[Record], key: &mut KeyWalk<'_>) -> Result<(), Error> {
+        for record in records {
+            if let Some(transition) = key.take(record)
+                && !self.tiers.is_cold(record).await?
+            {
+                key.moves.push((record.clone(), transition));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the versions of a key with many. Returns whether it took all.
+    async fn take_all(&self, bucket: BucketId, name: &str, key: &mut KeyWalk<'_>) -> Result<bool, Error> {
+        let mut from = None;
+        loop {
+            let older = self.sets.older_versions(bucket, name, from, VERSIONS).await?;
+            self.take_some(&older.records, key).await?;
+            match older.next {
+                Some(_) if key.due.len() + key.moves.len() >= DUE_OF_KEY_MAX => return Ok(false),
+                Some(next) => from = Some(next),
+                None => return Ok(true),
+            }
+        }
+    }
+}
+
+/// The versions of one key on their way through its history.
+struct KeyWalk<'r> {
+    history: History<'r>,
+    until_millis: u64,
+    due: Vec<Due>,
+    moves: Vec<(Record, Transition)>,
+    /// The kind of the latest version.
+    latest: Option<VersionKind>,
+}
+
+impl KeyWalk<'_> {
+    /// Notes the version if it goes. If it stays, returns the transition that is due for it.
+    fn take(&mut self, record: &Record) -> Option<Transition> {
+        let version = &record.version;
+        if version.is_live() {
+            self.latest = self.latest.or(version.birth.as_ref().map(|birth| birth.kind));
+        }
+        let transition = self.history.transition(version).filter(|due| due.at.millis() <= self.until_millis);
+        let due = self.history.take_stored(version, record.pending_since);
+        let due = due.filter(|due| due.at.millis() <= self.until_millis);
+        let stays = due.as_ref().is_none_or(|due| due.is_held);
+        self.due.extend(due);
+        transition.filter(|_| stays)
+    }
+
+    fn end(self) -> Vec<Due> {
+        let KeyWalk { history, until_millis, mut due, .. } = self;
+        due.extend(history.end().filter(|due| due.at.millis() <= until_millis));
+        due
+    }
+}

@@ -1,0 +1,88 @@
+//! The object layer: buckets and object versions on erasure sets of drives.
+//!
+//! The S3 API and the private API both call [`Objects`]. It holds no authoritative state: a quorum of drives makes
+//! every decision, using the protocol in `quorum`.
+//!
+//! Each directory is a layer, and uses only the layers before it. `tests/tidy/object.rs` checks this.
+//!
+//! 1. `set` is one erasure set: quorum reads and writes of records, and erasure-coded data.
+//! 2. `pool` spreads versions over the erasure sets of all pools.
+//! 3. `metadata` has the system objects, buckets, change feed consumers, master keys, storage tiers and quotas.
+//! 4. `request` executes the reads and writes of clients, and stores the replicas from other sites.
+//! 5. `background` heals drives, collects garbage, applies lifecycle rules and drains pools.
+//! 6. `objects` creates the services of these layers, and forwards calls to them.
+//! 7. `admin` adds the reports and operations of the private API.
+//!
+//! Public paths and log targets (`LOG_TARGET`) leave out the layer, so that they stay the same when a module moves.
+//!
+//! Calls on rare paths, such as a cache miss or a conflict, are wrapped in `Box::pin`. A future is as large as the largest
+//! future that it awaits, so without the box every request would allocate and move the state of those paths too.
+//!
+//! This crate is internal. The supported API is what `storage_engine` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+pub mod admin;
+mod background;
+mod body;
+mod error;
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixture;
+mod metadata;
+mod objects;
+mod pool;
+mod request;
+mod set;
+#[cfg(test)]
+mod tests;
+
+pub use background::collect::Collector;
+pub use background::forecast::{CapacityForecast, Outlook};
+pub use background::heal::Healer;
+pub use background::lifecycle::{self, Expirer, LifecycleAnswer, LifecycleQuestion};
+pub use background::tiers::TierKeeper;
+pub use background::watchdog::Watchdog;
+pub use body::{Body, BodyClaims, ReadRange};
+pub use error::Error;
+pub use metadata::bucket::document::{BucketDocument, DocumentKind};
+pub use metadata::bucket::fence::{Fenced, Fences};
+pub use metadata::bucket::lock::{BucketLock, Protection};
+pub use metadata::bucket::quota::{BucketUsage, Quota};
+pub use metadata::bucket::state::{Bucket, Versioning};
+pub use metadata::completeness::Completeness;
+pub use metadata::condition::Conditions;
+pub use metadata::damage::{LostPage, LostVersion};
+pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
+pub use metadata::freshness;
+pub use metadata::packed::stretch::Stretch;
+pub use metadata::redundancy::Redundancy;
+#[doc(hidden)]
+pub use metadata::site_roles;
+pub use metadata::system;
+pub use metadata::tier::{ColdCopy, Restore, Tier};
+pub use metadata::upload::{PartRef, Upload, UploadChecksum};
+pub use metadata::{audit, bucket, cluster, holds, journal, locations};
+pub use objects::Objects;
+pub use objects::term::Term;
+pub use request::operation::delete::Deleted;
+pub use request::operation::multipart::UploadedPart;
+pub use request::operation::put::{NewObject, WrittenVersion};
+pub use request::read::OpenedVersion;
+pub use request::read::list;
+pub use request::read::list::{ListEntry, ListMarker, ListPage, ListQuery};
+pub use request::read::neighbour::{Neighbour, RemoteVersion};
+pub use request::replica::apply::Applied;
+pub use request::replica::pieces::PieceLayout;
+pub use request::{coordination, direct, migration};
+pub use request::{long_poll, operation};
+pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
+pub use storage_core::feed::delivery::{Destination, ObjectFilter};
+
+const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::object")];
+
+/// Pools: groups of erasure sets that can be added to a store, and drained, while it runs.
+pub mod pools {
+    pub use super::background::pools::keeper::PoolKeeper;
+    pub use super::background::pools::report::{DrainProgress, PoolStatus, SetStatus};
+    pub use super::pool::KeyHash;
+    pub use super::pool::{Pool, PoolId, PoolState, SETS_MAX, SetId, SetShape, split_into_sets};
+}

@@ -1,0 +1,429 @@
+//! Creates, finds and updates buckets. Each bucket is a system object that is changed by compare-and-set.
+//!
+//! A bucket that is deleted and created again gets a new ID, so none of its earlier contents reappear.
+//!
+//! **Deletion** (`request/buckets.rs`) takes three steps and no lock: mark the bucket as being deleted, check that it is empty, and replace
+//! the marked system object with a delete marker. Before acknowledging, every write calls [`Buckets::confirm_bucket`],
+//! which clears such a mark and so makes the third step fail. Therefore the emptiness check sees the new version, or
+//! the bucket survives, or the write is never acknowledged. A crash leaves at most a harmless mark.
+mod cache;
+mod configured;
+pub mod document;
+pub(crate) mod fence;
+mod lifecycles;
+pub mod lock;
+pub(crate) mod migration;
+pub mod name;
+pub mod quota;
+pub mod sharing;
+pub mod state;
+pub mod team;
+#[cfg(test)]
+mod tests;
+
+pub use cache::CACHED_BUCKETS_MAX;
+
+use super::system::SystemObjects;
+use super::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
+use crate::{Bucket, BucketLock, Error, Versioning};
+use cache::{BucketCache, CachedList};
+use configured::Unconfigured;
+use lifecycles::KnownLifecycles;
+use lock::{DAYS_MAX, YEARS_MAX};
+use quota::Quota;
+use state::{DefaultEncryption, Sharing, StoredBucket};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage_drive::entropy;
+use storage_model::quorum::doubt::InDoubt;
+use storage_model::record::BucketId;
+use storage_model::version::{Hlc, Order};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+/// The buckets of a store: their system objects, and a cache of them.
+pub struct Buckets {
+    system: Arc<SystemObjects>,
+    cache: BucketCache,
+    unconfigured: Unconfigured,
+    pub(crate) lifecycles: KnownLifecycles,
+}
+
+impl Buckets {
+    pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
+        let (cache, unconfigured, lifecycles) = Default::default();
+        Buckets { system, cache, unconfigured, lifecycles }
+    }
+
+    /// Creates a bucket.
+    pub async fn create_bucket(&self, name: &str, versioning: Versioning) -> Result<Bucket, Error> {
+        self.make_bucket(name, versioning, None, None, None).await
+    }
+
+    /// Creates a bucket with versioning and Object Lock enabled.
+    pub async fn create_locked_bucket(&self, name: &str) -> Result<Bucket, Error> {
+        self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None, None).await
+    }
+
+    /// Creates a bucket that a user owns, as CreateBucket does. The bucket is unversioned, unless Object Lock is
+    /// requested.
+    pub async fn create_bucket_of(&self, owner: &str, name: &str, is_locked: bool) -> Result<Bucket, Error> {
+        let (versioning, lock) = match is_locked {
+            true => (Versioning::Enabled, Some(BucketLock::default())),
+            false => (Versioning::Unversioned, None),
+        };
+        self.make_bucket(name, versioning, lock, Some(owner.to_owned()), None).await
+    }
+
+    /// Creates a bucket with all of these settings in one write. The caller has validated them.
+    pub(crate) async fn make_bucket(
+        &self,
+        name: &str,
+        versioning: Versioning,
+        lock: Option<BucketLock>,
+        owner: Option<String>,
+        encryption: Option<DefaultEncryption>,
+    ) -> Result<Bucket, Error> {
+        name::check(name)?;
+        let bucket = Bucket { lock, owner, encryption, ..self.new_bucket(name, versioning) };
+        match self.swap_bucket(name, None, Some(&to_content(&bucket, None, false))).await {
+            Err(err) if is_race(&err) => Err(Error::BucketExists),
+            written => written.map(|_| bucket),
+        }
+    }
+
+    pub(crate) fn new_bucket(&self, name: &str, versioning: Versioning) -> Bucket {
+        Bucket {
+            created_millis: self.system.sets.clock.now_millis(),
+            id: BucketId(entropy::id()),
+            name: name.to_owned(),
+            versioning,
+            lock: None,
+            quota: Quota::default(),
+            is_quota_managed: false,
+            encryption: None,
+            owner: None,
+            is_only_here: true,
+            uses_tiers: false,
+            packed_through: None,
+            migration: None,
+        }
+    }
+
+    /// Whether the bucket is certain to exist.
+    pub(crate) async fn has_bucket(&self, name: &str) -> bool {
+        self.bucket_by_name(name).await.is_ok()
+    }
+
+    /// Lists the buckets for a client. Unlike `Objects::buckets`, it does not fail if a change to one is in doubt, and
+    /// includes a bucket that exists in either outcome.
+    pub(crate) async fn listed_buckets(&self) -> Result<Vec<Bucket>, Error> {
+        let documents = self.system.documents_with(PREFIX, InDoubt::ListObjects).await?;
+        documents.iter().map(|d| from_document(d).map(|held| held.bucket)).collect()
+    }
+
+    /// Enables Object Lock, or changes the default retention for new versions. Object Lock cannot be disabled.
+    pub async fn set_lock(&self, bucket: &str, lock: BucketLock) -> Result<(), Error> {
+        if lock.default_retention.is_some_and(|d| !d.period.is_valid()) {
+            return Err(Error::Invalid(format!(
+                "the default retention period must be 1 to {DAYS_MAX} days or 1 to {YEARS_MAX} years"
+            )));
+        }
+        self.change_bucket(bucket, |bucket| {
+            if bucket.versioning != Versioning::Enabled {
+                let why = format!("Object Lock requires versioning; enable versioning on bucket {} first", bucket.name);
+                return Err(Error::Conflict(why));
+            }
+            bucket.lock = Some(lock);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Lists all buckets, sorted by name.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]. A partial list is never returned.
+    pub(crate) async fn list(&self) -> Result<Vec<Bucket>, Error> {
+        let (generation, cached) = self.cache.list();
+        if let Some(cached) = cached.filter(|list| list.to_read.len() * SCANNED_PER_READ <= list.current.len()) {
+            return Box::pin(self.complete_list(generation, cached)).await;
+        }
+        let documents = self.system.documents(PREFIX).await?;
+        let all = documents.iter().map(from_document).collect::<Result<Vec<_>, _>>()?;
+        if all.len() >= CACHED_LIST_MIN {
+            all.iter().for_each(|held| self.system.sets.activity.watch(held.bucket.id, &held.bucket.name));
+            self.cache.learn_all(generation, &all);
+        }
+        Ok(all.into_iter().map(|held| held.bucket).collect())
+    }
+
+    async fn complete_list(&self, generation: u64, cached: CachedList) -> Result<Vec<Bucket>, Error> {
+        // Like a scan, this read fails without a quorum.
+        self.system.document(PREFIX).await?;
+        let mut all = cached.current;
+        for name in cached.to_read {
+            match self.read_bucket(&name, generation).await {
+                Err(Error::NoSuchBucket(_)) => self.cache.learn_absent(generation, &name),
+                held => all.push(held?.bucket),
+            }
+        }
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(all)
+    }
+
+    /// Returns a receiver that is notified whenever a bucket is, or may have been, created, changed or deleted.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.cache.changes()
+    }
+
+    /// Looks up a bucket by name, in the cache if possible.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(crate) async fn bucket_by_name(&self, name: &str) -> Result<Bucket, Error> {
+        self.stored_bucket(name).await.map(|held| held.bucket)
+    }
+
+    /// Looks up a bucket for a read, which an in-doubt change to the bucket must not block. The presumed state is not
+    /// cached, because no write may rely on it.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(crate) async fn bucket_to_read(&self, name: &str) -> Result<Bucket, Error> {
+        let held = match self.stored_bucket(name).await {
+            Err(error @ Error::Unavailable(_)) => Box::pin(self.presumed_bucket(name, error)).await,
+            held => held,
+        };
+        held.map(|held| held.bucket)
+    }
+
+    /// Reads a bucket whose last change is in doubt. Returns `error` if it may not exist.
+    async fn presumed_bucket(&self, name: &str, error: Error) -> Result<StoredBucket, Error> {
+        from_document(&self.system.presumed_document(&document_key(name)).await?.ok_or(error)?)
+    }
+
+    /// Confirms that a version just committed to `bucket` may be acknowledged: the bucket still exists, and a
+    /// concurrent DeleteBucket will see the version.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`]: the bucket was deleted in the meantime, and the version with it.
+    pub(crate) async fn confirm_bucket(&self, bucket: &Bucket) -> Result<(), Error> {
+        for _ in 0..RACES_MAX {
+            let held = self.stored_bucket(&bucket.name).await?;
+            if held.bucket.id != bucket.id {
+                return Err(Error::NoSuchBucket(bucket.name.clone()));
+            }
+            if !bucket.is_migrating() {
+                held.bucket.check_not_migrating()?;
+            }
+            if !held.is_marked {
+                return Ok(());
+            }
+            match self.swap_bucket(&bucket.name, Some(&held.order), Some(&held.content(false))).await {
+                Err(err) if is_race(&err) => {}
+                lifted => return lifted.map(|_| ()),
+            }
+        }
+        Err(Error::Unavailable(format!("bucket {} is being modified concurrently; retry the request", bucket.name)))
+    }
+
+    /// Marks the bucket as replicated, which means that its versions may also exist at other sites from now on.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(crate) async fn open_to_others(&self, bucket: &Bucket) -> Result<(), Error> {
+        self.change_bucket_once(bucket, |bucket| !bucket.is_only_here, |bucket| bucket.is_only_here = false).await
+    }
+
+    /// Applies `change` to a bucket, unless `is_made` shows that the bucket already has the change. Concurrent requests
+    /// for the change are serialized.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(crate) async fn change_bucket_once(
+        &self,
+        bucket: &Bucket,
+        is_made: fn(&Bucket) -> bool,
+        change: fn(&mut Bucket),
+    ) -> Result<(), Error> {
+        if is_made(bucket) {
+            return Ok(());
+        }
+        let _turn = self.system.turns.take(&bucket.name).await;
+        if is_made(&self.bucket_by_name(&bucket.name).await?) {
+            return Ok(());
+        }
+        let write = |bucket: &mut Bucket| {
+            change(bucket);
+            Ok(())
+        };
+        self.change_bucket(&bucket.name, write).await
+    }
+
+    pub(crate) async fn stored_bucket(&self, name: &str) -> Result<StoredBucket, Error> {
+        match self.cache.get(name) {
+            Ok(held) => Ok(held),
+            Err(generation) => Box::pin(self.read_bucket(name, generation)).await,
+        }
+    }
+
+    /// From the drives, into the cache.
+    async fn read_bucket(&self, name: &str, generation: u64) -> Result<StoredBucket, Error> {
+        let absent = || Error::NoSuchBucket(name.to_owned());
+        // An invalid name must not become a key.
+        name::check(name).map_err(|_| absent())?;
+        let document = self.system.document(&document_key(name)).await?.ok_or_else(absent)?;
+        let held = from_document(&document)?;
+        self.system.sets.activity.watch(held.bucket.id, name);
+        self.cache.learn(generation, &held);
+        Ok(held)
+    }
+
+    /// Compare-and-set on the document of a bucket. The cache drops the bucket before anybody learns of the change.
+    pub(crate) async fn swap_bucket(
+        &self,
+        name: &str,
+        seen: Option<&Order>,
+        content: Option<&DocumentContent>,
+    ) -> Result<Order, Error> {
+        // A change that fails keeps the bucket out of the cache, which a refused one need not.
+        self.system.sets.check_writable()?;
+        // Declared first, so that readers hear of the change after the cache has dropped the bucket.
+        let _changing = self.system.sets.activity.changing(name);
+        let change = self.cache.change(name);
+        let swapped = Box::pin(self.system.swap_document(&document_key(name), seen, content)).await;
+        if swapped.as_ref().map_or_else(is_race, |_| true) {
+            change.end();
+        }
+        swapped
+    }
+
+    pub(crate) async fn change_bucket(
+        &self,
+        name: &str,
+        change: impl Fn(&mut Bucket) -> Result<(), Error> + Send,
+    ) -> Result<(), Error> {
+        for _ in 0..RACES_MAX {
+            let mut held = self.stored_bucket(name).await?;
+            let before = held.bucket.clone();
+            change(&mut held.bucket)?;
+            self.stamp_changes(&before, &mut held)?;
+            match self.swap_bucket(name, Some(&held.order), Some(&held.content(false))).await {
+                Err(err) if is_race(&err) => {}
+                swapped => return swapped.map(|_| ()),
+            }
+        }
+        Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
+    }
+}
+
+/// A shorter list of buckets is cheap to read from the drives.
+const CACHED_LIST_MIN: usize = 32;
+/// Reading one bucket from the drives costs about as much as scanning this many.
+const SCANNED_PER_READ: usize = 8;
+const PREFIX: &str = "bucket/";
+/// Fields of the document.
+const ID: &str = "id";
+const VERSIONING: &str = "versioning";
+const CREATED: &str = "created_millis";
+const MARKED: &str = "marked";
+const BUCKET_KEY: &str = "bucket_key";
+const MIGRATION: &str = "migration";
+const ONLY_HERE: &str = "only_here";
+const OWNER: &str = "owner";
+const PACKED_THROUGH: &str = "packed_through";
+const QUOTA_MANAGED: &str = "quota_managed";
+const SHARING: &str = "sharing";
+const USES_TIERS: &str = "uses_tiers";
+
+fn document_key(name: &str) -> String {
+    format!("{PREFIX}{name}")
+}
+
+impl StoredBucket {
+    /// Encodes the bucket as its system object, with or without the mark of a deletion in progress.
+    pub(crate) fn content(&self, is_marked: bool) -> DocumentContent {
+        to_content(&self.bucket, self.sharing.as_deref(), is_marked)
+    }
+}
+
+pub(crate) fn to_content(bucket: &Bucket, sharing: Option<&Sharing>, is_marked: bool) -> DocumentContent {
+    let versioning = match bucket.versioning {
+        Versioning::Unversioned => "unversioned",
+        Versioning::Enabled => "enabled",
+        Versioning::Suspended => "suspended",
+    };
+    let mut fields = BTreeMap::from([
+        (ID.to_owned(), bucket.id.0.to_string()),
+        (VERSIONING.to_owned(), versioning.to_owned()),
+        (CREATED.to_owned(), bucket.created_millis.to_string()),
+    ]);
+    if is_marked {
+        fields.insert(MARKED.to_owned(), String::new());
+    }
+    if bucket.is_only_here {
+        fields.insert(ONLY_HERE.to_owned(), String::new());
+    }
+    if bucket.is_quota_managed {
+        fields.insert(QUOTA_MANAGED.to_owned(), String::new());
+    }
+    if bucket.uses_tiers {
+        fields.insert(USES_TIERS.to_owned(), String::new());
+    }
+    fields.extend(bucket.packed_through.map(|hlc| (PACKED_THROUGH.to_owned(), hlc.bits().to_string())));
+    fields.extend(bucket.owner.clone().map(|owner| (OWNER.to_owned(), owner)));
+    fields
+        .extend(bucket.migration.as_deref().map(|state| (MIGRATION.to_owned(), serde_json::json!(state).to_string())));
+    fields.extend(sharing.map(|sharing| (SHARING.to_owned(), serde_json::json!(sharing).to_string())));
+    lock::put_fields(bucket.lock, &mut fields);
+    quota::put_fields(bucket.quota, &mut fields);
+    let default = bucket.encryption.as_ref();
+    if default.is_some_and(|default| default.uses_bucket_key) {
+        fields.insert(BUCKET_KEY.to_owned(), String::new());
+    }
+    let encryption = default.map(|default| default.encryption.clone());
+    DocumentContent { fields, encryption, ..DocumentContent::default() }
+}
+
+fn from_document(document: &SystemDocument) -> Result<StoredBucket, Error> {
+    let fields = &document.content.fields;
+    let broken = |what: &str| Error::Corrupt(format!("cannot decode system object {} ({what})", document.key));
+    let field = |name: &'static str| fields.get(name).ok_or_else(|| broken(name));
+    let versioning = match field(VERSIONING)?.as_str() {
+        "unversioned" => Versioning::Unversioned,
+        "enabled" => Versioning::Enabled,
+        "suspended" => Versioning::Suspended,
+        _ => return Err(broken(VERSIONING)),
+    };
+    let bucket = Bucket {
+        id: BucketId(Uuid::try_parse(field(ID)?).map_err(|_| broken(ID))?),
+        name: document.key.strip_prefix(PREFIX).ok_or_else(|| broken("key"))?.to_owned(),
+        versioning,
+        lock: lock::from_fields(fields).map_err(broken)?,
+        quota: quota::from_fields(fields).map_err(broken)?,
+        encryption: document
+            .content
+            .encryption
+            .clone()
+            .map(|encryption| DefaultEncryption { encryption, uses_bucket_key: fields.contains_key(BUCKET_KEY) }),
+        owner: fields.get(OWNER).cloned(),
+        created_millis: field(CREATED)?.parse().map_err(|_| broken(CREATED))?,
+        is_only_here: fields.contains_key(ONLY_HERE),
+        is_quota_managed: fields.contains_key(QUOTA_MANAGED),
+        uses_tiers: fields.contains_key(USES_TIERS),
+        packed_through: fields
+            .get(PACKED_THROUGH)
+            .map(|bits| bits.parse().map(Hlc::from_bits))
+            .transpose()
+            .map_err(|_| broken(PACKED_THROUGH))?,
+        migration: fields
+            .get(MIGRATION)
+            .map(|text| serde_json::from_str(text).map(Arc::new))
+            .transpose()
+            .map_err(|_| broken(MIGRATION))?,
+    };
+    let sharing = fields.get(SHARING).map(|json| serde_json::from_str::<Sharing>(json).map(Arc::new));
+    let sharing = sharing.transpose().map_err(|_| broken(SHARING))?;
+    Ok(StoredBucket { bucket, sharing, order: document.order.clone(), is_marked: fields.contains_key(MARKED) })
+}

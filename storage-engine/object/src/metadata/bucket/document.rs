@@ -1,0 +1,356 @@
+//! Stores bucket configurations, such as tags, CORS, lifecycle, policy and notifications, as opaque text. The `s3`
+//! module interprets them.
+//!
+//! Each configuration is a last-writer-wins register across sites, and deleting it counts as a write. A recreated
+//! bucket starts without configurations.
+use super::Buckets;
+use super::configured::PREFIX;
+use crate::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
+use crate::{Bucket, Error};
+use std::collections::BTreeMap;
+use storage_core::shared_buckets::entry::Register;
+use storage_model::record::BucketId;
+use storage_model::version::{Hlc, Order, Origin, Stamp};
+
+/// The maximum size of one bucket configuration. A lifecycle configuration with 1,000 rules fits.
+pub const TEXT_BYTES_MAX: usize = 512 << 10;
+
+/// Computes the new text of a bucket configuration from the old text. `None` means that it is not set.
+pub type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
+
+/// The types of bucket configuration, such as CORS, lifecycle and policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DocumentKind {
+    Tags,
+    Cors,
+    Lifecycle,
+    Policy,
+    PublicAccess,
+    Acl,
+    Ownership,
+    Notifications,
+    Inventories,
+    RequestMetrics,
+}
+
+impl DocumentKind {
+    /// All types of bucket configuration.
+    pub const ALL: [DocumentKind; 10] = [
+        DocumentKind::Tags,
+        DocumentKind::Cors,
+        DocumentKind::Lifecycle,
+        DocumentKind::Policy,
+        DocumentKind::PublicAccess,
+        DocumentKind::Acl,
+        DocumentKind::Ownership,
+        DocumentKind::Notifications,
+        DocumentKind::Inventories,
+        DocumentKind::RequestMetrics,
+    ];
+
+    /// Returns the type's name, as used in system object keys and on the wire.
+    pub fn name(self) -> &'static str {
+        match self {
+            DocumentKind::Tags => "tags",
+            DocumentKind::Cors => "cors",
+            DocumentKind::Lifecycle => "lifecycle",
+            DocumentKind::Policy => "policy",
+            DocumentKind::PublicAccess => "public-access",
+            DocumentKind::Acl => "acl",
+            DocumentKind::Ownership => "ownership",
+            DocumentKind::Notifications => "notifications",
+            DocumentKind::Inventories => "inventories",
+            DocumentKind::RequestMetrics => "request-metrics",
+        }
+    }
+    /// Looks up a configuration type by its name.
+    pub fn named(name: &str) -> Option<DocumentKind> {
+        DocumentKind::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+    /// Whether this configuration may travel over a rule's link. Access settings may not, because a peer with
+    /// access to one prefix could otherwise rewrite them. Notification targets are specific to a site.
+    pub fn is_replicated(self) -> bool {
+        matches!(self, DocumentKind::Tags | DocumentKind::Cors | DocumentKind::Lifecycle)
+    }
+}
+
+/// The last written value of a bucket configuration.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BucketDocument {
+    pub kind: DocumentKind,
+    pub stamp: Stamp,
+    /// The configuration's text, or `None` if it was deleted.
+    pub text: Option<String>,
+}
+
+impl BucketDocument {
+    /// Whether this one wins over `other`, by (HLC, site, text).
+    fn wins_over(&self, other: &BucketDocument) -> bool {
+        let rank = |d: &BucketDocument| (d.stamp.hlc, d.stamp.origin.clone(), d.text.clone());
+        rank(self) > rank(other)
+    }
+}
+
+/// A bucket configuration as it was read from its system object.
+pub struct StoredDocument {
+    pub document: BucketDocument,
+    /// The value as a peer sent it, if it names users. A local write removes it.
+    pub as_sent: Option<Register>,
+    /// Identifies this state of the system object, for compare-and-set.
+    pub order: Order,
+}
+
+/// Fields of a document.
+const AS_SENT: &str = "as_sent";
+const TEXT: &str = "text";
+const HLC: &str = "hlc";
+const ORIGIN: &str = "origin";
+
+fn key(bucket: BucketId, kind: DocumentKind) -> String {
+    format!("{PREFIX}{}/{}", bucket.0.as_simple(), kind.name())
+}
+
+impl Buckets {
+    /// Returns the text of a bucket configuration, or `None` if it is not set.
+    pub async fn bucket_document(&self, bucket: &str, kind: DocumentKind) -> Result<Option<String>, Error> {
+        let bucket = self.bucket_to_read(bucket).await?;
+        Ok(self.stored_document(&bucket, kind).await?.and_then(|(document, _)| document.text))
+    }
+
+    /// Returns a bucket configuration with the time and origin of its last write, or `None` if it was never set.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+    pub(crate) async fn stamped_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+    ) -> Result<Option<BucketDocument>, Error> {
+        self.bucket_document_of(&self.bucket_to_read(bucket).await?, kind).await
+    }
+
+    /// Returns all replicated configurations of a bucket that were ever set, including deleted ones.
+    pub async fn bucket_documents(&self, bucket: &str) -> Result<Vec<BucketDocument>, Error> {
+        let bucket = self.bucket_by_name(bucket).await?;
+        let mut all = Vec::new();
+        if self.unconfigured.contains(bucket.id) {
+            return Ok(all);
+        }
+        for kind in DocumentKind::ALL.into_iter().filter(|kind| kind.is_replicated()) {
+            all.extend(self.stored_document(&bucket, kind).await?.map(|(document, _)| document));
+        }
+        self.unconfigured.set(bucket.id, all.is_empty());
+        Ok(all)
+    }
+
+    /// Sets a bucket configuration, or deletes it if the text is `None`.
+    pub async fn set_bucket_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+        text: Option<String>,
+    ) -> Result<(), Error> {
+        self.edit_bucket_document(bucket, kind, &|_| text.clone()).await
+    }
+
+    /// Updates a bucket configuration with `edit`, using compare-and-set so that no concurrent edit is lost.
+    ///
+    /// # Errors
+    /// As [`Self::set_bucket_document`].
+    pub(crate) async fn edit_bucket_document(
+        &self,
+        bucket: &str,
+        kind: DocumentKind,
+        edit: EditText<'_>,
+    ) -> Result<(), Error> {
+        let write = |held: Option<&BucketDocument>| {
+            let above = held.map_or(Hlc::ZERO, |held| held.stamp.hlc);
+            let stamp = Stamp::new(self.system.sets.clock.stamp(above), self.system.origin.clone());
+            Some(BucketDocument { kind, stamp, text: edit(held.and_then(|held| held.text.as_deref())) })
+        };
+        self.change_document(bucket, kind, &write).await.map(|_| ())
+    }
+
+    /// Merges a bucket configuration from another site with the local one: the last writer wins. Returns whether the
+    /// other site's configuration is now in effect.
+    pub async fn join_bucket_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
+        if self.stored_bucket(bucket).await?.check_undeclared_document(document.kind).is_err() {
+            return Ok(false);
+        }
+        let write =
+            |held: Option<&BucketDocument>| held.is_none_or(|held| document.wins_over(held)).then(|| document.clone());
+        self.change_document(bucket, document.kind, &write).await
+    }
+
+    /// Replaces the document by the result of `change`; `None` leaves it. Returns whether it was written.
+    async fn change_document(
+        &self,
+        name: &str,
+        kind: DocumentKind,
+        change: &(dyn Fn(Option<&BucketDocument>) -> Option<BucketDocument> + Sync),
+    ) -> Result<bool, Error> {
+        let bucket = self.bucket_by_name(name).await?;
+        if kind.is_replicated() {
+            self.unconfigured.set(bucket.id, false);
+        }
+        for _ in 0..RACES_MAX {
+            let held = self.stored_document(&bucket, kind).await?;
+            let Some(document) = change(held.as_ref().map(|(document, _)| document)) else { return Ok(false) };
+            if document.text.as_ref() != held.as_ref().and_then(|(held, _)| held.text.as_ref()) {
+                self.stored_bucket(name).await?.check_undeclared_document(kind)?;
+            }
+            if document.text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
+                let why = format!("the bucket's {} exceeds the limit of {TEXT_BYTES_MAX} bytes", kind.name());
+                return Err(Error::Invalid(why));
+            }
+            let _changing = self.system.sets.activity.changing(name);
+            let seen = held.map(|(_, order)| order);
+            let swapped =
+                self.system.swap_document(&key(bucket.id, kind), seen.as_ref(), Some(&write(&document))).await;
+            if kind == DocumentKind::Lifecycle {
+                self.lifecycles.forget(bucket.id);
+            }
+            match swapped {
+                Err(err) if is_race(&err) => {}
+                Err(err) => return Err(err),
+                Ok(_) => return self.confirm_bucket(&bucket).await.map(|()| true),
+            }
+        }
+        Err(Error::Unavailable(format!(
+            "the {} of bucket {name} is being modified concurrently; retry the request",
+            kind.name()
+        )))
+    }
+
+    /// Returns the last written value of a bucket configuration, or `None` if it was never set.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(crate) async fn bucket_document_of(
+        &self,
+        bucket: &Bucket,
+        kind: DocumentKind,
+    ) -> Result<Option<BucketDocument>, Error> {
+        Ok(self.stored_document(bucket, kind).await?.map(|(document, _)| document))
+    }
+
+    /// Returns the kinds of configuration that were ever set for a bucket.
+    pub(crate) async fn stored_kinds(&self, bucket: &Bucket) -> Result<Vec<DocumentKind>, Error> {
+        Ok(self.stored_documents(bucket.id).await?.into_keys().collect())
+    }
+
+    /// Reads all configurations of a bucket in one scan.
+    pub(super) async fn stored_documents(
+        &self,
+        bucket: BucketId,
+    ) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error> {
+        let prefix = format!("{PREFIX}{}/", bucket.0.as_simple());
+        let mut all = BTreeMap::new();
+        for held in self.system.documents(&prefix).await? {
+            let Some(kind) = DocumentKind::named(&held.key[prefix.len()..]) else { continue };
+            let as_sent =
+                held.content.fields.get(AS_SENT).map(|json| serde_json::from_str::<Register>(json)).transpose();
+            let as_sent = as_sent.map_err(|_| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
+            all.insert(kind, StoredDocument { document: read(kind, &held)?, as_sent, order: held.order });
+        }
+        Ok(all)
+    }
+
+    /// Writes a peer's configuration, if the stored one is still in the state `seen`. The bucket need not exist yet.
+    pub(crate) async fn swap_shared_document(
+        &self,
+        bucket: &Bucket,
+        document: &BucketDocument,
+        as_sent: Option<&Register>,
+        seen: Option<&Order>,
+    ) -> Result<(), Error> {
+        if document.kind.is_replicated() {
+            self.unconfigured.set(bucket.id, false);
+        }
+        let mut content = write(document);
+        content.fields.extend(as_sent.map(|value| (AS_SENT.to_owned(), serde_json::json!(value).to_string())));
+        let _changing = self.system.sets.activity.changing(&bucket.name);
+        let swapped = self.system.swap_document(&key(bucket.id, document.kind), seen, Some(&content)).await;
+        if document.kind == DocumentKind::Lifecycle {
+            self.lifecycles.forget(bucket.id);
+        }
+        swapped.map(drop)
+    }
+
+    async fn stored_document(
+        &self,
+        bucket: &Bucket,
+        kind: DocumentKind,
+    ) -> Result<Option<(BucketDocument, Order)>, Error> {
+        let held = self.system.document(&key(bucket.id, kind)).await?;
+        held.map(|held| read(kind, &held).map(|document| (document, held.order))).transpose()
+    }
+}
+
+fn write(document: &BucketDocument) -> DocumentContent {
+    let stamp = &document.stamp;
+    let mut fields = BTreeMap::from([
+        (HLC.to_owned(), stamp.hlc.bits().to_string()),
+        (ORIGIN.to_owned(), stamp.origin.as_str().to_owned()),
+    ]);
+    fields.extend(document.text.clone().map(|text| (TEXT.to_owned(), text)));
+    DocumentContent { fields, ..DocumentContent::default() }
+}
+
+fn read(kind: DocumentKind, held: &SystemDocument) -> Result<BucketDocument, Error> {
+    let fields = &held.content.fields;
+    let broken = |what: &str| Error::Corrupt(format!("cannot decode system object {} ({what})", held.key));
+    let hlc = fields.get(HLC).and_then(|bits| bits.parse().ok()).ok_or_else(|| broken(HLC))?;
+    let origin = fields.get(ORIGIN).ok_or_else(|| broken(ORIGIN))?;
+    let stamp = Stamp::new(Hlc::from_bits(hlc), Origin::new(origin));
+    Ok(BucketDocument { kind, stamp, text: fields.get(TEXT).cloned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Versioning;
+    use crate::fixture::Set;
+
+    fn written(at: u64, origin: &str, text: Option<&str>) -> BucketDocument {
+        let stamp = Stamp::new(Hlc::from_millis(at), Origin::new(origin));
+        BucketDocument { kind: DocumentKind::Cors, stamp, text: text.map(str::to_owned) }
+    }
+
+    #[tokio::test]
+    async fn the_last_writer_wins_wherever_it_wrote_and_removing_is_writing() {
+        let set = Set::new();
+        let objects = set.start();
+        objects.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        let text = async || objects.bucket_document("abc", DocumentKind::Cors).await.unwrap();
+        let join = async |document| objects.join_bucket_document("abc", document).await.unwrap();
+        assert_eq!(text().await, None);
+        assert_eq!(objects.bucket_documents("abc").await.unwrap(), []);
+        assert!(join(written(10, "b", Some("b10"))).await);
+        assert!(!join(written(10, "b", Some("b10"))).await, "the same once more");
+        assert!(!join(written(9, "c", Some("c9"))).await, "an older one");
+        assert!(!join(written(10, "a", Some("a10"))).await, "as old, of a lesser site");
+        assert_eq!(text().await.as_deref(), Some("b10"));
+        assert!(join(written(11, "a", None)).await);
+        assert_eq!(text().await, None);
+        assert!(!join(written(10, "b", Some("b10"))).await, "what was removed stays removed");
+        objects.set_bucket_document("abc", DocumentKind::Cors, Some("here".into())).await.unwrap();
+        assert!(!join(written(11, "z", Some("z11"))).await, "a local writing stands above what it has seen");
+        assert_eq!(set.start().bucket_document("abc", DocumentKind::Cors).await.unwrap().as_deref(), Some("here"));
+        assert_eq!(objects.bucket_documents("abc").await.unwrap().len(), 1);
+        let huge = Some("x".repeat(TEXT_BYTES_MAX + 1));
+        assert!(matches!(objects.set_bucket_document("abc", DocumentKind::Tags, huge).await, Err(Error::Invalid(_))));
+    }
+
+    #[tokio::test]
+    async fn a_bucket_made_again_has_none_of_the_documents_of_the_first() {
+        let objects = Set::new().start();
+        objects.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        objects.set_bucket_document("abc", DocumentKind::Policy, Some("{}".into())).await.unwrap();
+        objects.delete_bucket("abc").await.unwrap();
+        let gone = objects.set_bucket_document("abc", DocumentKind::Policy, None).await;
+        assert!(matches!(gone, Err(Error::NoSuchBucket(_))));
+        objects.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        assert_eq!(objects.bucket_document("abc", DocumentKind::Policy).await.unwrap(), None);
+    }
+}

@@ -1,0 +1,171 @@
+//! Stores what a bucket needs to be shared with other sites: its identity, the stamps of its settings, and tombstones.
+//!
+//! The identity is a field of the bucket's own system object, so neither exists without the other. A tombstone is written
+//! before the deletion, and counts only once that bucket is gone.
+use super::document::StoredDocument;
+use super::state::{HistoryWindow, Sharing, StoredBucket};
+use super::{Buckets, name, to_content};
+use crate::metadata::system::document::{DocumentContent, RACES_MAX, is_race};
+use crate::{Bucket, DocumentKind, Error};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage_core::shared_buckets::entry::{Generations, Setting, tombstones_for, trim, union};
+use storage_model::record::BucketId;
+use storage_model::version::{Hlc, Order};
+
+const PREFIX: &str = "deleted-bucket/";
+const FIELD: &str = "tombstones";
+
+/// The tombstones of one bucket name.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Deletions {
+    confirmed: Generations,
+    /// The tombstones of the last deletion that began here, which may have failed, and the local ID of that bucket.
+    last: Generations,
+    last_id: String,
+}
+
+impl Deletions {
+    fn tombstones(&self, present: Option<BucketId>) -> Generations {
+        let has_survived = present.is_some_and(|id| id.0.to_string() == self.last_id);
+        if has_survived { self.confirmed.clone() } else { union(&self.confirmed, &self.last) }
+    }
+}
+
+/// Everything that is stored under one bucket name.
+#[derive(Default)]
+pub struct StoredName {
+    pub held: Option<StoredBucket>,
+    pub documents: BTreeMap<DocumentKind, StoredDocument>,
+    pub tombstones: Generations,
+}
+
+impl Buckets {
+    /// Lists the names that have a bucket or a tombstone. With `only_selected`, lists the buckets that were selected last.
+    pub(crate) async fn names_to_share(&self, only_selected: bool) -> Result<BTreeSet<String>, Error> {
+        let mut names = BTreeSet::new();
+        for bucket in self.list().await? {
+            if !only_selected || self.is_selected(&bucket.name).await? {
+                names.insert(bucket.name);
+            }
+        }
+        if !only_selected {
+            names.extend(self.system.documents(PREFIX).await?.iter().map(|it| it.key[PREFIX.len()..].to_owned()));
+        }
+        Ok(names)
+    }
+
+    /// Reads a bucket with its configurations, and the tombstones of its name.
+    pub(crate) async fn stored_name(&self, name: &str) -> Result<StoredName, Error> {
+        let held = match self.stored_bucket(name).await {
+            Err(Error::NoSuchBucket(_)) => None,
+            held => Some(held?),
+        };
+        let id = held.as_ref().map(|held| held.bucket.id);
+        let documents = match id {
+            Some(id) => self.stored_documents(id).await?,
+            None => BTreeMap::new(),
+        };
+        Ok(StoredName { held, documents, tombstones: self.deletions(name).await?.0.tombstones(id) })
+    }
+
+    /// Writes a shared bucket's system object, if its state is still `seen`.
+    pub(crate) async fn swap_shared_bucket(
+        &self,
+        bucket: &Bucket,
+        sharing: &Sharing,
+        seen: Option<&Order>,
+    ) -> Result<(), Error> {
+        name::check(&bucket.name)?;
+        let swapped = self.swap_bucket(&bucket.name, seen, Some(&to_content(bucket, Some(sharing), false))).await;
+        self.lifecycles.forget(bucket.id);
+        swapped.map(drop)
+    }
+
+    /// Whether site replication selects the bucket.
+    pub(crate) async fn is_selected(&self, name: &str) -> Result<bool, Error> {
+        match self.stored_bucket(name).await {
+            Err(Error::NoSuchBucket(_)) => Ok(false),
+            held => Ok(held?.sharing.is_some_and(|sharing| sharing.is_selected)),
+        }
+    }
+
+    /// Returns the history window of a bucket.
+    pub(crate) async fn history_window(&self, bucket: &Bucket) -> Result<Option<HistoryWindow>, Error> {
+        match self.stored_bucket(&bucket.name).await {
+            Ok(held) if held.bucket.id == bucket.id => Ok(held.sharing.and_then(|sharing| sharing.window)),
+            Ok(_) | Err(Error::NoSuchBucket(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Looks up the bucket of a replica. `NAME@ID` means only the bucket with that ID, and not a recreated one.
+    pub(crate) async fn bucket_of_replica(&self, name: &str) -> Result<Bucket, Error> {
+        let (name, id) = name.split_once('@').map_or((name, None), |(name, id)| (name, Some(id)));
+        let bucket = self.stored_bucket(name).await?.bucket;
+        if id.is_some_and(|id| uuid::Uuid::try_parse(id) != Ok(bucket.id.0)) {
+            return Err(Error::NoSuchBucket(bucket.name));
+        }
+        Ok(bucket)
+    }
+
+    /// Stamps the shared settings in which a bucket differs from its state `before`, unless a claim declares one.
+    pub(super) fn stamp_changes(&self, before: &Bucket, held: &mut StoredBucket) -> Result<(), Error> {
+        let retention = |bucket: &Bucket| bucket.lock.and_then(|lock| lock.default_retention);
+        for (setting, has_changed) in [
+            (Setting::Retention, retention(before) != retention(&held.bucket)),
+            (Setting::Encryption, before.encryption != held.bucket.encryption),
+            (Setting::Quota, before.quota != held.bucket.quota),
+        ] {
+            // A quota in the configuration wins, or the store could not start. `manage_quota` checks for itself.
+            if has_changed && setting != Setting::Quota {
+                held.check_undeclared(setting)?;
+            }
+            if has_changed && let Some(sharing) = &mut held.sharing {
+                let (hlc, origin) = Arc::make_mut(sharing).stamps.entry(setting).or_default();
+                *hlc = self.system.sets.clock.stamp(Hlc::from_bits(*hlc)).bits();
+                *origin = self.system.origin.as_str().to_owned();
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the tombstones of a shared bucket that is about to be deleted.
+    pub(crate) async fn note_deletion(&self, held: &StoredBucket) -> Result<(), Error> {
+        let Some(sharing) = &held.sharing else { return Ok(()) };
+        let change = |deletions: &mut Deletions| {
+            deletions.confirmed = trim(deletions.tombstones(Some(held.bucket.id)), None);
+            deletions.last = tombstones_for(&sharing.ids, &deletions.confirmed, self.system.sets.clock.now_millis());
+            deletions.last_id = held.bucket.id.0.to_string();
+        };
+        self.change_deletions(&held.bucket.name, &change).await
+    }
+
+    /// Replaces the tombstones of a name with a list that includes those of a peer.
+    pub(crate) async fn set_tombstones(&self, name: &str, tombstones: &Generations) -> Result<(), Error> {
+        self.change_deletions(name, &|deletions| deletions.confirmed = tombstones.clone()).await
+    }
+
+    async fn deletions(&self, name: &str) -> Result<(Deletions, Option<Order>), Error> {
+        let Some(held) = self.system.document(&format!("{PREFIX}{name}")).await? else { return Ok(Default::default()) };
+        let deletions = held.content.fields.get(FIELD).and_then(|json| serde_json::from_str(json).ok());
+        let deletions = deletions.ok_or_else(|| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
+        Ok((deletions, Some(held.order)))
+    }
+
+    async fn change_deletions(&self, name: &str, change: &(dyn Fn(&mut Deletions) + Sync)) -> Result<(), Error> {
+        for _ in 0..RACES_MAX {
+            let (mut deletions, seen) = self.deletions(name).await?;
+            change(&mut deletions);
+            let fields = BTreeMap::from([(FIELD.to_owned(), serde_json::json!(deletions).to_string())]);
+            let content = DocumentContent { fields, ..DocumentContent::default() };
+            match self.system.swap_document(&format!("{PREFIX}{name}"), seen.as_ref(), Some(&content)).await {
+                Err(error) if is_race(&error) => {}
+                swapped => return swapped.map(drop),
+            }
+        }
+        Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
+    }
+}

@@ -1,0 +1,180 @@
+//! The metadata of a bucket: its ID, versioning state, Object Lock configuration and quota.
+use super::lock::{DefaultRetention, check_is_future};
+use super::migration::Migration;
+use super::quota::Quota;
+use super::team::StoredClaim;
+use crate::{BucketLock, Error, Protection};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage_core::shared_buckets::entry::{Generations, Register, Setting};
+use storage_core::team_buckets::Team;
+use storage_model::record::BucketId;
+use storage_model::version::guard::Retention;
+use storage_model::version::{Encryption, Guards, Hlc, Order, Stamp};
+
+/// Versioning state of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Versioning {
+    Unversioned,
+    Enabled,
+    Suspended,
+}
+
+/// The metadata of a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bucket {
+    pub id: BucketId,
+    pub name: String,
+    pub versioning: Versioning,
+    /// The Object Lock configuration, if it is enabled. Versioning is then enabled too.
+    pub lock: Option<BucketLock>,
+    pub quota: Quota,
+    /// Whether the quota was set through the admin API, so that a configuration without a quota does not remove it.
+    pub is_quota_managed: bool,
+    /// The default encryption for new versions.
+    pub encryption: Option<DefaultEncryption>,
+    /// The user who created the bucket, or `None` if that was not recorded.
+    pub owner: Option<String>,
+    pub created_millis: u64,
+    /// Whether the bucket has never been replicated: it has had no change feed consumer and has received no replica.
+    /// Only then can its tombstones be dropped without being archived.
+    pub is_only_here: bool,
+    /// Whether some versions' data may be in a storage tier, so that reads must check for that.
+    pub uses_tiers: bool,
+    /// An upper bound on the timestamps of the bucket's archived (packed) tombstones, or `None` if it has none.
+    pub packed_through: Option<Hlc>,
+    /// The state of the migration from another store, if the bucket has or had one.
+    pub migration: Option<Arc<Migration>>,
+}
+
+/// A bucket's default encryption for new versions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DefaultEncryption {
+    pub encryption: Encryption,
+    /// The `BucketKeyEnabled` value that the client set. It is stored and returned, but has no effect.
+    pub uses_bucket_key: bool,
+}
+
+/// A bucket as it was read from its system object.
+#[derive(Clone, Debug)]
+pub struct StoredBucket {
+    pub bucket: Bucket,
+    /// Identifies this state of the system object, for compare-and-set.
+    pub order: Order,
+    /// Whether the bucket is marked as being deleted.
+    pub(crate) is_marked: bool,
+    /// Set once the bucket has been offered to another site, was created for one, or has belonged to a team.
+    pub sharing: Option<Arc<Sharing>>,
+}
+
+/// The part of a bucket's system object that site replication and teams need.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sharing {
+    /// The identity that all copies of the bucket have.
+    pub ids: Generations,
+    /// The HLC and the site of the last write to each setting in this system object.
+    pub stamps: BTreeMap<Setting, (u64, String)>,
+    /// The owner as a peer sent it.
+    pub owner: Option<Register>,
+    /// At an archive, the default retention of its source. It has no effect here, and is kept for a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_retention: Option<Register>,
+    /// Whether site replication selects the bucket now, and so needs its versioning.
+    pub is_selected: bool,
+    pub(crate) window: Option<HistoryWindow>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<Team>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claim: Option<StoredClaim>,
+    /// The settings that a claim at each peer declares.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub declared_at: BTreeMap<String, BTreeSet<Setting>>,
+}
+
+impl Sharing {
+    /// Sets the history window. An unchanged one keeps its timestamp.
+    pub fn set_window(&mut self, days: Option<u32>, now: Hlc) {
+        if self.window.map(|window| window.days) != days {
+            self.window = days.map(|days| HistoryWindow { days, hlc: now.bits() });
+        }
+    }
+
+    /// Returns the history window that the bucket's claim asks for.
+    pub fn claimed_days(&self) -> Option<u32> {
+        self.claim.as_ref()?.history_days
+    }
+
+    /// Removes the claim, and a history window that nothing else asks for.
+    pub fn unbind(&mut self) {
+        self.claim = None;
+        self.window = self.window.filter(|_| self.is_selected);
+    }
+}
+
+/// How long this site keeps a bucket's noncurrent versions, and when that was set.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HistoryWindow {
+    pub(crate) days: u32,
+    pub(crate) hlc: u64,
+}
+
+impl Bucket {
+    /// Whether another store is the authority for the bucket's objects, so that the local ones are only a copy.
+    pub fn is_migrating(&self) -> bool {
+        self.migration.as_ref().is_some_and(|migration| migration.is_active())
+    }
+
+    /// Refuses to create an object in a migrating bucket, where no client would see it.
+    pub(crate) fn check_not_migrating(&self) -> Result<(), Error> {
+        if self.is_migrating() {
+            return Err(Error::Unavailable(format!("bucket {} takes no local writes until its cutover", self.name)));
+        }
+        Ok(())
+    }
+
+    /// Whether the data of permanently deleted versions must be kept, because a retention or legal hold from another
+    /// site can still cancel the delete.
+    pub(crate) fn keeps_purged(&self) -> bool {
+        self.lock.is_some() && !self.is_only_here
+    }
+
+    /// Checks whether a version created at `now_millis` may have the requested retention and legal hold.
+    ///
+    /// # Errors
+    /// [`Error::LockMissing`] if the bucket does not have Object Lock, and [`Error::Invalid`] if the retention ends in
+    /// the past.
+    pub(crate) fn permits(&self, asked: &Protection, now_millis: u64) -> Result<(), Error> {
+        if *asked == Protection::default() {
+            return Ok(());
+        }
+        self.require_lock()?;
+        check_is_future(asked.retention, now_millis)
+    }
+
+    /// Returns the bucket's Object Lock configuration.
+    ///
+    /// # Errors
+    /// [`Error::LockMissing`] if Object Lock is not enabled.
+    #[doc(hidden)]
+    pub fn require_lock(&self) -> Result<BucketLock, Error> {
+        self.lock.ok_or_else(|| Error::LockMissing(self.name.clone()))
+    }
+
+    /// Returns the encryption for new versions that do not specify one.
+    pub(crate) fn default_encryption(&self) -> Option<Encryption> {
+        self.encryption.as_ref().map(|default| default.encryption.clone())
+    }
+
+    /// Returns the Object Lock state of a version that is created here at `stamp`. A default retention period starts
+    /// `now`, even if the version has a later timestamp.
+    pub(crate) fn guards_at_birth(&self, asked: &Protection, stamp: &Stamp, now: Hlc) -> Guards {
+        let by_default = |default: DefaultRetention| Retention {
+            mode: default.mode,
+            until_millis: stamp.hlc.min(now).millis().saturating_add(default.period.millis()),
+        };
+        let default = self.lock.and_then(|lock| lock.default_retention).map(by_default);
+        Guards::at_birth(asked.retention.or(default), asked.legal_hold, stamp)
+    }
+}

@@ -1,0 +1,150 @@
+//! What the object layer knows about the nodes of a store that spans several.
+use super::locations::{DriveLocation, Locations};
+use crate::pool::Sets;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use storage_drive::sync::Mutex;
+
+/// The nodes of a store, as this node sees them now.
+pub trait ClusterView: Send + Sync + 'static {
+    /// Returns the state of every node.
+    fn report(&self) -> ClusterReport;
+    /// Returns the running nodes whose master key file has no key with this name and fingerprint.
+    fn nodes_without_key(&self, name: &str, fingerprint: &str) -> Vec<String>;
+    /// Returns the nodes, directories and zones of the drives.
+    fn locations(&self) -> Locations {
+        Locations::default()
+    }
+    /// Returns the pools that an operator has given up.
+    fn abandoned_pools(&self) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
+/// The state of a store's nodes, as one of them sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ClusterReport {
+    /// The node that made this report.
+    pub reporter: String,
+    /// The name of the primary. Without one, the store accepts no writes.
+    pub primary: Option<String>,
+    /// A counter that increases with every takeover.
+    pub term: u64,
+    pub nodes: Vec<NodeReport>,
+    /// Problems of the store as a whole, such as why it has no primary.
+    pub problems: Vec<String>,
+}
+
+/// The state of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NodeReport {
+    pub name: String,
+    pub address: String,
+    /// The node's pool. It is absent while the store has only pool 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<u8>,
+    pub role: NodeRole,
+    /// The node's release, or `None` if it cannot be reached.
+    pub release: Option<String>,
+    /// When the node started, in Unix milliseconds, or `None` if it cannot be reached.
+    pub started_millis: Option<u64>,
+    /// The store-wide numbers of the node's drives.
+    pub slots: Vec<u32>,
+    /// Why the node is down or refused, or what an operator must fix there.
+    pub problems: Vec<String>,
+}
+
+/// What a node does in its store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum NodeRole {
+    /// It coordinates all requests.
+    Primary,
+    /// It serves its drives, and forwards requests to the primary.
+    Follower,
+    /// It has no primary, and serves reads if it reaches enough drives.
+    ReadOnly,
+    /// It is starting, or waiting for an election.
+    Waiting,
+    /// It answers, but its configuration, store or release does not match.
+    Refused,
+    /// It does not answer.
+    Down,
+    /// Its pool has been removed, and nothing depends on it. It can be switched off.
+    Removed,
+    /// A later release has reported a role that this one does not know.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl NodeRole {
+    /// Returns the role's name in reports and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            NodeRole::Primary => "primary",
+            NodeRole::Follower => "follower",
+            NodeRole::ReadOnly => "read-only",
+            NodeRole::Waiting => "waiting",
+            NodeRole::Refused => "refused",
+            NodeRole::Down => "down",
+            NodeRole::Removed => "removed",
+            NodeRole::Unknown => "unknown",
+        }
+    }
+}
+
+/// The nodes and drive locations of the store.
+pub struct Cluster {
+    sets: Arc<Sets>,
+    /// Set only if the store spans several nodes.
+    pub(crate) view: OnceLock<Arc<dyn ClusterView>>,
+    /// The directories of each pool of a store on one machine, in the order of its drives.
+    directories: Mutex<BTreeMap<u8, Vec<PathBuf>>>,
+}
+
+impl Cluster {
+    pub(crate) fn new(sets: Arc<Sets>) -> Self {
+        Cluster { sets, view: Default::default(), directories: Mutex::new(BTreeMap::new()) }
+    }
+
+    pub(crate) fn set_directories(&self, pool: u8, directories: Vec<PathBuf>) {
+        self.directories.lock().insert(pool, directories);
+    }
+
+    /// Sets the view of the store's nodes. Only the first call has an effect.
+    pub fn set_cluster(&self, cluster: Arc<dyn ClusterView>) {
+        let _ = self.view.set(cluster);
+    }
+
+    /// Returns the state of the store's nodes, or `None` if it runs on one machine.
+    pub fn cluster_report(&self) -> Option<ClusterReport> {
+        self.view.get().map(|cluster| cluster.report())
+    }
+
+    /// Returns where the drives are, without accessing one.
+    pub fn locations(&self) -> Locations {
+        let mut locations = self.view.get().map(|cluster| cluster.locations()).unwrap_or_default();
+        for set in self.sets.in_use() {
+            let of_pool = self.directories.lock().get(&set.id.pool).cloned().unwrap_or_default();
+            let of_set = of_pool.iter().skip(usize::from(set.id.index) * set.drives.len()).take(set.drives.len());
+            locations.drives.extend(of_set.enumerate().map(|(slot, directory)| DriveLocation {
+                drive: set.drive_number(slot) as u32,
+                path: Some(directory.display().to_string()),
+                ..DriveLocation::default()
+            }));
+            let mut by_device: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
+            for (device, slot) in set.drives.iter().filter_map(|drive| Some((drive.health().device?, drive.slot()))) {
+                by_device.entry(device).or_default().push(set.drive_number(slot) as u32);
+            }
+            locations.shared_file_systems.extend(by_device.into_values().filter(|drives| drives.len() > 1));
+        }
+        locations.shared_file_systems.sort();
+        locations
+    }
+}

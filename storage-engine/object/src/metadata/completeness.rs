@@ -1,0 +1,183 @@
+//! Tracks whether a store holds everything that its site has acknowledged.
+//!
+//! A store on empty drives cannot tell whether its site is new or has lost its data, but its replicator can. The state is
+//! a system object, so it survives restarts. A store without that object is complete, unless it holds nothing at all.
+//!
+//! The result names the feed position that was checked, so it never applies to drives that were replaced meanwhile.
+use super::feed::Feed;
+use super::system::SystemObjects;
+use super::system::document::DocumentContent;
+use crate::Error;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use storage_core::feed::Cursor;
+
+const LOG_TARGET: &str = "storage_engine::object::replica::completeness";
+
+const KEY: &str = "completeness";
+/// The field of the system object that holds the state, as JSON.
+const FIELD: &str = "state";
+
+/// Whether a store holds everything that its site has acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Completeness {
+    /// The store started on empty drives, and refuses S3 requests until its replicator has checked it.
+    Unchecked = 1,
+    /// The site has lost data, so a key that is missing here may exist at a peer.
+    Resyncing,
+    Complete,
+}
+
+/// The state in memory, which every S3 request reads.
+pub struct CompletenessState {
+    system: Arc<SystemObjects>,
+    feed: Arc<Feed>,
+    /// The discriminant of a [`Completeness`], or 0 if the store does not track it.
+    current: AtomicU8,
+    /// Whether an empty store counts as complete, instead of waiting for its replicator.
+    trusts_empty_drives: AtomicBool,
+    /// Whether the state has been read from the drives. The lock is held while they are read or written, so that the drives and
+    /// the memory end up with the same state.
+    is_loaded: tokio::sync::Mutex<bool>,
+}
+
+impl CompletenessState {
+    pub(crate) fn new(system: Arc<SystemObjects>, feed: Arc<Feed>) -> Self {
+        let (current, trusts_empty_drives, is_loaded) = Default::default();
+        CompletenessState { system, feed, current, trusts_empty_drives, is_loaded }
+    }
+
+    /// Returns whether the store is complete, or `None` if it does not track that.
+    pub fn completeness(&self) -> Option<Completeness> {
+        match self.current.load(Ordering::Acquire) {
+            0 => None,
+            state if state == Completeness::Complete as u8 => Some(Completeness::Complete),
+            state if state == Completeness::Resyncing as u8 => Some(Completeness::Resyncing),
+            _ => Some(Completeness::Unchecked),
+        }
+    }
+
+    /// Starts tracking completeness. Call it before anything else is written, or a new store no longer looks empty.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]: the store counts as unchecked until [`Self::load_completeness`] succeeds.
+    pub(crate) async fn track_completeness(&self) -> Result<(), Error> {
+        self.show_completeness(Completeness::Unchecked);
+        self.load_completeness().await
+    }
+
+    /// Makes an empty store count as complete. Tracking then only keeps a resync known to the store's other nodes.
+    pub(crate) fn trust_empty_drives(&self) {
+        self.trusts_empty_drives.store(true, Ordering::Relaxed);
+    }
+
+    /// Reads the state from the drives, if it is tracked and has not been read yet.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]: call again.
+    pub(crate) async fn load_completeness(&self) -> Result<(), Error> {
+        let mut is_loaded = self.is_loaded.lock().await;
+        if *is_loaded || self.completeness().is_none() {
+            return Ok(());
+        }
+        let waits = !self.trusts_empty_drives.load(Ordering::Relaxed);
+        if let Some(saved) = self.system.presumed_document(KEY).await? {
+            let state = saved.content.fields.get(FIELD).and_then(|text| serde_json::from_str(text).ok());
+            self.show_completeness(match state.unwrap_or(Completeness::Unchecked) {
+                Completeness::Unchecked if !waits => Completeness::Complete,
+                state => state,
+            });
+        } else if waits && self.system.is_empty().await? {
+            self.save_completeness(Completeness::Unchecked).await?;
+        } else {
+            self.show_completeness(Completeness::Complete);
+        }
+        *is_loaded = true;
+        Ok(())
+    }
+
+    /// Applies the result of a replicator's check. `checked_end` is the end of the change feed that it saw. The result is
+    /// ignored if this store never reached that position, because it then concerns drives that have been replaced since.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]: the state is unchanged; call again.
+    pub(crate) async fn set_completeness(&self, state: Completeness, checked_end: &Cursor) -> Result<(), Error> {
+        let _saving = self.is_loaded.lock().await;
+        if self.completeness().is_none_or(|current| current == state) || self.feed.end().has_lost(checked_end) {
+            return Ok(());
+        }
+        self.save_completeness(state).await?;
+        self.show_completeness(state);
+        tracing::info!(target: LOG_TARGET, ?state, "The replicator has checked the store for data loss.");
+        Ok(())
+    }
+
+    async fn save_completeness(&self, state: Completeness) -> Result<(), Error> {
+        let text = serde_json::to_string(&state).expect("the value serializes to JSON");
+        let fields = BTreeMap::from([(FIELD.to_owned(), text)]);
+        self.system.put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
+    }
+
+    fn show_completeness(&self, state: Completeness) {
+        self.current.store(state as u8, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Completeness::{Complete, Resyncing, Unchecked};
+    use super::*;
+    use crate::Objects;
+    use std::sync::Arc;
+    use storage_core::clock::SystemClock;
+    use storage_drive::open_store;
+    use storage_model::version::Origin;
+
+    fn empty_store(dir: &tempfile::TempDir, name: &str) -> Objects {
+        let (drives, parity) = open_store(&[dir.path().join(name)], None).unwrap();
+        Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("fra"))
+    }
+
+    /// Returns the state that a process finds when it starts on the drives of `store`.
+    async fn after_restart(store: &Objects) -> Option<Completeness> {
+        let restarted = Objects::new(store.drives().to_vec(), 0, Arc::new(SystemClock), Origin::new("fra"));
+        restarted.track_completeness().await.unwrap();
+        restarted.completeness()
+    }
+
+    #[tokio::test]
+    async fn an_empty_store_is_unchecked_until_a_result_for_its_own_drives_arrives() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, former) = (empty_store(&dir, "new"), empty_store(&dir, "former"));
+        store.track_completeness().await.unwrap();
+        store.set_completeness(Complete, &former.end()).await.unwrap();
+        assert_eq!([store.completeness(), after_restart(&store).await], [Some(Unchecked); 2]);
+        for state in [Resyncing, Complete] {
+            store.set_completeness(state, &store.end()).await.unwrap();
+            assert_eq!([store.completeness(), after_restart(&store).await], [Some(state); 2]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_store_that_trusts_empty_drives_still_remembers_a_resync() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = empty_store(&dir, "new");
+        store.trust_empty_drives();
+        store.track_completeness().await.unwrap();
+        assert_eq!(store.completeness(), Some(Complete));
+        store.set_completeness(Resyncing, &store.end()).await.unwrap();
+        assert_eq!(after_restart(&store).await, Some(Resyncing));
+    }
+
+    #[tokio::test]
+    async fn a_store_that_held_data_before_it_was_tracked_is_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = empty_store(&dir, "old");
+        store.0.system.put_document("any", &DocumentContent::default()).await.unwrap();
+        store.set_completeness(Resyncing, &store.end()).await.unwrap();
+        assert_eq!((store.completeness(), after_restart(&store).await), (None, Some(Complete)));
+    }
+}

@@ -1,0 +1,287 @@
+//! Serves the change feed: reads the drives' logs after a cursor, waits if there is nothing new, and returns committed
+//! changes.
+//!
+//! `feed/merge.rs` decides what can be delivered, and `resolve` commits or aborts interrupted writes. The cursor never
+//! passes a change that has not been delivered, so the feed stalls while a change cannot be resolved.
+use super::Feed;
+use super::end::Resumed;
+use super::follow::Follower;
+use crate::{Bucket, Error};
+use futures::future::{select_all, try_join_all};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage_core::feed::sets::StoreCursor;
+use storage_core::feed::{Cursor, FeedBatch, FeedEvent};
+use storage_model::record::BucketId;
+use storage_model::version::Hlc;
+use tokio::time::Instant;
+
+/// Most changes in a batch; with records of a few KiB that is some MiB.
+const BATCH_MAX: usize = 1_000;
+
+/// Pause between the notification of a drive and reading all drives: a commit reaches them within about this time, so
+/// that one round reads it from all. It adds to the lag of a quiet feed; a busy one gets more changes per round.
+const GATHER: Duration = Duration::from_millis(5);
+
+/// How long a quiet feed waits before it checks whether enough drives still answer.
+const RECHECK: Duration = Duration::from_secs(5);
+
+/// How long an idle feed waits before it reports that its cursor has advanced without a change to deliver. Slower
+/// drives usually cause this, and one response then covers many such advances.
+const REPORT_DELAY: Duration = Duration::from_millis(50);
+
+impl Feed {
+    /// Returns up to `limit` changes of a bucket after `cursor`, or from the start for `None`. Waits until there is a
+    /// change.
+    ///
+    /// Every acknowledged change is delivered at least once. The batch is empty if all entries after the cursor were
+    /// duplicates or aborted. Even then, use the batch's new cursor: with the old one, the reader would appear to have
+    /// a backlog.
+    pub async fn changes(&self, name: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
+        self.read_changes(name, cursor, limit, false).await
+    }
+
+    /// Returns up to `limit` changes of a bucket after `cursor`, with the changes of each key in commit order. In all
+    /// other respects it behaves like [`Self::changes`].
+    pub async fn changes_in_order(
+        &self,
+        name: &str,
+        cursor: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<FeedBatch, Error> {
+        self.read_changes(name, cursor, limit, true).await
+    }
+
+    async fn read_changes(
+        &self,
+        name: &str,
+        cursor: Option<&Cursor>,
+        limit: usize,
+        in_order: bool,
+    ) -> Result<FeedBatch, Error> {
+        let mut buckets = self.buckets.changes();
+        let Bucket { id: bucket, packed_through, .. } = self.buckets.bucket_to_read(name).await?;
+        if cursor.is_none() && packed_through.is_some() {
+            return Err(Error::Expired);
+        }
+        let batch = |events, reader: &Reader| FeedBatch {
+            events,
+            cursor: reader.cursor(),
+            bucket: bucket.0.as_simple().to_string(),
+        };
+        let mut pools = self.sets.changes();
+        let mut reader = self.reader(bucket, cursor).await?;
+        let limit = limit.clamp(1, BATCH_MAX);
+        let mut asks_all = true;
+        let mut report_at: Option<Instant> = None;
+        loop {
+            let was_first = reader.rest.first_rounds;
+            let events = self.next_events(&mut reader, limit, asks_all, in_order).await?;
+            if pools.has_changed().unwrap_or(false) {
+                // A pool that was not read may have older changes, or versions that have moved there.
+                pools.mark_unchanged();
+                (reader, asks_all) = (self.reader(bucket, cursor).await?, true);
+                continue;
+            }
+            let ends_round = reader.spans_pools && reader.rest.first_rounds < was_first;
+            if !events.is_empty() || (ends_round && reader.rest.first_rounds == 0) {
+                return Ok(batch(events, &reader));
+            }
+            if report_at.is_none() && reader.sets.iter().any(Follower::has_advanced) {
+                report_at = Some(Instant::now() + REPORT_DELAY);
+            }
+            let until_report = report_at.map(|at| at.saturating_duration_since(Instant::now()));
+            if until_report.is_some_and(|left| left.is_zero()) {
+                return Ok(batch(Vec::new(), &reader));
+            }
+            let undecided = reader.sets.iter_mut().filter_map(Follower::patience).min();
+            // After a full page there may be more entries, which will not cause another notification.
+            let has_more = ends_round || reader.sets.iter().any(|set| set.entries() >= limit);
+            asks_all = if has_more && undecided.is_none() {
+                false
+            } else {
+                let moving = wait_for_change(&mut reader.sets, undecided.or(until_report).unwrap_or(RECHECK));
+                tokio::pin!(moving);
+                let mut pools = pools.clone();
+                let has_moved = loop {
+                    tokio::select! {
+                        has_moved = &mut moving => break has_moved,
+                        _ = pools.changed() => break true,
+                        // Some bucket has changed; that alone is no reason to read the logs.
+                        _ = buckets.changed() => if self.buckets.bucket_to_read(name).await?.id != bucket {
+                            return Err(Error::NoSuchBucket(name.to_owned()));
+                        }
+                    }
+                };
+                !has_moved && until_report.is_none()
+            };
+            if reader.sets.iter().any(Follower::has_new_drive) {
+                reader = self.reader(bucket, Some(&reader.cursor())).await?;
+            }
+        }
+    }
+
+    async fn reader(&self, bucket: BucketId, cursor: Option<&Cursor>) -> Result<Reader, Error> {
+        let Resumed { positions, rest } = Resumed::new(&*self.sets.ready().await?, cursor)?;
+        let mut sets: Vec<_> = positions.into_iter().map(|(set, at)| Follower::new(set, bucket, at)).collect();
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % sets.len();
+        sets.rotate_left(turn);
+        let spans_pools = !rest.retired.is_empty() || sets.iter().any(|it| it.set.id.pool != sets[0].set.id.pool);
+        Ok(Reader { sets, rest, spans_pools })
+    }
+
+    /// Reads a page of every log, and advances the reader past the events that it returns.
+    async fn next_events(
+        &self,
+        reader: &mut Reader,
+        limit: usize,
+        asks_all: bool,
+        in_order: bool,
+    ) -> Result<Vec<FeedEvent>, Error> {
+        let Reader { sets, rest, spans_pools } = reader;
+        let read_at = if in_order { self.sets.clock.tick(Hlc::ZERO) } else { Hlc::ZERO };
+        try_join_all(sets.iter_mut().map(|set| set.read(limit, asks_all)).collect::<Vec<_>>()).await?;
+        let (mut room, mut busy) = (limit, sets.iter().filter(|set| set.entries() > 0).count());
+        for set in sets.iter_mut() {
+            // Pages of the logs have a limit as well. It must not be the younger changes that are shown first.
+            let most = if in_order { usize::MAX } else { room.div_ceil(busy.max(1)) };
+            room = room.saturating_sub(set.select(most).await?);
+            busy -= usize::from(set.entries() > 0);
+        }
+        if in_order {
+            let through = sets.iter_mut().map(|set| set.keep_order(read_at, &self.system.origin)).min();
+            if let Some(through) = through.filter(|_| *spans_pools) {
+                sets.iter_mut().for_each(|set| set.keep_until(through, &self.system.origin));
+            }
+        }
+        let mut events: Vec<_> = sets.iter_mut().flat_map(|set| set.advance(rest.first_rounds > 0)).collect();
+        if sets.len() > 1 {
+            events.sort_by_cached_key(|event| event.version.max_hlc());
+        }
+        if rest.first_rounds > 0 && sets.iter().all(Follower::is_at_end) {
+            rest.first_rounds = if *spans_pools { rest.first_rounds - 1 } else { 0 };
+        }
+        Ok(events)
+    }
+
+    /// Returns a cursor at the current end of a bucket's change feed. Changes acknowledged before the call lie before
+    /// it, and changes that start later lie after it. In-flight changes may be on either side.
+    pub async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
+        self.buckets.bucket_to_read(bucket).await?;
+        Ok(self.end())
+    }
+}
+
+/// A reader's place in all erasure sets.
+struct Reader {
+    sets: Vec<Follower>,
+    /// The cursor's other fields.
+    rest: StoreCursor,
+    /// Whether the changes of one key can be in several sets.
+    spans_pools: bool,
+}
+
+impl Reader {
+    fn cursor(&self) -> Cursor {
+        let sets = self.sets.iter().map(|follower| (follower.set.id, follower.position.to_cursor())).collect();
+        StoreCursor { sets, ..self.rest.clone() }.to_cursor()
+    }
+}
+
+/// Waits until a drive has something new of the bucket; `false`: `patience` ended first.
+async fn wait_for_change(sets: &mut [Follower], patience: Duration) -> bool {
+    // A closed drive notifies no more.
+    let open = sets.iter_mut().flat_map(|set| &mut set.notices).filter(|m| m.has_changed().is_ok());
+    let waits: Vec<_> = open.map(|head| Box::pin(head.changed())).collect();
+    if waits.is_empty() {
+        tokio::time::sleep(patience).await;
+        return false;
+    }
+    match tokio::time::timeout(patience, select_all(waits)).await {
+        Ok(_) => {
+            tokio::time::sleep(GATHER).await;
+            true
+        }
+        Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{Set, body};
+    use crate::{NewObject, Versioning};
+    use storage_drive::Drive;
+
+    #[tokio::test]
+    async fn a_reader_is_woken_by_its_own_bucket_alone() {
+        let set = Set::new();
+        let objects = set.start();
+        objects.create_bucket("busy", Versioning::Enabled).await.expect("W");
+        objects.create_bucket("quiet", Versioning::Enabled).await.expect("W");
+        let quiet = objects.bucket("quiet").await.expect("made").id;
+        let notices: Vec<_> = set.drives.iter().map(|d| d.head_of(quiet)).collect();
+        let notified = || notices.iter().filter(|m| m.has_changed().expect("open")).count();
+        let heads = objects.0.sets.first().heads();
+        objects.put("busy", "k", NewObject::default(), body("bytes")).await.expect("W");
+        let moved = objects.0.sets.first().heads().iter().zip(&heads).filter(|(now, before)| now > before).count();
+        assert!(
+            moved >= objects.0.sets.first().quorum.write() && notified() == 0,
+            "{moved} drives have moved, {} of them here",
+            notified()
+        );
+        objects.put("quiet", "k", NewObject::default(), body("bytes")).await.expect("W");
+        assert!(notified() >= objects.0.sets.first().quorum.write(), "{} drives notify", notified());
+    }
+
+    #[tokio::test]
+    async fn a_waiting_reader_learns_immediately_that_its_bucket_was_deleted() {
+        let set = Set::new();
+        let objects = set.start();
+        let former = objects.create_bucket("bucket", Versioning::Enabled).await.expect("W").id;
+        objects.create_bucket("other", Versioning::Enabled).await.expect("W");
+        let waits = objects.changes("bucket", None, 10);
+        let recreated = async {
+            tokio::task::yield_now().await;
+            objects.delete_bucket("other").await.expect("it is empty");
+            objects.delete_bucket("bucket").await.expect("it is empty");
+            objects.create_bucket("bucket", Versioning::Enabled).await.expect("W").id
+        };
+        let both = async { futures::join!(waits, recreated) };
+        let (result, now) = tokio::time::timeout(RECHECK / 2, both).await.expect("before the next look");
+        assert!(matches!(&result, Err(Error::NoSuchBucket(name)) if name == "bucket"), "{result:?}");
+        assert_ne!(now, former);
+        objects.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
+        let read = objects.changes("bucket", None, 10).await.expect("a change");
+        assert_eq!((read.events.len(), read.bucket), (1, now.0.as_simple().to_string()));
+    }
+
+    #[tokio::test]
+    async fn a_reader_gets_a_new_cursor_after_changes_that_were_shown_before() {
+        let set = Set::new();
+        let objects = set.start();
+        objects.create_bucket("bucket", Versioning::Enabled).await.expect("W");
+        objects.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
+        // A write counts without its last drive, and the reader below needs it on drive 0.
+        objects.settle().await;
+        let head = objects.head("bucket").await.expect("it answers");
+        let shown = objects.changes("bucket", None, 10).await.expect("a change");
+        assert_eq!(shown.events.len(), 1);
+        let read = async {
+            loop {
+                // The position of a reader that got the change from this drive, which may be the last one to log it.
+                let mut position = objects.0.sets.first().position(None).expect("of this store");
+                position.set(0, *set.drives[0].head().borrow());
+                let read = objects.changes("bucket", Some(&position.to_cursor()), 10).await.expect("it answers");
+                if read.events.is_empty() {
+                    return read;
+                }
+                // The write to the last drive is a task of this thread.
+                tokio::task::yield_now().await;
+            }
+        };
+        let read =
+            tokio::time::timeout(Duration::from_secs(60), read).await.expect("it is not shown again, nor waited for");
+        assert!(read.cursor.has_passed(&head));
+    }
+}

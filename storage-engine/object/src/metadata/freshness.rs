@@ -1,0 +1,41 @@
+//! Keeps the replicator's verdict on whether the store has caught up with its peers.
+//!
+//! The verdict is deliberately not saved: a store that starts cannot know what was written elsewhere while it was down.
+use serde::{Deserialize, Serialize};
+use storage_drive::entropy;
+use storage_drive::sync::Mutex;
+
+/// Whether a store has what its peers have written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// No replicator has given a verdict since the store started.
+    #[default]
+    Unchecked,
+    Resyncing,
+    CatchingUp,
+    Current,
+}
+
+/// A verdict on one run of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Verdict {
+    /// Changes when the store restarts or gets another primary.
+    pub session: u64,
+    pub freshness: Freshness,
+}
+
+#[derive(Default)]
+pub struct LastVerdict(Mutex<Option<Verdict>>);
+
+impl LastVerdict {
+    /// Applies `new` unless it concerns an earlier run, and returns the verdict that holds afterwards.
+    pub(crate) fn update_freshness(&self, new: Option<Verdict>) -> Verdict {
+        let first = || Verdict { session: entropy::id().as_u64_pair().1, freshness: Freshness::Unchecked };
+        let mut last = self.0.lock();
+        let last = last.get_or_insert_with(first);
+        *last = new.filter(|new| new.session == last.session).unwrap_or(*last);
+        *last
+    }
+}

@@ -1,0 +1,237 @@
+//! Tombstone packs: a compact archive of deleted versions that another site may still have, kept after the drives have
+//! dropped their records.
+//!
+//! S3 clients never read them. Comparisons and incoming replicas do, so a site that returns with old data learns of the
+//! deletes and cannot resurrect anything. See `docs/decisions/tombstones.md`.
+//!
+//! Each pack is a system object that covers a range of (key, version ID) pairs. It is named after the end of its range,
+//! so a lookup takes the first pack at or after the pair. Tombstones are packed before their records are dropped, so
+//! readers check the records first.
+mod pack;
+pub(crate) mod stretch;
+
+use super::bucket::Buckets;
+use super::system::SystemObjects;
+use super::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
+use crate::pool::Sets;
+use crate::set::scan::Depth;
+use crate::{BodyClaims, Bucket, Error, Stretch};
+use bytes::Bytes;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use pack::{END, Pack, before_key, behind_key, place};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use storage_model::record::{BucketId, PACKS};
+use storage_model::version::{Hlc, Order, Version, VersionId, merge};
+
+/// The field of the document with the beginning of its range.
+const FROM: &str = "from";
+
+/// A pack as it was read.
+struct StoredPack {
+    pack: Pack,
+    range: Range<String>,
+    /// For compare-and-set; `None`: the document does not exist.
+    seen: Option<Order>,
+}
+
+fn documents_of(bucket: BucketId) -> String {
+    format!("{PACKS}{}/", bucket.0.as_simple())
+}
+
+/// Merges the stored record of a version with its archived (packed) tombstone.
+pub(crate) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<Version> {
+    match (held, packed) {
+        (Some(held), Some(mut packed)) if held.birth.is_none() => {
+            merge::join(&mut packed, &held);
+            // A guard has made the purge void, but the bytes are gone: the version has yet to arrive again.
+            if packed.purged().is_none() {
+                packed.birth = None;
+            }
+            Some(packed)
+        }
+        (held, packed) => held.or(packed),
+    }
+}
+
+/// Reads and writes the tombstone packs of all buckets.
+pub struct Packs {
+    sets: Arc<Sets>,
+    system: Arc<SystemObjects>,
+    buckets: Arc<Buckets>,
+}
+
+impl Packs {
+    pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
+        Packs { sets, system, buckets }
+    }
+
+    /// Writes tombstones that are no newer than `floor` to the bucket's tombstone archives (packs). On return they are
+    /// durable there, and their records may be dropped from the drives.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]; it is safe to repeat.
+    pub(crate) async fn pack(&self, bucket: &Bucket, floor: Hlc, tombstones: Vec<Version>) -> Result<(), Error> {
+        if !tombstones.is_empty() && self.packed_through(bucket).await? < Some(floor) {
+            let raise = |now: &mut Bucket| {
+                now.packed_through = now.packed_through.max(Some(floor));
+                Ok(())
+            };
+            self.buckets.change_bucket(&bucket.name, raise).await?;
+        }
+        let mut left = Pack::default();
+        tombstones.into_iter().for_each(|version| left.add(version));
+        while let Some(first) = left.0.keys().next() {
+            let mut stored = self.pack_at(bucket.id, first).await?;
+            // Nothing is added to a pack whose split was cut off: its parts may exist already, and would hide it.
+            if stored.pack.cuts().is_empty() {
+                left.take_before(&stored.range.end).0.into_values().for_each(|version| stored.pack.add(version));
+                stored.seen = Some(self.write_pack(bucket.id, &stored).await?);
+            }
+            self.split(bucket.id, stored).await?;
+        }
+        Ok(())
+    }
+
+    /// Splits a pack that is too large: its lower parts become packs, from the lowest on, and then it drops them.
+    async fn split(&self, bucket: BucketId, mut stored: StoredPack) -> Result<(), Error> {
+        let cuts = stored.pack.cuts();
+        for cut in &cuts {
+            let range = std::mem::replace(&mut stored.range.start, cut.clone())..cut.clone();
+            match self.write_pack(bucket, &StoredPack { pack: stored.pack.take_before(cut), range, seen: None }).await {
+                Err(err) if !is_race(&err) => return Err(err),
+                _ => {}
+            }
+        }
+        if cuts.is_empty() { Ok(()) } else { self.write_pack(bucket, &stored).await.map(drop) }
+    }
+
+    async fn write_pack(&self, bucket: BucketId, stored: &StoredPack) -> Result<Order, Error> {
+        let bytes = Bytes::from(stored.pack.to_bytes().map_err(Error::Body)?);
+        let size_bytes = bytes.len() as u64;
+        let expect = BodyClaims { size_bytes: Some(size_bytes), is_replica: true, ..BodyClaims::default() };
+        let key = documents_of(bucket) + &stored.range.end;
+        let set = self.sets.place(BucketId::SYSTEM, &key, Some(size_bytes)).await?;
+        let data = set.store_body(stream::iter([Ok(bytes)]).boxed(), expect, None).await?.data;
+        let fields = BTreeMap::from([(FROM.to_owned(), stored.range.start.clone())]);
+        let content = DocumentContent { fields, size_bytes, data, ..DocumentContent::default() };
+        self.system.swap_document(&key, stored.seen.as_ref(), Some(&content)).await
+    }
+
+    /// Returns the pack whose range contains the sort key `place`.
+    async fn pack_at(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
+        for _ in 0..RACES_MAX {
+            let stored = self.first_pack_behind(bucket, place).await?;
+            // Otherwise it was split while it was looked for.
+            if stored.range.start.as_str() <= place {
+                return Ok(stored);
+            }
+        }
+        Err(Error::Unavailable("cannot find the tombstone pack for the key; retry the request".into()))
+    }
+
+    async fn first_pack_behind(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
+        let prefix = documents_of(bucket);
+        let mut after = Some(format!("{prefix}{place}"));
+        while after.is_some() {
+            let scan = self.sets.scan(BucketId::SYSTEM, &prefix, after.as_deref(), 1, Depth::All).await?;
+            if let Some((document, record)) =
+                scan.keys.iter().find_map(|key| SystemDocument::of(&key.records).zip(key.records.first()))
+            {
+                let SystemDocument { key, order, mut content } = document;
+                let read: Result<Vec<Bytes>, _> =
+                    self.sets.read_blobs(record, 0..content.size_bytes).try_collect().await;
+                let pack = Pack::from_bytes(&read.map_err(|err| Error::Unavailable(err.to_string()))?.concat());
+                let pack = pack.ok_or_else(|| Error::Corrupt(format!("cannot decode system object {key:?}")))?;
+                let range = content.fields.remove(FROM).unwrap_or_default()..key[prefix.len()..].to_owned();
+                return Ok(StoredPack { pack, range, seen: Some(order) });
+            }
+            after = scan.through;
+        }
+        Ok(StoredPack { pack: Pack::default(), range: String::new()..END.to_owned(), seen: None })
+    }
+
+    /// Reads the bucket's `packed_through` again, because packing may have begun since the caller read the bucket.
+    async fn packed_through(&self, bucket: &Bucket) -> Result<Option<Hlc>, Error> {
+        match self.buckets.bucket_by_name(&bucket.name).await? {
+            now if now.id == bucket.id => Ok(now.packed_through),
+            now => Err(Error::NoSuchBucket(now.name)),
+        }
+    }
+
+    /// Looks up the archived (packed) tombstone of a version. `born` is its creation time, if known, which lets recent
+    /// versions skip the search.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::NoSuchBucket`].
+    pub(crate) async fn packed(
+        &self,
+        bucket: &Bucket,
+        key: &str,
+        id: VersionId,
+        born: Option<Hlc>,
+    ) -> Result<Option<Version>, Error> {
+        let through = self.packed_through(bucket).await?;
+        if through.is_none() || born > through {
+            return Ok(None);
+        }
+        let place = place(key, id);
+        Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
+    }
+
+    /// Adds the archived (packed) tombstones to `stretch`, the result of scanning the keys after `after`. If its key
+    /// range has more than `limit` archived tombstones, the range is shortened.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::NoSuchBucket`].
+    pub(crate) async fn with_packed(
+        &self,
+        bucket: &Bucket,
+        (prefix, after): (&str, Option<&str>),
+        limit: usize,
+        mut stretch: Stretch,
+    ) -> Result<Stretch, Error> {
+        if self.packed_through(bucket).await?.is_none() {
+            return Ok(stretch);
+        }
+        let mut all: BTreeMap<String, Version> = BTreeMap::new();
+        let mut from = before_key(prefix).max(after.map(behind_key).unwrap_or_default());
+        let is_within = |key: &String, through: &Option<String>| through.as_ref().is_none_or(|through| key <= through);
+        'packs: while from != END {
+            let StoredPack { mut pack, range, .. } = self.pack_at(bucket.id, &from).await?;
+            for (place, version) in pack.0.split_off(&from) {
+                if !version.key.starts_with(prefix) || !is_within(&version.key, &stretch.through) {
+                    break 'packs;
+                }
+                if all.len() + 1 == limit {
+                    stretch.through = Some(version.key.clone());
+                }
+                all.insert(place, version);
+            }
+            from = range.end;
+        }
+        for held in stretch.versions.into_iter().filter(|held| is_within(&held.key, &stretch.through)) {
+            let place = place(&held.key, held.id);
+            let whole = joined(Some(held), all.remove(&place));
+            all.extend(whole.map(|whole| (place, whole)));
+        }
+        Ok(Stretch { versions: all.into_values().collect(), through: stretch.through })
+    }
+
+    /// Deletes the tombstone archives (packs) of a bucket that no longer exists.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub(crate) async fn delete_packs(&self, bucket: BucketId) -> Result<(), Error> {
+        let mut after = None;
+        loop {
+            let (documents, through) = self.system.documents_after(&documents_of(bucket), after.as_deref()).await?;
+            for document in &documents {
+                self.system.delete_document(document).await?;
+            }
+            let Some(through) = through else { return Ok(()) };
+            after = Some(through);
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Reads the full replicated state of a range of keys, so that two sites can compare their buckets.
+use super::Packs;
+use crate::Error;
+use crate::set::scan::Depth;
+use storage_model::version::Version;
+
+/// The full replicated state of a range of keys. It includes tombstones, and versions for which only tag or Object Lock
+/// changes have arrived so far.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Stretch {
+    /// The versions, sorted by key. The order within a key is unspecified.
+    pub versions: Vec<Version>,
+    /// The last key that the result covers, or `None` if it reaches the end of the bucket.
+    pub through: Option<String>,
+}
+
+impl Packs {
+    /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`. A key is never
+    /// split between results.
+    pub async fn stretch(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Stretch, Error> {
+        let bucket = self.buckets.bucket_by_name(bucket).await?;
+        let scan = self.sets.scan(bucket.id, prefix, after, limit.max(1), Depth::All).await?;
+        let records = scan.keys.into_iter().flat_map(|key| key.records);
+        let held = Stretch { versions: records.map(|r| r.version).collect(), through: scan.through };
+        self.with_packed(&bucket, (prefix, after), limit.max(1), held).await
+    }
+}

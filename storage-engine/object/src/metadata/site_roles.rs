@@ -1,0 +1,260 @@
+//! The durable role of this site, active or standby, for each failover group.
+//!
+//! The store decides and saves, and its replicators carry messages. `machine` is the pure protocol over the types of `state`,
+//! and `fence` applies the roles to the writes of clients. Each group is one system object.
+pub(crate) mod fence;
+mod machine;
+mod state;
+
+pub use machine::{Event, Plan, Refusal};
+pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
+
+use super::bucket::name::DRILL_PREFIX;
+use super::feed::Feed;
+use super::system::SystemObjects;
+use super::system::document::DocumentContent;
+use crate::pool::Sets;
+use crate::{Error, Fences};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::time::Instant;
+
+const LOG_TARGET: &str = "storage_engine::object::site_roles";
+
+/// The name of the operation in the private API.
+pub const OPERATION: &str = "FailoverRoles";
+const PREFIX: &str = "site-roles/";
+/// The field of the system object that holds the state, as JSON.
+const FIELD: &str = "group";
+/// The most groups in use. Every write is compared with each of them.
+const GROUPS_MAX: usize = 64;
+/// The largest state of one group. It bounds what a peer can make this site save.
+const STATE_BYTES_MAX: usize = 48 << 10;
+/// How long a store that has just started waits to hear whether it was replaced by force. It then trusts its saved role,
+/// because it may be the only survivor.
+const START_GRACE: Duration = Duration::from_secs(4);
+
+/// A replicator's request. Each is answered with [`Groups`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    List,
+    Step {
+        group: String,
+        event: Event,
+    },
+    /// Waits briefly for the writes that a group's fence can no longer stop, and fails with [`Error::Conflict`] if any remain.
+    Drain {
+        group: String,
+    },
+    /// Ends the waits for changed buckets, which renews the measurements of idle links.
+    Wake,
+    Remove {
+        group: String,
+    },
+}
+
+/// The state of each group that a request concerns, with the role that the store enforces.
+pub type Groups = BTreeMap<String, (Group, Role)>;
+
+/// A group whose state is on the drives.
+struct Saved {
+    group: Group,
+    /// When the state was read from the drives, unless a peer has answered since.
+    unconfirmed_since: Option<Instant>,
+}
+
+impl Saved {
+    fn role(&self, now: u64) -> Role {
+        let is_in_grace = self.unconfirmed_since.is_some_and(|since| since.elapsed() < START_GRACE);
+        match self.group.role(now) {
+            Role::Active if is_in_grace && !self.group.consent.peers.is_empty() => Role::Unconfirmed,
+            role => role,
+        }
+    }
+}
+
+/// The roles of a store.
+pub struct FailoverRoles {
+    sets: Arc<Sets>,
+    system: Arc<SystemObjects>,
+    feed: Arc<Feed>,
+    /// Whether the store is known to have no group in use.
+    is_unused: AtomicBool,
+    /// `None` until the groups have been read.
+    saved: watch::Sender<Option<BTreeMap<String, Saved>>>,
+    /// Held during a change. A state whose write failed may be on the drives, so it stays here and is written before any other.
+    unsaved: Mutex<Option<(String, Group)>>,
+    /// Counts the writes that have passed the fence.
+    admitted: Fences,
+    /// Each write that began while no group was in use holds a reference.
+    unchecked: Arc<()>,
+}
+
+impl FailoverRoles {
+    pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, feed: Arc<Feed>) -> Self {
+        let (is_unused, saved, unsaved, admitted, unchecked) = Default::default();
+        FailoverRoles { sets, system, feed, is_unused, saved, unsaved, admitted, unchecked }
+    }
+
+    /// Executes a replicator's request.
+    pub(crate) async fn execute(&self, request: Request) -> Result<Groups, Error> {
+        self.refresh().await?;
+        let only = match request {
+            Request::List => None,
+            Request::Step { group, event } => self.step(&group, event).await.map(|()| Some(group))?,
+            Request::Drain { group } => self.drain(&group).await.map(|()| Some(group))?,
+            Request::Remove { group } => self.remove(&group).await.map(|()| Some(group))?,
+            Request::Wake => {
+                self.sets.activity.wake();
+                return Ok(Groups::new());
+            }
+        };
+        let now = self.sets.clock.now_millis();
+        let saved = self.saved.borrow();
+        let asked = saved.iter().flatten().filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
+        Ok(asked.map(|(name, saved)| (name.clone(), (saved.group.clone(), saved.role(now)))).collect())
+    }
+
+    /// Returns the role for a bucket or, with `None`, that of the group which includes `*`.
+    pub(crate) async fn role(&self, bucket: Option<&str>) -> Result<Role, Error> {
+        self.refresh().await?;
+        Ok(self.known_role(bucket.unwrap_or("*")).0)
+    }
+
+    /// Returns the role for a bucket, and when its term began. A group that is named after a drill's bucket overrides all others.
+    fn known_role(&self, bucket: &str) -> (Role, u64) {
+        let now = self.sets.clock.now_millis();
+        let saved = self.saved.borrow();
+        let groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.buckets().contains(bucket));
+        let of_drill = saved.as_ref().and_then(|all| all.get(bucket)).filter(|_| bucket.starts_with(DRILL_PREFIX));
+        let role = |saved: &Saved| (saved.role(now), saved.group.term.at);
+        of_drill.map(role).or_else(|| groups.map(role).max()).unwrap_or_default()
+    }
+
+    /// Returns the sites for which the synchronous rules of a bucket do not fail.
+    pub(crate) fn excused(&self, bucket: &str) -> BTreeSet<String> {
+        let saved = self.saved.borrow();
+        let groups = saved.iter().flat_map(BTreeMap::values).map(|it| &it.group);
+        groups.filter(|it| it.buckets().contains(bucket)).flat_map(|it| it.term.excused.clone()).collect()
+    }
+
+    fn group(&self, name: &str) -> Option<Group> {
+        self.saved.borrow().as_ref()?.get(name).map(|saved| saved.group.clone())
+    }
+
+    fn names_where(&self, wanted: impl Fn(&Group) -> bool) -> Vec<String> {
+        self.saved.borrow().iter().flatten().filter(|(_, it)| wanted(&it.group)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Reads the groups once, and undoes the switches whose deadline has passed. That needs no replicator.
+    async fn refresh(&self) -> Result<(), Error> {
+        let is_loaded = self.saved.borrow().is_some();
+        if !is_loaded {
+            drop(Box::pin(self.lock()).await?);
+        }
+        let now = self.sets.clock.now_millis();
+        for name in self.names_where(|group| group.own_switch().is_some_and(|switch| now >= switch.deadline)) {
+            Box::pin(self.step(&name, Event::Tick)).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the lock for a change, and makes the memory and the drives agree.
+    async fn lock(&self) -> Result<MutexGuard<'_, Option<(String, Group)>>, Error> {
+        let mut unsaved = self.unsaved.lock().await;
+        let is_loaded = self.saved.borrow().is_some();
+        if !is_loaded {
+            let mut found = BTreeMap::new();
+            for document in self.system.documents(PREFIX).await? {
+                let key = &document.key;
+                let group = serde_json::from_str(document.content.fields.get(FIELD).map_or("", String::as_str));
+                let group = group.map_err(|error| Error::Corrupt(format!("system object {key}: {error}")))?;
+                found.insert(key[PREFIX.len()..].to_owned(), Saved { group, unconfirmed_since: Some(Instant::now()) });
+            }
+            self.publish(|all| *all = found);
+        }
+        self.save(&mut unsaved).await?;
+        Ok(unsaved)
+    }
+
+    async fn step(&self, name: &str, mut event: Event) -> Result<(), Error> {
+        let mut unsaved = self.lock().await?;
+        let before = match self.group(name) {
+            Some(group) => group,
+            None if !matches!(event, Event::Configure { .. }) => {
+                return Err(Error::Unavailable(format!("the store has not applied failover group {name} yet")));
+            }
+            None if self.names_where(Group::is_in_use).len() >= GROUPS_MAX => {
+                return Err(Error::Conflict(format!("a site can have at most {GROUPS_MAX} failover groups")));
+            }
+            None => Group { site: self.system.origin.as_str().into(), ..Group::default() },
+        };
+        if let Event::Force { feed_end, .. } = &mut event {
+            *feed_end = Some(hex::encode(self.feed.end().0));
+        }
+        let is_command = matches!(event, Event::Start(_) | Event::Force { .. });
+        let confirms = matches!(event, Event::Hear(_) | Event::NoGroupAt(_) | Event::Force { .. });
+        let rivals = self.names_where(|other| other.has_roles() && other.buckets().overlaps(before.buckets()));
+        let rival = rivals.iter().find(|other| !other.starts_with(DRILL_PREFIX) && !name.starts_with(DRILL_PREFIX));
+        if let Some(other) = rival.filter(|_| is_command && !before.has_roles()) {
+            let advice = "exclude them from one group, or return that group to active-active";
+            return Err(Error::Conflict(format!("group {other} already has roles for some of the buckets; {advice}")));
+        }
+        let mut next = before.clone();
+        next.step(event, self.sets.clock.now_millis()).map_err(|refusal| Error::Conflict(refusal.to_string()))?;
+        if next != before {
+            if encode(&next).len() > STATE_BYTES_MAX {
+                return Err(Error::Invalid(format!(
+                    "the state of failover group {name} exceeds {STATE_BYTES_MAX} bytes"
+                )));
+            }
+            *unsaved = Some((name.to_owned(), next));
+            self.save(&mut unsaved).await?;
+        }
+        if confirms {
+            self.publish(|all| all.get_mut(name).into_iter().for_each(|saved| saved.unconfirmed_since = None));
+        }
+        Ok(())
+    }
+
+    async fn save(&self, unsaved: &mut Option<(String, Group)>) -> Result<(), Error> {
+        let Some((name, group)) = unsaved.clone() else { return Ok(()) };
+        let content =
+            DocumentContent { fields: [(FIELD.to_owned(), encode(&group))].into(), ..DocumentContent::default() };
+        self.system.put_document(&format!("{PREFIX}{name}"), &content).await?;
+        *unsaved = None;
+        let now = self.sets.clock.now_millis();
+        let (role, term) = (group.role(now), group.term.number);
+        if self.group(&name).is_none_or(|old| (old.role(now), old.term.number) != (role, term)) {
+            tracing::info!(target: LOG_TARGET, group = name, role = role.name(), term, "The site's role has changed.");
+        }
+        self.publish(|all| {
+            let unconfirmed_since = all.get(&name).and_then(|old| old.unconfirmed_since);
+            all.insert(name, Saved { group, unconfirmed_since });
+        });
+        Ok(())
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), Error> {
+        let _lock = self.lock().await?;
+        self.system.delete_key(&format!("{PREFIX}{name}")).await?;
+        self.publish(|all| drop(all.remove(name)));
+        Ok(())
+    }
+
+    fn publish(&self, change: impl FnOnce(&mut BTreeMap<String, Saved>)) {
+        self.saved.send_modify(|all| {
+            let all = all.get_or_insert_default();
+            change(all);
+            self.is_unused.store(!all.values().any(|saved| saved.group.is_in_use()), Ordering::SeqCst);
+        });
+    }
+}
+
+fn encode(group: &Group) -> String {
+    serde_json::to_string(group).expect("all map keys are strings")
+}

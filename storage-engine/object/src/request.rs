@@ -1,0 +1,10 @@
+//! The fourth layer: the requests of clients and of other sites.
+pub(crate) mod buckets;
+pub mod coordination;
+pub mod direct;
+pub mod long_poll;
+pub mod migration;
+pub mod operation;
+pub(crate) mod read;
+pub(crate) mod replica;
+pub(crate) mod writer;

@@ -1,0 +1,183 @@
+//! Writes whose result depends on other sites: conditional writes that one site decides, and synchronous replication.
+//!
+//! Both are options of a bucket's replication destinations, and a bucket without them never gets past
+//! [`Coordinator::policy`]. The store does not connect to other sites. Its replicators call `Objects::coordinate` to report on
+//! their links, to carry messages, and to fetch the conditional writes that another site must decide.
+//!
+//! - `policy` derives the options of a key from the destinations, and `links` keeps what the replicators report.
+//! - `synchronous` holds back a response until enough destinations have the write.
+//! - `role` is the pure protocol that chooses the deciding site, and `roles` saves its state.
+//! - `forward` routes a conditional write to that site through `queue`, and `decide` commits it there.
+//!
+//! docs/design/conditional-writes.md explains why the protocol is safe.
+mod decide;
+mod forward;
+mod links;
+mod message;
+pub mod planted;
+mod policy;
+mod queue;
+mod role;
+mod roles;
+mod synchronous;
+
+pub use message::{
+    Barrier, LinkState, Outcome, Proposal, Receipt, Reply, Request, RoleStatus, RoleTerm, RoleView, Status,
+    SynchronousStatus, Terms,
+};
+pub(crate) use policy::{Change, Policy};
+pub(crate) use synchronous::{Admitted, Expected};
+
+use super::read::Reader;
+use super::replica::Replicas;
+use crate::metadata::bucket::Buckets;
+use crate::metadata::encryption::Encryptor;
+use crate::metadata::feed::Feed;
+use crate::metadata::packed::Packs;
+use crate::metadata::site_roles::FailoverRoles;
+use crate::metadata::system::SystemObjects;
+use crate::pool::Sets;
+use crate::{Body, Error};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::feed::delivery::Destinations;
+
+/// The longest wait of a replicator for a forwarded write. It then asks again.
+const POLL_MAX: Duration = Duration::from_secs(30);
+
+tokio::task_local! {
+    /// Set while writes wait for no other site.
+    static IS_EXEMPT: ();
+}
+
+/// Runs writes without the options of their bucket. A drill uses it to probe and to clean up while it has cut the links.
+pub async fn exempt<T>(writes: impl Future<Output = T>) -> T {
+    IS_EXEMPT.scope((), writes).await
+}
+
+/// The state that a store keeps in memory to coordinate writes with other sites.
+pub(crate) struct Coordinator {
+    sets: Arc<Sets>,
+    system: Arc<SystemObjects>,
+    buckets: Arc<Buckets>,
+    feed: Arc<Feed>,
+    encryptor: Arc<Encryptor>,
+    packs: Arc<Packs>,
+    reader: Arc<Reader>,
+    replicas: Arc<Replicas>,
+    links: links::Links,
+    waiters: synchronous::Waiters,
+    roles: roles::Roles,
+    queue: queue::Queue,
+    pub(crate) site_roles: FailoverRoles,
+}
+
+impl Coordinator {
+    pub(crate) fn new(
+        sets: Arc<Sets>,
+        system: Arc<SystemObjects>,
+        buckets: Arc<Buckets>,
+        feed: Arc<Feed>,
+        encryptor: Arc<Encryptor>,
+        packs: Arc<Packs>,
+        reader: Arc<Reader>,
+        replicas: Arc<Replicas>,
+    ) -> Self {
+        let (links, waiters, roles, queue) = Default::default();
+        let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone());
+        Coordinator {
+            site_roles,
+            sets,
+            system,
+            buckets,
+            feed,
+            encryptor,
+            packs,
+            reader,
+            replicas,
+            links,
+            waiters,
+            roles,
+            queue,
+        }
+    }
+
+    /// Executes a replicator's request. `body` is the data of [`Request::Decide`], and the returned body is that of
+    /// [`Reply::Proposal`].
+    pub async fn coordinate(
+        self: &Arc<Self>,
+        request: Request,
+        body: Option<Body>,
+    ) -> Result<(Reply, Option<Body>), Error> {
+        let Coordinator { links, waiters, queue, .. } = &**self;
+        let reply = match request {
+            Request::Report { links: states } => {
+                links.report(states);
+                Reply::Status(self.coordination_status().await?)
+            }
+            Request::Receipt(receipt) => {
+                waiters.deliver(&receipt);
+                Reply::Done
+            }
+            Request::View { bucket, prefix } => Reply::View(self.role_view(&bucket, &prefix).await?),
+            Request::Hear { bucket, prefix, site, view, is_complete } => {
+                Reply::View(self.hear(&bucket, &prefix, &site, view, is_complete).await?)
+            }
+            Request::Move { bucket, prefix, to, is_forced } => {
+                Reply::Moved(self.move_role(&bucket, &prefix, &to, is_forced).await?)
+            }
+            Request::IsDeposed { bucket, key, site } => Reply::IsDeposed(self.is_deposed(&bucket, &key, &site).await?),
+            Request::Unacknowledged => Reply::Unacknowledged(waiters.unacknowledged()),
+            Request::NextProposal { wait_millis } => {
+                let Some((proposal, data)) = queue.next(Duration::from_millis(wait_millis).min(POLL_MAX)).await else {
+                    return Ok((Reply::Done, None));
+                };
+                return Ok((Reply::Proposal(Box::new(proposal)), Some(data)));
+            }
+            Request::Resolve { number, outcome } => {
+                queue.resolve(number, outcome);
+                Reply::Done
+            }
+            Request::Decide { bucket, site, version, terms, traceparent } => {
+                Reply::Outcome(self.decide_for(&site, &bucket, (*version, body), terms, traceparent).await?)
+            }
+        };
+        Ok((reply, None))
+    }
+
+    /// Returns the options of a bucket's destinations, or `None` if no destination has one.
+    pub(crate) async fn policy(&self, bucket: &str) -> Result<Option<Policy>, Error> {
+        let destinations = self.feed.destinations_and_placeholders(bucket).await?;
+        let policy = destinations.and_then(|destinations| Policy::of(bucket, destinations));
+        Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()).map(|policy| self.excusing(policy)))
+    }
+
+    /// Lets the synchronous rules continue without the sites that a failover has excused.
+    fn excusing(&self, mut policy: Policy) -> Policy {
+        policy.excused = self.site_roles.excused(&policy.bucket);
+        policy
+    }
+
+    /// Acts on the reported state of the links, and describes the options of all buckets.
+    async fn coordination_status(&self) -> Result<Status, Error> {
+        let (mut roles, mut synchronous) = (Vec::new(), Vec::new());
+        for (bucket, destinations) in self.feed.all_destinations().await? {
+            let Some(policy) = Policy::of(&bucket, destinations) else { continue };
+            for scope in policy.scopes() {
+                roles.push(self.advance_role(&scope).await?);
+            }
+            synchronous.extend(self.synchronous_status(&self.excusing(policy)));
+        }
+        Ok(Status { barrier: self.links.issue(self.sets.clock.now_millis()), roles, synchronous })
+    }
+
+    /// Replaces the replication destinations of all buckets. Only the lists that have changed are written.
+    pub async fn set_destinations(&self, mut all: Destinations) -> Result<(), Error> {
+        all.retain(|_, list| !list.is_empty());
+        let prepare = async {
+            self.prepare_roles(&all).await?;
+            self.prepare_synchronous(&all).await
+        };
+        self.feed.save_destinations(&all, prepare).await
+    }
+}

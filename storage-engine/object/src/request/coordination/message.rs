@@ -1,0 +1,266 @@
+//! The messages between a store and its replicators, and between sites. They are encoded as JSON, and unknown fields are
+//! ignored.
+use crate::Conditions;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use storage_model::version::{Order, Version};
+
+/// A replicator's request to its store.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Request {
+    /// Reports the links that the replicator owns, and asks for the [`Status`].
+    Report { links: Vec<LinkState> },
+    /// Reports that a destination has stored a change.
+    Receipt(Box<Receipt>),
+    /// Asks what this site knows about the deciding site of a prefix.
+    View { bucket: String, prefix: String },
+    /// Passes on what `site` knows, and asks what this site knows afterwards. `view` is absent if that site has no deciding
+    /// site for the prefix. `is_complete` is false while this store may have lost data.
+    Hear { bucket: String, prefix: String, site: String, view: Option<RoleView>, is_complete: bool },
+    /// Makes `to` the deciding site. A forced move does not wait for the sites that have stopped answering.
+    Move { bucket: String, prefix: String, to: String, is_forced: bool },
+    /// Asks whether `site` was passed over by a forced takeover of the key's prefix, and has not learned of it yet.
+    IsDeposed { bucket: String, key: String, site: String },
+    /// Asks which of the recent versions of synchronous rules were not acknowledged to their clients.
+    Unacknowledged,
+    /// Waits for a conditional write that another site must decide.
+    NextProposal { wait_millis: u64 },
+    /// Returns the result of the [`Proposal`] with this number.
+    Resolve { number: u64, outcome: Outcome },
+    /// Decides a conditional write of a client of `site`.
+    Decide {
+        bucket: String,
+        site: String,
+        #[serde(with = "encoded::version")]
+        version: Box<Version>,
+        terms: Terms,
+        traceparent: Option<String>,
+    },
+}
+
+/// The store's reply to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Reply {
+    Done,
+    Status(Status),
+    View(Option<RoleView>),
+    Moved(RoleTerm),
+    IsDeposed(bool),
+    /// Version IDs as S3 shows them.
+    Unacknowledged(BTreeSet<String>),
+    Proposal(Box<Proposal>),
+    Outcome(Outcome),
+}
+
+/// A point in a store's history. Once a link has passed it, its destination has every change that was committed earlier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Barrier {
+    /// Identifies the store's process, because `tick` starts again in each.
+    pub session: u64,
+    pub tick: u64,
+    /// The store's clock when it issued the barrier, in Unix milliseconds.
+    pub millis: u64,
+}
+
+/// The state of a link, as the replicator that owns it sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkState {
+    /// The ID of the link's destination.
+    pub destination: String,
+    /// Whether the link can send now.
+    pub is_up: bool,
+    /// The link's lag, if it is known.
+    pub lag_millis: Option<u64>,
+    /// The newest barrier that the link has passed.
+    pub passed: Option<Barrier>,
+}
+
+/// The confirmation that a destination has durably stored a change.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Receipt {
+    pub bucket: String,
+    /// The ID of the destination.
+    pub destination: String,
+    /// Whether the change included the version's creation, and therefore its data.
+    pub has_birth: bool,
+    /// The change without its creation record, which can be large.
+    #[serde(with = "encoded::version")]
+    pub version: Box<Version>,
+}
+
+/// A conditional write on its way to the deciding site.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// Identifies the proposal in [`Request::Resolve`].
+    pub number: u64,
+    pub bucket: String,
+    /// The name of the replication rule whose link leads to the deciding site.
+    pub rule: String,
+    /// The ID of the deciding site.
+    pub site: String,
+    /// The version to create. The deciding site gives it its own origin and timestamp.
+    #[serde(with = "encoded::version")]
+    pub version: Box<Version>,
+    pub terms: Terms,
+    pub traceparent: Option<String>,
+}
+
+/// What must hold for a conditional write to succeed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    pub conditions: Conditions,
+    /// The key's latest version at the client's site, if it may still be on its way. The conditions are evaluated only after
+    /// it has arrived.
+    #[serde(with = "encoded::order")]
+    pub after: Option<Order>,
+}
+
+/// The deciding site's answer to a conditional write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The version was created. `order` is always present.
+    Committed {
+        #[serde(with = "encoded::order")]
+        order: Option<Order>,
+        #[serde(with = "encoded::order")]
+        base: Option<Order>,
+        /// The [`RoleTerm::takeovers`] of the term in which the write was decided.
+        takeovers: u32,
+        /// The other sites that have confirmed the version.
+        holders: BTreeSet<String>,
+    },
+    /// The request header `condition` did not hold or, without one, the key does not exist. Nothing was written.
+    Refused {
+        condition: Option<String>,
+        /// The key's latest version at the deciding site.
+        #[serde(with = "encoded::order")]
+        latest: Option<Order>,
+    },
+    /// The site does not decide at the moment, for this reason. Nothing was written, so the write can be sent again.
+    NotDeciding(String),
+    /// The write failed for this reason, and may still take effect.
+    Failed(String),
+}
+
+/// A period in which one site decides the conditional writes of a prefix. The greatest term wins, compared field by field.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RoleTerm {
+    /// The number of forced takeovers so far.
+    pub takeovers: u32,
+    pub number: u64,
+    /// The ID of the deciding site.
+    pub site: String,
+    /// The sites that may still have been deciding when the term was proposed.
+    pub predecessors: BTreeSet<String>,
+    /// The sites that a forced takeover does not wait for.
+    pub excused: BTreeSet<String>,
+    /// The site that the resources named when a command chose another one. Resources that still name it move nothing.
+    pub overrides: Option<String>,
+}
+
+/// What one site knows about the deciding site of a prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleView {
+    /// The deciding site that this site's resources name.
+    pub named: String,
+    /// The sites to which this site replicates the prefix.
+    pub peers: BTreeSet<String>,
+    pub term: Option<RoleTerm>,
+    /// Whether the term's site has every write that this site made before it learned of the term.
+    pub is_drained: bool,
+    /// Whether the term's site is known to have started deciding.
+    pub has_started: bool,
+    /// Whether this site decides now.
+    pub is_deciding: bool,
+    /// The sites that this site waits for before it starts deciding.
+    pub waits_for: BTreeSet<String>,
+    /// The peers to which this site's links cannot send. A client there cannot see the write that it lost against.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unserved: BTreeSet<String>,
+}
+
+/// The state of the options of all buckets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// A new barrier for the links to pass.
+    pub barrier: Barrier,
+    pub roles: Vec<RoleStatus>,
+    pub synchronous: Vec<SynchronousStatus>,
+}
+
+/// The state of the deciding site of a prefix, as this site sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleStatus {
+    pub bucket: String,
+    pub prefix: String,
+    /// The deciding site that this site's resources name.
+    pub named: String,
+    pub term: Option<RoleTerm>,
+    /// Whether the term's site is this one and decides, or has recently said that it decides.
+    pub is_available: bool,
+    /// The sites that the term's site waits for before it starts deciding.
+    pub waits_for: BTreeSet<String>,
+    /// Whether the term's site says that its link to this site cannot send.
+    pub is_unserved: bool,
+    /// The sites that have not answered recently.
+    pub silent: BTreeSet<String>,
+    /// The sites that have no deciding site for the prefix.
+    pub without_option: BTreeSet<String>,
+    /// The sites whose resources name another deciding site than `named`, each with that site.
+    pub disagreeing: BTreeMap<String, String>,
+}
+
+/// The state of one rule's synchronous replication.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SynchronousStatus {
+    pub bucket: String,
+    pub rule: String,
+    /// Whether enough links are up for a write to be confirmed.
+    pub has_enough_links: bool,
+    /// Whether writes are acknowledged without waiting, or such writes have not reached enough destinations yet.
+    pub is_degraded: bool,
+    /// Whether a write has recently failed because its confirmation came too late.
+    pub has_timed_out: bool,
+    /// Whether an earlier process of the store may have acknowledged writes that too few destinations have. `is_degraded`
+    /// does not cover those writes.
+    #[serde(default)]
+    pub has_unconfirmed_past: bool,
+}
+
+/// Serde adapters that put the binary encoding of a value into a base64 string.
+mod encoded {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) mod version {
+        use super::*;
+        use storage_model::version::Version;
+
+        pub fn serialize<S: Serializer>(version: &Version, to: S) -> Result<S::Ok, S::Error> {
+            STANDARD.encode(version.to_bytes()).serialize(to)
+        }
+
+        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Version>, D::Error> {
+            let bytes = STANDARD.decode(String::deserialize(from)?).map_err(Error::custom)?;
+            Version::from_bytes(&bytes).map(Box::new).map_err(Error::custom)
+        }
+    }
+
+    pub(super) mod order {
+        use super::*;
+        use storage_model::version::Order;
+        use storage_model::wire::Fields;
+
+        pub fn serialize<S: Serializer>(order: &Option<Order>, to: S) -> Result<S::Ok, S::Error> {
+            order.as_ref().map(|order| STANDARD.encode(order.to_fields().to_bytes())).serialize(to)
+        }
+
+        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Order>, D::Error> {
+            let Some(text) = Option::<String>::deserialize(from)? else { return Ok(None) };
+            let bytes = STANDARD.decode(text).map_err(Error::custom)?;
+            Fields::parse(&bytes).and_then(Order::from_fields).map(Some).map_err(Error::custom)
+        }
+    }
+}

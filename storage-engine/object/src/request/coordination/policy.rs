@@ -1,0 +1,171 @@
+//! Derives the deciding site and the synchronous requirements of a write from a bucket's destinations. It does no I/O.
+use crate::Error;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage_core::feed::delivery::{Destination, Guarantees, Synchronous};
+use storage_model::version::Version;
+
+/// The destinations of a bucket of which at least one has an option.
+#[derive(Clone)]
+pub(crate) struct Policy {
+    pub(super) bucket: String,
+    destinations: Arc<[Destination]>,
+    /// The sites that a failover has excused.
+    pub(super) excused: BTreeSet<String>,
+}
+
+/// The kind of a client's write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Object,
+    DeleteMarker,
+    /// The permanent delete of a version.
+    Purge,
+    Tags,
+    Access,
+    /// A change of retention or legal hold.
+    Lock,
+}
+
+/// A destination with an option.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    /// The ID of the destination.
+    pub(super) id: String,
+    pub(super) rule: String,
+    pub(super) site: String,
+    /// Whether its link also sends the versions of other sites.
+    pub(super) relays: bool,
+}
+
+/// The keys that have one deciding site.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Scope {
+    pub(super) bucket: String,
+    pub(super) prefix: String,
+    /// The deciding site that the resources name.
+    pub(super) named: String,
+    /// The other sites that write these keys, by site ID.
+    pub(super) peers: BTreeMap<String, Target>,
+}
+
+/// The destinations that one rule requires a write to reach.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Requirement {
+    pub(super) rule: String,
+    pub(super) targets: Vec<Target>,
+    pub(super) settings: Synchronous,
+    /// Whether the rule needs an excused site. It then continues at once while too few links are up.
+    pub(super) is_excused: bool,
+}
+
+/// Returns the error for a write under a rule that asks for `option`, but is not in effect.
+fn not_in_effect(rule: &str, option: &str) -> Error {
+    let why = "is invalid or lacks a Peer; nothing was written; see `isthmus status`";
+    Error::Replication(format!("rule {rule} requires {option}, but {why}"))
+}
+
+impl Requirement {
+    /// Refuses a write that could only time out, because the rule needs a placeholder to confirm it.
+    pub(super) fn check_in_effect(&self) -> Result<(), Error> {
+        let can_succeed = self.settings.continues || self.is_met(|target| !target.site.is_empty());
+        if can_succeed { Ok(()) } else { Err(not_in_effect(&self.rule, "synchronous replication")) }
+    }
+
+    /// Whether enough of the destinations fulfil `holds`.
+    pub(super) fn is_met(&self, holds: impl Fn(&Target) -> bool) -> bool {
+        if self.settings.needs_all { self.targets.iter().all(holds) } else { self.targets.iter().any(holds) }
+    }
+}
+
+impl Policy {
+    pub(super) fn of(bucket: &str, destinations: Arc<[Destination]>) -> Option<Policy> {
+        destinations.iter().any(|it| it.guarantees.is_some()).then(|| Policy {
+            bucket: bucket.into(),
+            destinations,
+            excused: BTreeSet::new(),
+        })
+    }
+
+    fn with_options(&self) -> impl Iterator<Item = (&Destination, &Guarantees)> {
+        self.destinations.iter().filter_map(|it| Some((it, it.guarantees.as_ref()?)))
+    }
+
+    /// Lists the prefixes that have a deciding site. None of them contains another.
+    pub(super) fn scopes(&self) -> Vec<Scope> {
+        let mut scopes: BTreeMap<&str, Scope> = BTreeMap::new();
+        for (destination, guarantees) in self.with_options().filter(|(it, _)| !it.is_placeholder()) {
+            let Some(named) = &guarantees.deciding_site else { continue };
+            let prefix = &destination.selection.filter.prefix;
+            let scope = scopes.entry(prefix).or_insert_with(|| Scope {
+                bucket: self.bucket.clone(),
+                prefix: prefix.clone(),
+                named: named.clone(),
+                peers: BTreeMap::new(),
+            });
+            scope.peers.insert(guarantees.site.clone(), target(destination, guarantees));
+        }
+        scopes.into_values().collect()
+    }
+
+    /// Returns the scope that contains a key, or `None` if each site decides the key's conditional writes itself.
+    pub(crate) fn scope_of(&self, key: &str) -> Option<Scope> {
+        self.scopes().into_iter().find(|scope| key.starts_with(&scope.prefix))
+    }
+
+    /// Refuses a conditional write of `key` if a rule asks for a deciding site there, but is not in effect.
+    pub(crate) fn check_conditional(&self, key: &str) -> Result<(), Error> {
+        let unmet = self.with_options().find(|(it, guarantees)| {
+            it.is_placeholder() && guarantees.deciding_site.is_some() && key.starts_with(&it.selection.filter.prefix)
+        });
+        unmet.map_or(Ok(()), |(_, guarantees)| Err(not_in_effect(&guarantees.rule, "a deciding site")))
+    }
+
+    /// Lists the requirements of all synchronous rules.
+    pub(super) fn all_requirements(&self) -> Vec<Requirement> {
+        self.requirements_where(|_, _| true)
+    }
+
+    /// Lists the requirements of the synchronous rules that replicate this change of `version`.
+    pub(super) fn requirements(&self, version: &Version, change: Change) -> Vec<Requirement> {
+        self.requirements_where(|destination, guarantees| {
+            let is_sent = match change {
+                Change::Object | Change::Access => true,
+                Change::DeleteMarker => destination.sends_delete_markers,
+                Change::Purge => {
+                    guarantees.sends_version_deletes || destination.sends_delete_markers && version.is_delete_marker()
+                }
+                Change::Tags => guarantees.sends_tags,
+                Change::Lock => guarantees.sends_object_lock,
+            };
+            let is_excluded = |name| version.birth.as_ref().is_some_and(|birth| birth.metadata.contains_key(name));
+            is_sent && destination.selection.contains(version) && !destination.excluded_metadata.iter().any(is_excluded)
+        })
+    }
+
+    fn requirements_where(&self, applies: impl Fn(&Destination, &Guarantees) -> bool) -> Vec<Requirement> {
+        let mut by_rule: BTreeMap<&str, Requirement> = BTreeMap::new();
+        for (destination, guarantees) in self.with_options() {
+            let Some(settings) = guarantees.synchronous.filter(|_| applies(destination, guarantees)) else { continue };
+            let new =
+                || Requirement { rule: guarantees.rule.clone(), targets: Vec::new(), settings, is_excused: false };
+            by_rule.entry(&guarantees.rule).or_insert_with(new).targets.push(target(destination, guarantees));
+        }
+        for requirement in by_rule.values_mut() {
+            requirement.is_excused = !requirement.is_met(|target| !self.excused.contains(&target.site));
+            requirement.settings.continues |= requirement.is_excused;
+        }
+        by_rule.into_values().collect()
+    }
+}
+
+impl Scope {
+    pub(super) fn peer_sites(&self) -> BTreeSet<String> {
+        self.peers.keys().cloned().collect()
+    }
+}
+
+fn target(destination: &Destination, guarantees: &Guarantees) -> Target {
+    let Guarantees { rule, site, relays, .. } = guarantees.clone();
+    Target { id: destination.id.clone(), rule, site, relays }
+}

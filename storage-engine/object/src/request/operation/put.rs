@@ -1,0 +1,213 @@
+//! PutObject: stores a request body as a new version.
+//!
+//! The data is written to the drives and verified before a record references it. The version is committed once a write
+//! quorum has stored that record.
+use super::Operations;
+use crate::metadata::condition::conditions_hold;
+use crate::metadata::encryption::{Owner, Sealing};
+use crate::metadata::quotas::QuotaWrite;
+use crate::metadata::site_roles::FailoverRoles;
+use crate::request::coordination::{Admitted, Change, Expected};
+use crate::set::ballot::{Make, NewId, RecordDraft, Test};
+use crate::set::blob::{BlobSet, StoredBody};
+use crate::{Body, BodyClaims, Bucket, Conditions, Error, Protection, Versioning};
+use std::collections::BTreeMap;
+use storage_core::seal::CustomerKey;
+use storage_drive::entropy;
+use storage_model::record::Record;
+use storage_model::version::{
+    AccessList, Birth, Encryption, Hlc, MadeBy, Order, Part, Tags, Version, VersionId, VersionKind,
+};
+use storage_model::wire::Fields;
+
+/// The metadata and options of a new object: everything except its data.
+#[derive(Default)]
+pub struct NewObject {
+    pub headers: BTreeMap<String, String>,
+    pub metadata: BTreeMap<String, String>,
+    pub tags: BTreeMap<String, String>,
+    /// The object's ACL. If absent, the object is private and belongs to the bucket owner.
+    pub access: Option<String>,
+    /// The user who writes the object. It is stored with multipart uploads.
+    pub writer: Option<String>,
+    pub protection: Protection,
+    /// The requested encryption, or `None` to use the bucket's default.
+    pub encryption: Option<Encryption>,
+    pub expect: BodyClaims,
+    pub conditions: Conditions,
+    pub made_by: MadeBy,
+    pub traceparent: Option<String>,
+}
+
+/// An object or delete marker that is ready to be committed.
+pub(super) struct NewVersion<'a> {
+    pub(super) key: &'a str,
+    pub(super) make: Make<'a>,
+    pub(super) data: BlobSet,
+    pub(super) conditions: &'a Conditions,
+    pub(super) traceparent: Option<String>,
+}
+
+/// The version that a PUT created.
+#[derive(Clone, Debug)]
+pub struct WrittenVersion {
+    pub version: Version,
+    /// Whether S3 responses include the version ID, which they do if versioning is enabled or suspended.
+    pub versioned: bool,
+}
+
+impl Operations {
+    /// Writes an object. On return a write quorum of drives has synced the version and its shards.
+    ///
+    /// If the future is dropped, the version may still appear, once. After [`Error::Unavailable`] it is withdrawn, unless
+    /// a reader has already seen it or the process ends first.
+    ///
+    /// # Source
+    /// ETag and conditions: Amazon S3 API Reference, `PutObject`.
+    pub async fn put(&self, bucket: &str, key: &str, put: NewObject, body: Body) -> Result<WrittenVersion, Error> {
+        let bucket = self.buckets.bucket_by_name(bucket).await?;
+        bucket.check_not_migrating()?;
+        let NewObject {
+            headers,
+            metadata,
+            tags,
+            access,
+            protection,
+            encryption,
+            expect,
+            conditions,
+            made_by,
+            traceparent,
+            ..
+        } = put;
+        let encryption = encryption.or_else(|| bucket.default_encryption());
+        let customer = expect.customer_key.clone();
+        let encryption = customer.as_ref().map(encryption_of).or(encryption);
+        let sealing = match &customer {
+            Some(customer) => Some(Sealing::ByCustomer(customer, key)),
+            None => self.encryptor.sealing(encryption.as_ref(), Owner::Key(bucket.id, key)).await?,
+        };
+        bucket.permits(&protection, self.sets.clock.now_millis())?;
+        self.quotas
+            .check_quota(&bucket, QuotaWrite::Object { key, size_bytes: expect.size_bytes.unwrap_or(0) })
+            .await?;
+        let body = match expect.size_bytes {
+            Some(_) => body,
+            None => {
+                self.quotas.within_quota(&bucket, key, |key, size_bytes| QuotaWrite::Object { key, size_bytes }, body)
+            }
+        };
+        let set = self.sets.place(bucket.id, key, expect.size_bytes).await?;
+        let is_guarded = FailoverRoles::begin_transfer();
+        let (StoredBody { data, size_bytes, etag, crc64nvme, checksums, .. }, seal) =
+            self.encryptor.store_sealed(&set, body, expect, sealing).await?;
+        if is_guarded {
+            Box::pin(self.coordinator.site_roles.admit(&bucket.name)).await?;
+        }
+        let part = Part {
+            number: 1,
+            size_bytes,
+            etag: etag.clone(),
+            checksums: checksums.clone(),
+            seal,
+            unknown: Fields::default(),
+        };
+        let make = |hlc: Hlc, id: VersionId, base: Option<Order>| {
+            let mut version = Version::blank(key, id);
+            let stamp = self.writer.stamp(hlc);
+            version.birth = Some(Birth {
+                order: Order { hlc, origin: self.system.origin.clone(), version_id: id },
+                base,
+                kind: VersionKind::Object,
+                size_bytes,
+                etag: etag.clone(),
+                crc64nvme,
+                checksums: checksums.clone(),
+                parts: vec![part.clone()],
+                headers: headers.clone(),
+                metadata: metadata.clone(),
+                guards: bucket.guards_at_birth(&protection, &stamp, self.sets.clock.present()),
+                encryption: encryption.clone(),
+                made_by,
+                unknown: Fields::default(),
+            });
+            if conditions.are_set() {
+                version.birth.iter_mut().for_each(Birth::set_conditional);
+            }
+            version.access = access.clone().map(|text| AccessList::new(stamp.clone(), text));
+            version.tags = (!tags.is_empty()).then(|| Tags::new(stamp, tags.clone()));
+            version
+        };
+        let new = NewVersion { key, make: &make, data, conditions: &conditions, traceparent };
+        let version = self.create_version(&bucket, new, Some(size_bytes)).await?;
+        Ok(WrittenVersion { version, versioned: bucket.versioning != Versioning::Unversioned })
+    }
+
+    /// Commits a client's object or delete marker, and waits for the other sites that the bucket's rules require.
+    /// `quota_bytes` is the size that counts against the bucket's quota.
+    pub(super) async fn create_version(
+        &self,
+        bucket: &Bucket,
+        new: NewVersion<'_>,
+        quota_bytes: Option<u64>,
+    ) -> Result<Version, Error> {
+        let NewVersion { key, make, data, conditions, traceparent } = new;
+        let quota_permit = async || match quota_bytes {
+            Some(size_bytes) => {
+                self.quotas.quota_permit(bucket, QuotaWrite::Object { key, size_bytes }).await.map(Some)
+            }
+            None => Ok(None),
+        };
+        let mut admitted = None;
+        if let Some(policy) = self.coordinator.policy(&bucket.name).await? {
+            if conditions.are_set() {
+                policy.check_conditional(key)?;
+            }
+            let (hlc, id) = self.coordinator.proposed_place();
+            let proposed = make(hlc, id, None);
+            if let Some(scope) = policy.scope_of(key).filter(|_| conditions.are_set()) {
+                let _permit = quota_permit().await?;
+                let write = self.coordinator.write_conditionally(
+                    bucket,
+                    (&policy, &scope),
+                    (proposed, data),
+                    conditions,
+                    traceparent,
+                );
+                return Box::pin(write).await;
+            }
+            let change = if proposed.is_delete_marker() { Change::DeleteMarker } else { Change::Object };
+            admitted = Box::pin(self.coordinator.admit_under(&policy, &proposed, change, None)).await?;
+        }
+        let permit = quota_permit().await?;
+        let test = |records: &[Record]| conditions_hold(records, conditions);
+        let test = conditions.are_set().then_some(&test as Test<'_>);
+        let draft =
+            RecordDraft { bucket: bucket.id, key, id: new_id(bucket.versioning), make, data, test, traceparent };
+        let version = self.writer.write_for_client(bucket, draft).await?.version;
+        self.buckets.confirm_bucket(bucket).await?;
+        drop(permit);
+        Admitted::confirm(admitted, || Expected::Birth(version.id)).await?;
+        Ok(version)
+    }
+}
+
+/// Returns the encryption setting of a version that is encrypted with this customer-provided key.
+pub(crate) fn encryption_of(key: &CustomerKey) -> Encryption {
+    Encryption::by_customer(key.check(entropy::secret()))
+}
+
+/// Chooses how a new version gets its ID, given the bucket's versioning state.
+pub(crate) fn new_id(versioning: Versioning) -> NewId {
+    match versioning {
+        Versioning::Enabled => NewId::Fresh,
+        Versioning::Unversioned | Versioning::Suspended => NewId::Null,
+    }
+}
+
+/// Creates a version without data: a delete marker, or the record that deletes a null version.
+pub(crate) fn marker(key: &str, order: Order, base: Option<Order>) -> Version {
+    let mut version = Version::blank(key, order.version_id);
+    version.birth = Some(Birth { base, ..Birth::blank(order, VersionKind::DeleteMarker) });
+    version
+}

@@ -1,0 +1,101 @@
+//! Updates the tags and the ACL of a version. Each is replaced as a whole, and the last writer wins.
+use super::Operations;
+use crate::Error;
+use crate::request::coordination::{Admitted, Change, Expected};
+use std::collections::BTreeMap;
+use storage_model::version::{AccessList, Stamp, Tags, Version, VersionId};
+
+/// The maximum number of attempts to change a null version that is being written concurrently.
+const RACES_MAX: usize = 16;
+
+impl Operations {
+    /// Replaces the tags of a version, and returns the version's ID. `version: None` selects the latest version.
+    pub async fn set_tags(
+        &self,
+        bucket: &str,
+        key: &str,
+        version: Option<VersionId>,
+        tags: BTreeMap<String, String>,
+    ) -> Result<VersionId, Error> {
+        self.set_tags_for(bucket, key, version, tags, None).await
+    }
+
+    /// Replaces the tags of a version, and records the request's W3C traceparent. See [`Self::set_tags`] for the
+    /// arguments and errors.
+    pub(crate) async fn set_tags_for(
+        &self,
+        bucket: &str,
+        key: &str,
+        version: Option<VersionId>,
+        tags: BTreeMap<String, String>,
+        traceparent: Option<String>,
+    ) -> Result<VersionId, Error> {
+        let set = |stamp, version: &mut Version| version.tags = Some(Tags::new(stamp, tags.clone()));
+        self.relabel(bucket, key, version, (Change::Tags, &set), traceparent).await
+    }
+
+    /// Replaces the ACL of an opened version, and returns the version's ID.
+    ///
+    /// # Errors
+    /// As [`Self::set_tags`], and [`Error::Conflict`] if it is a null version that has been overwritten since it was
+    /// opened.
+    pub(crate) async fn set_access(
+        &self,
+        bucket: &str,
+        seen: &Version,
+        text: String,
+        traceparent: Option<String>,
+    ) -> Result<VersionId, Error> {
+        let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
+        if seen.id.is_null() {
+            let now = self.reader.open(bucket, &seen.key, Some(seen.id)).await?;
+            if order(now.version()) != order(seen) {
+                return Err(Error::Conflict(format!(
+                    "object {} was overwritten during the request; retry the request",
+                    seen.key
+                )));
+            }
+        }
+        let set = |stamp, version: &mut Version| {
+            if order(version).is_none() || order(version) == order(seen) {
+                version.access = Some(AccessList::new(stamp, text.clone()));
+            }
+        };
+        self.relabel(bucket, &seen.key, Some(seen.id), (Change::Access, &set), traceparent).await
+    }
+
+    async fn relabel(
+        &self,
+        name: &str,
+        key: &str,
+        version: Option<VersionId>,
+        (change, set): (Change, &(dyn Fn(Stamp, &mut Version) + Sync)),
+        traceparent: Option<String>,
+    ) -> Result<VersionId, Error> {
+        let bucket = self.buckets.bucket_by_name(name).await?;
+        for _ in 0..RACES_MAX {
+            let opened = self.reader.open(name, key, version).await?;
+            let id = opened.record.id();
+            let stamp = self.writer.stamp(self.sets.clock.stamp(opened.version().max_hlc()));
+            // The new tags can bring the version under a rule.
+            let mut changed = opened.version().clone();
+            set(stamp.clone(), &mut changed);
+            let admitted = self.coordinator.admit(name, &changed, change).await?;
+            let mut version = Version::blank(key, id);
+            set(stamp, &mut version);
+            let done = if id.is_null() {
+                let change = |hlc, version: &mut Version| set(self.writer.stamp(hlc), version);
+                self.writer.rewrite_null(&bucket, &opened.record, &change, traceparent.clone()).await?
+            } else {
+                self.writer.join(bucket.id, version.clone(), opened.version(), traceparent.clone()).await?;
+                true
+            };
+            if done {
+                self.buckets.confirm_bucket(&bucket).await?;
+                Admitted::confirm(admitted, || Expected::change(version)).await?;
+                return Ok(id);
+            }
+        }
+        Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
+    }
+}

@@ -1,0 +1,389 @@
+//! ListObjects (v1 and v2) and ListObjectVersions.
+//!
+//! [`ListWalk`] does no I/O: it takes keys in order, groups them into entries and common prefixes, and decides where
+//! the page ends. The rest of this file feeds it with keys from `scan.rs`.
+use super::Reader;
+use crate::metadata::tier::ColdId;
+use crate::pool::Sets;
+use crate::set::resolve::newest;
+use crate::set::scan::Depth;
+use crate::{Bucket, ColdCopy, Error};
+use storage_model::quorum::doubt::InDoubt;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Encryption, Order, Version, VersionId, VersionKind};
+
+/// The maximum number of entries and common prefixes in one page of a listing, as in S3.
+pub const PAGE_MAX: usize = 1_000;
+
+/// Keys read first when there is a delimiter: the next key is often under a prefix that is listed already, and then
+/// the rest of a large page would be thrown away.
+const KEYS_AT_FIRST: usize = 32;
+
+/// Most keys read at a time: so many fit into the cache of a processor, and other requests wait little for them.
+const KEYS_AT_ONCE: usize = PAGE_MAX / 4 + 1;
+
+/// The maximum length of an object key in S3, in bytes of UTF-8.
+pub(crate) const KEY_BYTES_MAX: usize = 1_024;
+
+/// One object or version in a listing.
+#[derive(Clone, Debug)]
+pub struct ListEntry {
+    pub version: Version,
+    pub is_latest: bool,
+    /// Set if the version's data is in a storage tier.
+    pub cold: Option<Box<ColdCopy>>,
+    cold_id: Option<ColdId>,
+    /// The encryption that the bucket's default applied to a replica that arrived unencrypted. See
+    /// [`Record::default_encryption`].
+    #[doc(hidden)]
+    pub default_encryption: Option<Box<Encryption>>,
+}
+
+/// One page of a bucket listing.
+#[derive(Clone, Debug, Default)]
+pub struct ListPage {
+    /// The entries, sorted by key, with the versions of a key newest first.
+    pub entries: Vec<ListEntry>,
+    /// The common prefixes up to the delimiter, in ascending order. They count towards the page limit.
+    pub common_prefixes: Vec<String>,
+    /// The position at which the next page begins, or `None` if this is the last page.
+    pub next: Option<ListMarker>,
+}
+
+/// The position at which a listing continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListMarker {
+    /// Continue after this key, or after all keys under this common prefix.
+    pub key: String,
+    /// Continue after this version of the key, or after all its versions for `None`.
+    pub version: Option<VersionId>,
+}
+
+/// The parameters of a bucket listing.
+#[derive(Clone, Debug, Default)]
+pub struct ListQuery {
+    pub prefix: String,
+    pub delimiter: Option<String>,
+    pub after: Option<ListMarker>,
+    /// The maximum number of entries and common prefixes together, up to 1,000.
+    pub limit: usize,
+    /// Whether to list all versions, including delete markers and null versions, instead of only the latest objects.
+    pub versions: bool,
+}
+
+impl Reader {
+    /// Returns one page of a bucket listing, with at most [`PAGE_MAX`] entries and common prefixes.
+    ///
+    /// It reflects every write that was acknowledged before the call. `next` is set if and only if more entries follow.
+    /// While drives are offline, a write can be in doubt. An object or version that exists in either outcome is then listed.
+    ///
+    /// # Source
+    /// Amazon S3 API Reference, ListObjectsV2 and ListObjectVersions.
+    pub async fn list(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
+        let in_doubt = if list.versions { InDoubt::ListVersions } else { InDoubt::ListObjects };
+        self.list_with(&self.buckets.bucket_to_read(bucket).await?, list, in_doubt).await
+    }
+
+    /// Returns one page like [`Self::list`], but fails if a write in its range is in doubt.
+    pub(crate) async fn list_exactly(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
+        self.list_with(&self.buckets.bucket_by_name(bucket).await?, list, InDoubt::Fail).await
+    }
+
+    async fn list_with(&self, bucket: &Bucket, list: ListQuery, in_doubt: InDoubt) -> Result<ListPage, Error> {
+        let mut page = list_page(&self.sets, bucket.id, list, in_doubt).await?;
+        if bucket.uses_tiers {
+            for entry in &mut page.entries {
+                entry.cold = self.tiers.cold_copy_to_read(entry.cold_id).await?.map(Box::new);
+            }
+        }
+        Ok(page)
+    }
+
+    /// Lists up to `limit` visible versions after the given one, sorted by key and then newest first.
+    pub async fn versions_after(
+        &self,
+        bucket: &str,
+        after: Option<(String, VersionId)>,
+        limit: usize,
+    ) -> Result<Vec<Version>, Error> {
+        let after = after.map(|(key, id)| ListMarker { key, version: Some(id) });
+        let page =
+            self.list_exactly(bucket, ListQuery { after, limit, versions: true, ..ListQuery::default() }).await?;
+        Ok(page.entries.into_iter().map(|e| e.version).collect())
+    }
+}
+
+/// Returns one page of a listing, for a bucket given by its ID. It fails if a write in its range is in doubt.
+pub(crate) async fn list_versions(sets: &Sets, bucket: BucketId, list: ListQuery) -> Result<ListPage, Error> {
+    list_page(sets, bucket, list, InDoubt::Fail).await
+}
+
+async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, in_doubt: InDoubt) -> Result<ListPage, Error> {
+    let mut after = list.after.as_ref().map(|m| m.key.clone());
+    let resumed = list.after.clone().filter(|m| list.versions && m.version.is_some());
+    let mut walk = ListWalk::new(list);
+    if walk.list.limit == 0 {
+        return Ok(ListPage::default());
+    }
+    if let Some(ListMarker { key, version: Some(version) }) = resumed {
+        match sets.read_one_with(bucket, &key, version, in_doubt).await?.map(|(record, _)| record.into_record()) {
+            // If the version no longer exists, its key is repeated rather than partly skipped.
+            None => take_versions(sets, bucket, &key, None, in_doubt, &mut walk).await?,
+            Some(Record { version: Version { birth: Some(birth), .. }, .. }) => {
+                take_versions(sets, bucket, &key, Some(birth.order), in_doubt, &mut walk).await?;
+            }
+            // Records without a `birth` sort after all others.
+            Some(_) => {}
+        }
+    }
+    let depth = if walk.list.versions { Depth::Few } else { Depth::Latest };
+    let page = KEYS_AT_ONCE.min(walk.list.limit + 1);
+    let mut chunk = if walk.list.delimiter.is_some() { page.min(KEYS_AT_FIRST) } else { page };
+    while !walk.more {
+        if let Some(under) = walk.seek(after.as_deref()) {
+            after = Some(under);
+            chunk = chunk.min(KEYS_AT_FIRST);
+        }
+        let scan = sets.scan_with(bucket, &walk.list.prefix, after.as_deref(), chunk, depth, in_doubt).await?;
+        walk.page.entries.reserve_exact(if scan.through.is_some() {
+            walk.room()
+        } else {
+            scan.keys.len().min(walk.room())
+        });
+        for scanned in scan.keys {
+            // Under a common prefix it is enough to know that there is a version.
+            match walk.list.versions && scanned.has_more && walk.common_prefix(&scanned.key).is_none() {
+                true => take_versions(sets, bucket, &scanned.key, None, in_doubt, &mut walk).await?,
+                false => walk.take(&scanned.key, scanned.records),
+            }
+            if walk.more {
+                break;
+            }
+        }
+        match scan.through {
+            Some(through) => after = Some(through),
+            None => break,
+        }
+        // There may be many deleted keys, which are not shown: take larger steps.
+        chunk = (chunk * 2).min(KEYS_AT_ONCE);
+    }
+    Ok(walk.end())
+}
+
+/// Shows the versions of a key below this one, as far as the page has room.
+async fn take_versions(
+    sets: &Sets,
+    bucket: BucketId,
+    key: &str,
+    below: Option<Order>,
+    in_doubt: InDoubt,
+    walk: &mut ListWalk,
+) -> Result<(), Error> {
+    let mut latest = None;
+    if below.is_some() {
+        latest = sets.read_latest_with(bucket, key, in_doubt).await?.map(|record| record.id());
+    }
+    let mut from = below.as_ref().map(|order| order.hlc);
+    loop {
+        let mut page = sets.older_versions_with(bucket, key, from, walk.room() + 1, in_doubt).await?;
+        page.records
+            .retain(|r| below.as_ref().is_none_or(|below| r.version.birth.as_ref().is_some_and(|b| b.order < *below)));
+        latest = latest.or_else(|| newest(&page.records).map(Record::id));
+        walk.take_some(key, page.records, latest);
+        match page.next {
+            Some(next) if !walk.more => from = Some(next),
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// A list in progress. Pure.
+struct ListWalk {
+    list: ListQuery,
+    page: ListPage,
+    /// The last entry or prefix on the page.
+    last: Option<ListMarker>,
+    /// The common prefix listed last; nothing under it is shown again.
+    under: Option<String>,
+    /// The page is full and there is more to show.
+    more: bool,
+}
+
+impl ListWalk {
+    fn new(mut list: ListQuery) -> Self {
+        list.limit = list.limit.min(PAGE_MAX);
+        list.delimiter = list.delimiter.filter(|d| !d.is_empty());
+        let mut walk = ListWalk { list, page: ListPage::default(), last: None, under: None, more: false };
+        // A marker that is a common prefix covers everything under it.
+        walk.under = walk.list.after.as_ref().map(|m| m.key.clone()).filter(|key| walk.common_prefix(key) == Some(key));
+        walk
+    }
+
+    /// The key up to the first delimiter after the prefix of the list, if it has one.
+    fn common_prefix<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let delimiter = self.list.delimiter.as_deref()?;
+        let rest = key.strip_prefix(self.list.prefix.as_str())?;
+        let at = rest.find(delimiter)?;
+        Some(&key[..self.list.prefix.len() + at + delimiter.len()])
+    }
+
+    /// Where to continue instead of `after`, if that is under a common prefix listed already.
+    fn seek(&self, after: Option<&str>) -> Option<String> {
+        let under = self.under.as_deref()?;
+        after.is_some_and(|after| after.starts_with(under)).then(|| beyond(under))
+    }
+
+    /// Returns how many more entries fit in the page.
+    fn room(&self) -> usize {
+        self.list.limit.saturating_sub(self.page.entries.len() + self.page.common_prefixes.len())
+    }
+
+    /// Takes the next key.
+    fn take(&mut self, key: &str, records: Vec<Record>) {
+        let latest = newest(&records).map(Record::id);
+        self.take_some(key, records, latest);
+    }
+
+    /// Takes some records of a key. `latest`: the newest live version of the key, which may not be among them.
+    fn take_some(&mut self, key: &str, mut shown: Vec<Record>, latest: Option<VersionId>) {
+        let is_listed = self.under.as_deref().is_some_and(|under| key.starts_with(under));
+        if self.more || is_listed || !key.starts_with(&self.list.prefix) {
+            return;
+        }
+        let is_latest = |r: &Record| latest == Some(r.id());
+        shown.retain(|r| r.version.is_live() && (self.list.versions || is_latest(r) && is_object(r)));
+        if let Some(common) = self.common_prefix(key).map(str::to_owned) {
+            if !shown.is_empty() && self.has_room(ListMarker { key: common.clone(), version: None }) {
+                self.page.common_prefixes.push(common.clone());
+                self.under = Some(common);
+            }
+            return;
+        }
+        for record in shown {
+            let version = self.list.versions.then_some(record.id());
+            if !self.has_room(ListMarker { key: key.to_owned(), version }) {
+                return;
+            }
+            let (is_latest, cold_id) = (is_latest(&record), ColdId::of(&record));
+            let Record { version, default_encryption, .. } = record;
+            self.page.entries.push(ListEntry { version, is_latest, cold: None, cold_id, default_encryption });
+        }
+    }
+
+    /// Whether the page has room for one more row; if not, the page ends.
+    fn has_room(&mut self, marker: ListMarker) -> bool {
+        self.more = self.room() == 0;
+        if !self.more {
+            self.last = Some(marker);
+        }
+        !self.more
+    }
+
+    fn end(mut self) -> ListPage {
+        self.page.next = if self.more { self.last } else { None };
+        self.page
+    }
+}
+
+fn is_object(record: &Record) -> bool {
+    record.version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object)
+}
+
+/// A string that sorts after every key under `prefix` and before all later keys: keys have at most [`KEY_BYTES_MAX`]
+/// bytes, so none is greater than the prefix filled up with the greatest character.
+fn beyond(prefix: &str) -> String {
+    let mut end = prefix.to_owned();
+    while end.len() <= KEY_BYTES_MAX {
+        end.push(char::MAX);
+    }
+    end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Versioning;
+    use crate::fixture::{Set, versions, write};
+    use crate::set::ballot::NewId;
+    use storage_model::version::{Ballot, Birth, Hlc, Order, Origin, Stamp};
+    use uuid::Uuid;
+
+    fn version(key: &str, n: u64, kind: VersionKind) -> Record {
+        let id = VersionId::from_uuid(Uuid::from_u128(n.into()));
+        let mut version = Version::blank(key, id);
+        version.birth =
+            Some(Birth::blank(Order { hlc: Hlc::from_millis(n), origin: Origin::new("a"), version_id: id }, kind));
+        Record::new(BucketId::SYSTEM, version, Ballot::from_millis(n))
+    }
+    fn purged(key: &str, n: u64) -> Record {
+        let mut record = version(key, n, VersionKind::Object);
+        record.version.purges = Stamp::new(Hlc::from_millis(n), Origin::new("a")).into();
+        record
+    }
+    fn walk(list: ListQuery, keys: &[(&str, Vec<Record>)]) -> ListPage {
+        let mut walk = ListWalk::new(list);
+        for (key, records) in keys {
+            walk.take(key, records.clone());
+        }
+        walk.end()
+    }
+
+    #[test]
+    fn a_key_under_a_marker_shows_only_among_versions() {
+        let keys = [("k", vec![version("k", 2, VersionKind::DeleteMarker), version("k", 1, VersionKind::Object)])];
+        let objects = walk(ListQuery { limit: 9, ..Default::default() }, &keys);
+        assert!(objects.entries.is_empty());
+        let versions = walk(ListQuery { limit: 9, versions: true, ..Default::default() }, &keys);
+        assert_eq!(versions.entries.iter().map(|l| l.is_latest).collect::<Vec<_>>(), [true, false]);
+    }
+
+    #[test]
+    fn a_purged_newest_version_uncovers_the_one_below() {
+        let keys = [("k", vec![purged("k", 2), version("k", 1, VersionKind::Object)])];
+        let page = walk(ListQuery { limit: 9, versions: true, ..Default::default() }, &keys);
+        assert_eq!(page.entries.len(), 1);
+        assert!(page.entries[0].is_latest);
+    }
+
+    #[test]
+    fn a_prefix_whose_keys_are_all_deleted_does_not_show_and_hides_nothing() {
+        let list = ListQuery { limit: 9, delimiter: Some("/".into()), ..Default::default() };
+        let dead = || vec![version("a/1", 2, VersionKind::DeleteMarker)];
+        assert!(walk(list.clone(), &[("a/1", dead())]).common_prefixes.is_empty());
+        let alive = vec![version("a/2", 1, VersionKind::Object)];
+        assert_eq!(walk(list, &[("a/1", dead()), ("a/2", alive)]).common_prefixes, ["a/"]);
+    }
+
+    #[test]
+    fn a_full_page_that_ends_the_bucket_has_no_next() {
+        let one = || vec![version("k", 1, VersionKind::Object)];
+        assert_eq!(walk(ListQuery { limit: 1, ..Default::default() }, &[("k", one())]).next, None);
+        let dead = vec![version("l", 1, VersionKind::DeleteMarker)];
+        assert_eq!(walk(ListQuery { limit: 1, ..Default::default() }, &[("k", one()), ("l", dead)]).next, None);
+        let next = walk(ListQuery { limit: 1, ..Default::default() }, &[("k", one()), ("l", one())]).next;
+        assert_eq!(next, Some(ListMarker { key: "k".into(), version: None }));
+    }
+
+    #[tokio::test]
+    async fn too_few_drives_are_an_error_and_never_a_shorter_list() {
+        let set = Set::new();
+        let bucket = set.start().create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        for n in 0..30 {
+            write(&set.start(), &bucket, &format!("k{n:02}"), NewId::Fresh, VersionKind::Object).await;
+        }
+        // Two of four drives are a read quorum, because W is 3.
+        for away in [[0, 1], [0, 2], [1, 3], [2, 3]] {
+            assert_eq!(versions(&set.start_without(&away), "bucket").await.len(), 30, "without {away:?}");
+        }
+        let list = ListQuery { limit: 9, ..ListQuery::default() };
+        let listed = list_versions(&set.start_without(&[0, 1, 3]).0.sets, bucket.id, list).await;
+        assert!(matches!(listed, Err(Error::Unavailable(_))), "{listed:?}");
+    }
+
+    #[test]
+    fn beyond_a_prefix_lies_behind_all_its_keys_and_before_the_next() {
+        let longest = format!("a/{}", char::MAX.to_string().repeat(255));
+        assert!(longest.len() <= KEY_BYTES_MAX && beyond("a/") > longest);
+        assert!(beyond("a/").as_str() < "a0");
+    }
+}

@@ -1,0 +1,29 @@
+//! Stores the versions that other stores replicate to this one.
+pub(crate) mod apply;
+mod null;
+pub(crate) mod pieces;
+mod restore;
+
+use super::read::Reader;
+use super::writer::VersionWriter;
+use crate::metadata::bucket::Buckets;
+use crate::metadata::damage::DamageList;
+use crate::metadata::encryption::Encryptor;
+use crate::metadata::leftovers::Leftovers;
+use crate::metadata::packed::Packs;
+use crate::metadata::system::SystemObjects;
+use crate::pool::Sets;
+use std::sync::Arc;
+
+/// Stores the versions and data that other sites send.
+pub(crate) struct Replicas {
+    pub(crate) sets: Arc<Sets>,
+    pub(crate) system: Arc<SystemObjects>,
+    pub(crate) buckets: Arc<Buckets>,
+    pub(crate) encryptor: Arc<Encryptor>,
+    pub(crate) packs: Arc<Packs>,
+    pub(crate) damage: Arc<DamageList>,
+    pub(crate) leftovers: Arc<Leftovers>,
+    pub(crate) reader: Arc<Reader>,
+    pub(crate) writer: Arc<VersionWriter>,
+}

@@ -1,0 +1,61 @@
+//! Computes how a large version is split into chunks for transfer.
+use crate::pool::KeyHash;
+use std::ops::Range;
+
+/// The minimum size of a transfer chunk, except for the last one.
+pub const PIECE_BYTES_MIN: u64 = 1 << 20;
+/// The maximum number of transfer chunks per version. The version's record references one blob per chunk.
+pub const PIECES_MAX: u64 = 10_000;
+
+/// How a version is split into transfer chunks. All have the same size, except the last, which holds the remainder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PieceLayout {
+    size_bytes: u64,
+    piece_bytes: u64,
+    /// Whether the store must encrypt the version, and therefore its chunks.
+    pub is_encrypted: bool,
+    /// Without it, the chunks may have to be copied to the erasure set of their key.
+    #[doc(hidden)]
+    pub key_hash: Option<KeyHash>,
+}
+
+impl PieceLayout {
+    /// Creates a layout, or returns `None` if the sizes are outside the limits.
+    pub fn new(size_bytes: u64, piece_bytes: u64) -> Option<PieceLayout> {
+        let is_sound =
+            piece_bytes >= PIECE_BYTES_MIN && size_bytes > 0 && size_bytes.div_ceil(piece_bytes) <= PIECES_MAX;
+        is_sound.then_some(PieceLayout { size_bytes, piece_bytes, is_encrypted: false, key_hash: None })
+    }
+    /// Creates a layout with chunks of `piece_bytes`, or larger chunks if there would otherwise be too many.
+    pub fn about(size_bytes: u64, piece_bytes: u64) -> Option<PieceLayout> {
+        let least = size_bytes.div_ceil(PIECES_MAX).next_multiple_of(PIECE_BYTES_MIN);
+        PieceLayout::new(size_bytes, piece_bytes.max(least))
+    }
+    /// Returns this layout with the given encryption requirement.
+    pub fn encrypted(self, is_encrypted: bool) -> PieceLayout {
+        PieceLayout { is_encrypted, ..self }
+    }
+    /// Returns this layout for a version of `key`, so that the store puts the chunks where the version will be.
+    pub fn for_key(self, key: &str) -> PieceLayout {
+        self.with_key_hash(Some(KeyHash::of(key)))
+    }
+    #[doc(hidden)]
+    pub fn with_key_hash(self, key_hash: Option<KeyHash>) -> PieceLayout {
+        PieceLayout { key_hash, ..self }
+    }
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+    pub fn piece_bytes(&self) -> u64 {
+        self.piece_bytes
+    }
+    /// Returns the number of chunks. They are numbered from 0.
+    pub fn count(&self) -> u32 {
+        u32::try_from(self.size_bytes.div_ceil(self.piece_bytes)).expect("a transfer has at most 10,000 chunks")
+    }
+    /// Returns a chunk's byte range within the version, or `None` if the number is out of range.
+    pub fn range(&self, number: u32) -> Option<Range<u64>> {
+        let start = u64::from(number).checked_mul(self.piece_bytes).filter(|start| *start < self.size_bytes)?;
+        Some(start..(start + self.piece_bytes).min(self.size_bytes))
+    }
+}

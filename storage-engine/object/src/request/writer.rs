@@ -1,0 +1,162 @@
+//! Writes versions, and changes to them, on behalf of clients, other sites and lifecycle rules.
+use crate::metadata::feed::Feed;
+use crate::pool::Sets;
+use crate::set::ErasureSet;
+use crate::set::ballot::{NewId, RecordDraft};
+use crate::set::blob::BlobSet;
+use crate::{Bucket, Error, Versioning};
+use std::sync::Arc;
+use storage_core::trace;
+use storage_model::quorum::participant::later_components;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Hlc, Origin, Stamp, Version, VersionId, merge};
+
+const LOG_TARGET: &str = "storage_engine::object::operation::writer";
+
+/// Commits new versions, and changes to existing ones, to an erasure set.
+pub struct VersionWriter {
+    pub(crate) sets: Arc<Sets>,
+    /// Knows which states of a version the change feed's consumers have received.
+    feed: Arc<Feed>,
+    pub(crate) origin: Origin,
+}
+
+impl VersionWriter {
+    pub(crate) fn new(sets: Arc<Sets>, feed: Arc<Feed>, origin: Origin) -> Self {
+        VersionWriter { sets, feed, origin }
+    }
+
+    /// Creates a [`Stamp`], which records the time of a change and this store as its origin.
+    pub(crate) fn stamp(&self, hlc: Hlc) -> Stamp {
+        Stamp::new(hlc, self.origin.clone())
+    }
+
+    /// Merges the tag, Object Lock and delete changes in `version` into the version that was read as `held`. Returns
+    /// once a write quorum has synced them.
+    ///
+    /// The earlier changes in `held` are sent too, so that the drives can flag all of them as stored by a write quorum
+    /// (`settled`). Do not use this for null versions, which are rewritten as a whole.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] or [`Error::Full`]: no write quorum; it may still take effect.
+    pub(crate) async fn join(
+        &self,
+        bucket: BucketId,
+        mut version: Version,
+        held: &Version,
+        traceparent: Option<String>,
+    ) -> Result<(), Error> {
+        merge::join(&mut version, &later_components(held));
+        let traced = trace::commit(version.id, traceparent.as_deref());
+        // A purge must not fail because the floors of consumers are unknown: its version may then look older than it is,
+        // never younger.
+        let floors = self.feed.floors(bucket).await.ok();
+        let passed =
+            |set: &ErasureSet| floors.map_or_else(|| vec![0; set.drives.len()], |it| it.passed(set, bucket, held));
+        let joined = self.sets.join(bucket, version, passed, traceparent).await;
+        if let Some(work) = traced {
+            match &joined {
+                Ok((acks, drives)) => work.acked(*acks, *drives),
+                Err(e) => work.failed(&e.to_string()),
+            }
+        }
+        joined.map(drop)
+    }
+
+    /// Commits a client's write, as `ErasureSet::write` does, and handles the null version that it may overwrite.
+    ///
+    /// Other sites may hold the overwritten null version under a derived version ID, so a tombstone for that ID is
+    /// written too. It keeps the old content from coming back, and replicates like any permanent delete.
+    pub(crate) async fn write_for_client(&self, bucket: &Bucket, draft: RecordDraft<'_>) -> Result<Record, Error> {
+        if !matches!(draft.id, NewId::Null) || !bucket.may_share_null_versions() {
+            return self.sets.write(draft).await;
+        }
+        // Boxed, so that this rare path does not enlarge the future of every write.
+        Box::pin(self.replace_null(bucket, draft, self.origin.clone())).await
+    }
+
+    /// Writes a null version, and then a tombstone for the null version that it overwrites. The tombstone has the
+    /// origin `by`. In the opposite order, a crash could delete the old content without storing the new.
+    pub(crate) async fn replace_null(
+        &self,
+        bucket: &Bucket,
+        draft: RecordDraft<'_>,
+        by: Origin,
+    ) -> Result<Record, Error> {
+        let before = self.null_record(bucket, draft.key).await?;
+        let written = self.sets.write(draft).await?;
+        let order = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.clone());
+        let replaced = before.filter(|before| bucket.may_share_null_versions() && order(before) < order(&written));
+        let stamp = Stamp::new(self.sets.clock.stamp(written.version.max_hlc()), by);
+        if let Some(tombstone) = replaced.and_then(|before| before.version.displaced_tombstone(stamp)) {
+            let held = self.sets.read_one(bucket.id, &tombstone.key, tombstone.id).await?;
+            let blank = || Version::blank(&tombstone.key, tombstone.id);
+            let held = held.map_or_else(blank, |(record, _)| record.into_record().version);
+            self.join(bucket.id, tombstone, &held, None).await?;
+        }
+        Ok(written)
+    }
+
+    /// Reads the null version of a key, which may be a tombstone.
+    pub(crate) async fn null_record(&self, bucket: &Bucket, key: &str) -> Result<Option<Record>, Error> {
+        Ok(self.sets.read_one(bucket.id, key, VersionId::NULL).await?.map(|(record, _)| record.into_record()))
+    }
+
+    /// Rewrites the null version with changed tags, ACL or Object Lock state, keeping its order and data. Returns
+    /// `false` if it has changed since it was read as `seen`.
+    ///
+    /// Changes to a null version cannot be merged like those of other versions. Every overwrite reuses the ID `null`,
+    /// but a change applies to only one of those writes.
+    pub(crate) async fn rewrite_null(
+        &self,
+        bucket: &Bucket,
+        seen: &Record,
+        change: &(dyn Fn(Hlc, &mut Version) + Sync),
+        traceparent: Option<String>,
+    ) -> Result<bool, Error> {
+        const RACE: &str = "null version unchanged since it was read";
+        let make = |hlc: Hlc, _, _| {
+            let mut version = seen.version.clone();
+            change(hlc.max(seen.version.max_hlc().next()), &mut version);
+            version
+        };
+        let unchanged = |records: &[Record]| match records.iter().find(|r| r.id().is_null()) {
+            Some(now) if now.ballot == seen.ballot => Ok(()),
+            _ => Err(Error::PreconditionFailed(RACE)),
+        };
+        let draft = RecordDraft {
+            bucket: bucket.id,
+            key: seen.key(),
+            id: NewId::Null,
+            make: &make,
+            data: BlobSet::of(seen),
+            test: Some(&unchanged),
+            traceparent,
+        };
+        match self.sets.rewrite(draft).await {
+            Ok(_) => Ok(true),
+            Err(Error::PreconditionFailed(RACE)) => Ok(false),
+            Err(err) => Err(err),
+        }
+    }
+
+    /// Logs that a retention period or legal hold has cancelled a permanent delete, and counts it in the metrics.
+    pub(crate) fn report_void_purge(&self, version: &Version) {
+        self.sets.metrics.purge_voided();
+        tracing::warn!(
+            target: LOG_TARGET,
+            key = version.key,
+            version_id = %version.id,
+            "A permanent delete was cancelled by a retention period or legal hold that was set concurrently. The \
+             version is kept."
+        );
+    }
+}
+
+impl Bucket {
+    /// Whether other sites may hold null versions of this bucket. Replication needs versioning, so none has been replicated
+    /// from a bucket that never had it.
+    fn may_share_null_versions(&self) -> bool {
+        !self.is_only_here && self.versioning != Versioning::Unversioned
+    }
+}

@@ -1,0 +1,136 @@
+//! Decides the write attempts of earlier primaries, even while a node is down (commit protocol rules 37 and 38).
+//! `quorum/inherited.rs` explains why that is safe.
+use super::ErasureSet;
+use super::blob::BlobSet;
+use super::resolve::{Extent, view_of};
+use crate::Error;
+use futures::future::{BoxFuture, join_all};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage_drive::planted::{self, Planted};
+use storage_model::quorum::inherited::rivals;
+use storage_model::quorum::participant::{DriveOp, DriveVerdict, KeyView};
+use storage_model::quorum::reader::{AttemptFate, AttemptResolver};
+use storage_model::quorum::withdrawal::MARK;
+use storage_model::record::{BucketId, EncodedRecord, Record};
+use storage_model::version::Ballot;
+use tokio::sync::RwLockReadGuard;
+use tokio::time::timeout;
+
+/// How long a request waits for adoptions, and an adoption for those requests.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long an adoption waits for each further promise once it has a write quorum of them.
+const PROMISE_GRACE: Duration = Duration::from_millis(100);
+/// How often an adoption starts again, with a higher ballot or after deciding a rival.
+const ROUNDS_MAX: usize = 16;
+
+/// The result of one round of adoption.
+enum Adoption {
+    Decided(AttemptFate),
+    /// This conditional write has to be decided first.
+    After(EncodedRecord),
+    /// Some drive has promised a higher ballot.
+    Stale(Ballot),
+}
+
+fn busy() -> Error {
+    Error::Unavailable("the writes that a takeover interrupted are still being decided".into())
+}
+
+impl ErasureSet {
+    /// Whether an attempt may come from an earlier process or an earlier primary.
+    pub(super) fn is_from_earlier(&self, ballot: Ballot) -> bool {
+        ballot <= self.started_at || self.clock.is_of_other_term(ballot)
+    }
+
+    /// Waits until no adoption is running, and keeps the next one from starting.
+    pub(super) async fn without_adoptions(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, Error> {
+        let Some(nodes) = &self.nodes else { return Ok(None) };
+        timeout(LOCK_WAIT_MAX, nodes.adoption.read()).await.map(Some).map_err(|_| busy())
+    }
+
+    /// Stores the mark of an attempt that is about to be aborted, unless `denials` rule out its adoption anyway (rule 37).
+    pub(super) async fn mark_before_abort(&self, record: &Record, denials: usize) -> Result<(), Error> {
+        if self.nodes.is_none() || denials >= self.quorum.wide_read() || planted::has(Planted::AbortWithoutMark) {
+            return Ok(());
+        }
+        self.abort_on_read_quorum(record.bucket, record.key(), MARK, record.ballot).await
+    }
+
+    /// Commits an attempt of an earlier primary, or aborts it if a conditional write proves that it was not committed.
+    pub(super) fn adopt_inherited<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, Result<AttemptFate, Error>> {
+        Box::pin(async move {
+            let (mut floor, mut gone) = (record.ballot, Vec::new());
+            for _ in 0..ROUNDS_MAX {
+                match self.try_adoption(record, floor, &gone).await? {
+                    Adoption::Decided(fate) => return Ok(fate),
+                    Adoption::Stale(max) => floor = max,
+                    Adoption::After(rival) => {
+                        if let AttemptFate::Tombstoned | AttemptFate::Superseded = self.resolve(&rival).await? {
+                            gone.push(rival.ballot);
+                        }
+                    }
+                }
+            }
+            Err(busy())
+        })
+    }
+
+    /// `gone` has the ballots of the rivals that were deleted before anybody flagged them, and so prove nothing.
+    async fn try_adoption(&self, record: &Record, floor: Ballot, gone: &[Ballot]) -> Result<Adoption, Error> {
+        let nodes = self.nodes.as_ref().filter(|_| !planted::has(Planted::NeverAdopted)).ok_or_else(busy)?;
+        let _alone = timeout(LOCK_WAIT_MAX, nodes.adoption.write()).await.map_err(|_| busy())?;
+        // After these promises, a conditional write that has missed the attempt is either visible or can never commit.
+        let (ballot, epoch) = (self.clock.tick(floor), self.epoch());
+        let mut asked =
+            self.ask_all(record.bucket, record.key(), |_| DriveOp::Prepare { ballot, version: record.id() });
+        let mut reads = Vec::new();
+        let patience = |promises| if promises < self.quorum.write() { LOCK_WAIT_MAX } else { PROMISE_GRACE };
+        while let Ok(Some((slot, reply))) = timeout(patience(reads.len()), asked.next()).await {
+            if reply.is_some_and(|reply| reply.voting && matches!(reply.verdict, DriveVerdict::State(_))) {
+                reads.push(view_of(self.drives[slot].clone(), record.bucket, record.key(), Extent::All));
+            }
+        }
+        if asked.tally.denials() > 0 {
+            return Ok(Adoption::Stale(asked.tally.max()));
+        }
+        let mut resolver = AttemptResolver::new(self.quorum, epoch, record);
+        let (mut views, mut read) = (Vec::<KeyView>::new(), 0);
+        for (slot, view) in join_all(reads).await {
+            let Ok(view) = view else { continue };
+            resolver.view(slot, &view);
+            read |= 1 << slot;
+            views.push(view);
+        }
+        if let Some(fate) = resolver.fate() {
+            return self.conclude(record, fate).await.map(Adoption::Decided);
+        }
+        if !resolver.needs_adoption(read) {
+            return Err(busy());
+        }
+        let rivals = rivals(record, &views);
+        if rivals.iter().any(|rival| rival.acked) {
+            return self.conclude(record, AttemptFate::Aborted).await.map(Adoption::Decided);
+        }
+        if let Some(rival) = rivals.iter().find(|rival| !gone.contains(&rival.ballot)) {
+            return Ok(Adoption::After((*rival).clone()));
+        }
+        if record.bucket == BucketId::SYSTEM && nodes.has_read_narrowly.load(Ordering::Relaxed) {
+            nodes.has_stale_caches.store(true, Ordering::Relaxed);
+        }
+        // The attempt may replace an acknowledged null version, so it should be as safe as that one before it is committed.
+        let mut decided = self.without_shards(record, &resolver);
+        let mut data = BlobSet { shards: vec![Vec::new(); self.quorum.n], ..BlobSet::default() };
+        for slot in 0..self.quorum.n {
+            if read & u64::from(decided.missing) & (1 << slot) != 0
+                && let Some(shards) = self.rebuild_inline(&decided, slot).await
+            {
+                data.shards[slot] = shards;
+            }
+        }
+        let rebuilt = (0..self.quorum.n).filter(|slot| !data.shards[*slot].is_empty());
+        decided.to_mut().missing &= !rebuilt.fold(0, |slots, slot| slots | 1 << slot);
+        // A drive that was not read may have the attempt's mark.
+        self.commit_by_insert(record, decided, read, &data).await.map(Adoption::Decided)
+    }
+}

@@ -1,0 +1,131 @@
+//! Bucket request metrics: a client configures a key prefix, and the store counts the requests and bytes under it. The
+//! counts are exported with the store's other metrics, where AWS would send them to CloudWatch.
+//!
+//! Source: Amazon S3 API Reference, `PutBucketMetricsConfiguration`.
+use super::named;
+use crate::handler::S3Handler;
+use crate::security::rules::BucketRules;
+use hyper::body::Body as _;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method};
+use s3s::{HttpResponse, S3Request, S3Response, S3Result, dto, s3_error};
+use std::sync::atomic::Ordering::Relaxed;
+use storage_core::metrics::Metrics;
+use storage_object::DocumentKind;
+
+const KIND: DocumentKind = DocumentKind::RequestMetrics;
+
+/// A request that matches at least one of its bucket's request metrics filters.
+pub struct CountedRequest {
+    bucket: String,
+    filters: Vec<String>,
+    operation: String,
+    body_bytes: u64,
+}
+
+impl CountedRequest {
+    /// Matches a request against the filters, and returns `None` if none applies. A request without a key only matches
+    /// filters for the whole bucket.
+    pub fn of(
+        rules: &BucketRules,
+        operation: &str,
+        bucket: &str,
+        key: Option<&str>,
+        headers: &HeaderMap,
+    ) -> Option<Self> {
+        let covering = rules.counted.iter().filter(|(_, prefix)| key.unwrap_or_default().starts_with(*prefix));
+        let filters: Vec<String> = covering.map(|(id, _)| id.clone()).collect();
+        // These drop counts, and would bring them back at once.
+        let forgets = matches!(operation, "DeleteBucket" | "DeleteBucketMetricsConfiguration");
+        (!filters.is_empty() && !forgets).then(|| CountedRequest {
+            bucket: bucket.to_owned(),
+            filters,
+            operation: operation.to_owned(),
+            body_bytes: length(headers).unwrap_or(0),
+        })
+    }
+
+    /// Adds the request to the metrics. Bytes are taken from the declared lengths, and only counted on success.
+    pub fn count(&self, metrics: &Metrics, response: &HttpResponse) {
+        let answered = || response.body().size_hint().exact().or(length(response.headers())).unwrap_or(0);
+        let bytes = if response.status().is_success() { (self.body_bytes, answered()) } else { (0, 0) };
+        for filter in &self.filters {
+            metrics.filters.count(&self.bucket, filter, &self.operation, response.status().as_u16(), bytes);
+        }
+    }
+}
+
+/// What the traffic counters of the whole store need to know about a request.
+pub struct Traffic {
+    body_bytes: u64,
+    is_head: bool,
+}
+
+impl Traffic {
+    pub fn of(request: &Parts) -> Traffic {
+        Traffic { body_bytes: length(&request.headers).unwrap_or(0), is_head: request.method == Method::HEAD }
+    }
+
+    /// Counts the declared lengths of a successful request and its response.
+    pub fn count(&self, metrics: &Metrics, response: &HttpResponse) {
+        if response.status().is_success() && !self.is_head {
+            let sent = length(response.headers()).or(response.body().size_hint().exact());
+            metrics.received_bytes.fetch_add(self.body_bytes, Relaxed);
+            metrics.sent_bytes.fetch_add(sent.unwrap_or(0), Relaxed);
+        }
+    }
+}
+
+fn length(headers: &HeaderMap) -> Option<u64> {
+    headers.get("x-amz-decoded-content-length").or(headers.get("content-length"))?.to_str().ok()?.parse().ok()
+}
+
+pub async fn get(
+    handler: &S3Handler,
+    request: S3Request<dto::GetBucketMetricsConfigurationInput>,
+) -> S3Result<S3Response<dto::GetBucketMetricsConfigurationOutput>> {
+    let input = request.input;
+    let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
+    Ok(S3Response::new(dto::GetBucketMetricsConfigurationOutput { metrics_configuration: Some(shown(input.id, held)) }))
+}
+
+pub async fn list(
+    handler: &S3Handler,
+    request: S3Request<dto::ListBucketMetricsConfigurationsInput>,
+) -> S3Result<S3Response<dto::ListBucketMetricsConfigurationsOutput>> {
+    let all = named::all(handler, &request.input.bucket, KIND).await?;
+    Ok(S3Response::new(dto::ListBucketMetricsConfigurationsOutput {
+        metrics_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
+        is_truncated: Some(false),
+        ..Default::default()
+    }))
+}
+
+pub async fn set(
+    handler: &S3Handler,
+    request: S3Request<dto::PutBucketMetricsConfigurationInput>,
+) -> S3Result<S3Response<dto::PutBucketMetricsConfigurationOutput>> {
+    let dto::PutBucketMetricsConfigurationInput { bucket, id, metrics_configuration: asked, .. } = request.input;
+    named::check_id(&id, &asked.id)?;
+    let prefix = match asked.filter {
+        None => String::new(),
+        Some(dto::MetricsFilter::Prefix(prefix)) => prefix,
+        Some(_) => return Err(s3_error!(NotImplemented, "Request metrics support only a prefix filter.")),
+    };
+    named::set(handler, &bucket, KIND, &id, prefix).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub async fn clear(
+    handler: &S3Handler,
+    request: S3Request<dto::DeleteBucketMetricsConfigurationInput>,
+) -> S3Result<S3Response<dto::DeleteBucketMetricsConfigurationOutput>> {
+    let input = request.input;
+    named::remove(handler, &input.bucket, KIND, &input.id).await?;
+    handler.metrics.filters.forget(&input.bucket, Some(&input.id));
+    Ok(S3Response::new(Default::default()))
+}
+
+fn shown(id: String, prefix: String) -> dto::MetricsConfiguration {
+    dto::MetricsConfiguration { id, filter: (!prefix.is_empty()).then_some(dto::MetricsFilter::Prefix(prefix)) }
+}

@@ -1,0 +1,161 @@
+//! Shares this store's buckets with the stores of other sites, as `shared_buckets` decides.
+//!
+//! It has no task of its own, and works only while a replicator asks. `rounds` finds the names that need work, `local` reads
+//! one, `follow` brings it up to date with the peers, and `write` stores the result. It is part of `s3` because settings are
+//! validated as a client's are (`values`), and must pass through the cache that authorizes requests.
+//! `claims` and `bind` apply the claims of teams through the same reads and writes.
+mod bind;
+mod bindings;
+mod claims;
+mod expiry;
+mod follow;
+mod local;
+mod rounds;
+pub(super) mod selection;
+mod state;
+mod values;
+mod write;
+
+use crate::handler::S3Handler;
+use claims::Claims;
+use rounds::{Input, Rounds};
+use state::State;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::shared_buckets::stream::PAGE_NOTICES;
+use storage_core::shared_buckets::{Request, Response, standing};
+use storage_core::team_buckets;
+use storage_object::Error;
+use tokio::time::{Instant, sleep_until};
+
+/// The longest wait of a request.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Answers the requests about shared buckets and about the buckets of teams.
+pub(crate) struct BucketSharing {
+    rounds: Arc<Rounds>,
+    /// It is locked before the turn of the rounds.
+    claims: Arc<tokio::sync::Mutex<Claims>>,
+}
+
+impl BucketSharing {
+    pub fn new(handler: S3Handler, audit_bucket: Option<String>) -> BucketSharing {
+        let rounds = Arc::new(Rounds::new(handler, audit_bucket));
+        BucketSharing { claims: Arc::new(Claims::new(rounds.clone()).into()), rounds }
+    }
+
+    /// Answers a request about teams. Once begun it finishes even if the caller goes away, so the next one sees all its writes.
+    pub async fn answer_teams(&self, request: team_buckets::Request) -> Result<team_buckets::Response, Error> {
+        let mut claims = self.claims.clone().lock_owned().await;
+        let finished = tokio::spawn(async move { claims.answer(request).await }).await;
+        finished.map_err(|error| Error::Unavailable(error.to_string()))?
+    }
+
+    pub async fn answer(&self, request: Request) -> Result<Response, Error> {
+        match request {
+            Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
+            Request::UnboundedHistory => self.rounds.handler.objects.unbounded_histories().await.map(Response::Buckets),
+            Request::Configure { peers } => self.run(Input::Scopes(peers)).await,
+            _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
+            Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
+            Request::Restore { bucket, peer, origin } => self.run(Input::Restore { bucket, peer, origin }).await,
+            Request::Answer { peer, message } => self.run(Input::Message { peer, message, answers: true }).await,
+            Request::Take { peer, message } => self.run(Input::Message { peer, message, answers: false }).await,
+            Request::Next { peer, wait_millis } => {
+                self.until(wait_millis, &|state| state.peers.get(&peer).is_none_or(|it| it.exchange.has_news()))
+                    .await?;
+                // A message must not acknowledge what a round in progress has yet to apply.
+                let _turn = self.rounds.turn.lock().await;
+                let message = self.rounds.state.lock().peers.get_mut(&peer).map(|it| it.exchange.message(PAGE_NOTICES));
+                Ok(message.map_or(Response::Unconfigured, Response::Message))
+            }
+            Request::Status { after, wait_millis } => {
+                self.until(wait_millis, &|state| Some(state.revision) != after).await?;
+                let state = self.rounds.state.lock();
+                Ok(if Some(state.revision) == after { Response::Done } else { Response::Status(state.status()) })
+            }
+            Request::Clear { peer, buckets, is_sending, wait_millis } => {
+                self.clear(&peer, &buckets, is_sending, wait_millis).await
+            }
+            _ => Err(Error::Invalid("this store does not know the request".into())),
+        }
+    }
+
+    /// Runs a round. It finishes even if the caller goes away, because it has taken its work from the queues.
+    async fn run(&self, input: Input) -> Result<Response, Error> {
+        let rounds = self.rounds.clone();
+        let finished = tokio::spawn(async move { rounds.run(input).await }).await;
+        finished.map_err(|error| Error::Unavailable(error.to_string()))?
+    }
+
+    /// Keeps the state current until `is_reached` says so, or the wait is over.
+    async fn until(&self, wait_millis: u64, is_reached: &(dyn Fn(&State) -> bool + Sync)) -> Result<(), Error> {
+        let deadline = deadline(wait_millis);
+        let activity = &self.rounds.handler.objects.0.sets.activity;
+        loop {
+            let mut rounds = self.rounds.finished.subscribe();
+            let mut accounts = self.rounds.handler.accounts.changes();
+            let seen = activity.last();
+            if self.rounds.has_work() {
+                self.run(Input::Nothing).await?;
+            }
+            let wake_at = {
+                let state = self.rounds.state.lock();
+                if is_reached(&state) || Instant::now() >= deadline {
+                    return Ok(());
+                }
+                state.read_at.values().copied().fold(deadline, Instant::min)
+            };
+            tokio::select! {
+                _ = rounds.changed() => {}
+                _ = accounts.changed() => {}
+                () = activity.wait(seen) => {}
+                () = sleep_until(wake_at) => {}
+            }
+        }
+    }
+
+    async fn clear(
+        &self,
+        peer: &str,
+        buckets: &[String],
+        is_sending: bool,
+        wait_millis: u64,
+    ) -> Result<Response, Error> {
+        let deadline = deadline(wait_millis);
+        if self.rounds.is_outdated(buckets) {
+            self.run(Input::Nothing).await?;
+        }
+        // Later changes do not count, so that a stream of them cannot hold objects back for ever.
+        let mut required = BTreeMap::new();
+        loop {
+            let mut rounds = self.rounds.finished.subscribe();
+            {
+                let state = self.rounds.state.lock();
+                let Some(peer) = state.peers.get(peer) else { return Ok(Response::Unconfigured) };
+                let mut cleared = BTreeMap::new();
+                for name in buckets.iter().filter(|name| !state.failed.contains(*name)) {
+                    let Some((ours, theirs)) = peer.exchange.ours(name).zip(peer.exchange.theirs(name)) else {
+                        continue;
+                    };
+                    let (source, destination) = if is_sending { (ours, theirs) } else { (theirs, ours) };
+                    let (number, first) =
+                        required.entry(name.clone()).or_insert_with(|| (peer.exchange.number_of(name), source.clone()));
+                    let has_settings = destination.is_ready_for(source)
+                        || first.local_id == source.local_id && destination.is_ready_for(first);
+                    let is_ready = has_settings && (!is_sending || peer.exchange.has_confirmed(*number));
+                    cleared.extend(standing::binding(ours, theirs).filter(|_| is_ready).map(|it| (name.clone(), it)));
+                }
+                if !cleared.is_empty() || Instant::now() >= deadline {
+                    return Ok(Response::Cleared(cleared));
+                }
+            }
+            _ = tokio::time::timeout_at(deadline, rounds.changed()).await;
+        }
+    }
+}
+
+fn deadline(wait_millis: u64) -> Instant {
+    Instant::now() + Duration::from_millis(wait_millis).min(WAIT_MAX)
+}

@@ -1,0 +1,318 @@
+//! Brings one bucket name up to date with all peers, and resolves its conflicts for an operator.
+use super::local::{self, Local};
+use super::values;
+use super::write::Change;
+use crate::handler::S3Handler;
+use anyhow::{Context, bail, ensure};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage_core::seal::KeyError;
+use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
+use storage_core::shared_buckets::merge::{self, Step, Usage};
+use storage_core::shared_buckets::notice::{Notice, Obstacle};
+use storage_core::shared_buckets::scope::{self, Rejection, Scope};
+use storage_object::bucket::state::Sharing;
+use storage_object::system::document::{RACES_MAX, is_race};
+use storage_object::{Bucket, Error, ListQuery, Versioning};
+
+/// The steps that one peer can cause: tombstones, a deletion and a creation.
+const STEPS_PER_PEER: usize = 3;
+
+/// What a round knows about one bucket name.
+pub struct Case {
+    pub local: Arc<Local>,
+    pub peers: Vec<PeerCase>,
+    /// What the store itself uses the bucket for.
+    pub purpose: Option<&'static str>,
+    pub receives_reports: bool,
+    /// The local IDs in the name's bindings.
+    pub bound_ids: Vec<String>,
+}
+
+/// What a round knows about one bucket name at one peer.
+#[derive(Default)]
+pub struct PeerCase {
+    pub name: String,
+    pub scopes: Vec<Arc<Scope>>,
+    /// The scope that selects the bucket.
+    pub scope: Option<Arc<Scope>>,
+    pub rejection: Option<Rejection>,
+    pub theirs: Option<Arc<Notice>>,
+    pub obstacle: Option<Obstacle>,
+}
+
+impl Case {
+    /// Finds the scope that applies towards each peer. That depends on the bucket, so it must follow every read.
+    pub fn select_scopes(&mut self) {
+        for peer in &mut self.peers {
+            let selected = scope::select(&peer.scopes, &self.local.name, &self.local.notice, peer.theirs.as_deref());
+            peer.rejection = selected.as_ref().err().copied();
+            peer.scope = selected.unwrap_or_default();
+        }
+    }
+
+    /// Returns this store's notice for a peer.
+    pub fn notice(&self, peer: &PeerCase) -> Notice {
+        let Some(scope) = &peer.scope else { return Notice { rejection: peer.rejection, ..Notice::default() } };
+        let skipped = self.skipped(scope).map(str::to_owned);
+        let class = scope.class.as_ref().map(|class| class.name.clone());
+        let mut notice = Notice {
+            consent: scope.consent(),
+            skipped,
+            class,
+            obstacle: peer.obstacle.clone(),
+            ..self.local.notice.clone()
+        };
+        // A peer's claim cannot make the bucket public against the local claim or class.
+        let decides = notice.claimed.is_some() || self.forbids_public();
+        let offered = peer.theirs.as_ref().and_then(|theirs| theirs.bucket.as_ref());
+        if decides && offered.is_some_and(|offered| values::is_public_read(&self.local.name, offered)) {
+            notice.declared.insert(Setting::Policy);
+        }
+        notice
+    }
+
+    fn forbids_public(&self) -> bool {
+        self.peers.iter().filter_map(|peer| peer.scope.as_ref()?.class.as_ref()).any(|class| !class.allows_public)
+    }
+
+    fn skipped(&self, scope: &Scope) -> Option<&'static str> {
+        let Some(held) = &self.local.stored.held else { return self.purpose };
+        // A bucket that is shared stays so, or a tenant could end its replication by sending a report there.
+        let is_for_reports =
+            self.receives_reports && held.sharing.is_none() && !scope.include.contains(&self.local.name);
+        self.purpose
+            .or(held.bucket.is_migrating().then_some("it is being migrated, and follows after its cutover"))
+            .or(is_for_reports.then_some("it receives inventory reports; include it by name to replicate it"))
+    }
+
+    fn scopes(&self) -> Vec<&Scope> {
+        self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skipped(it).is_none()).collect()
+    }
+
+    fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
+        let days = self.scopes().iter().filter_map(|scope| scope.history_days).max();
+        let (objects, local) = (&handler.objects, &self.local);
+        let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
+        let bucket = held.unwrap_or_else(|| objects.new_bucket(&local.name, Versioning::Enabled));
+        let bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
+        let declared_at =
+            self.peers.iter().filter_map(|peer| Some((peer.name.clone(), self.declared_at(peer, wanted)?)));
+        let mut sharing = Sharing {
+            is_selected: true,
+            declared_at: declared_at.collect(),
+            source_retention: self.source_retention(wanted, objects.now_millis()),
+            ..local.sharing().cloned().unwrap_or_default()
+        };
+        sharing.set_window(sharing.claimed_days().or(days), objects.clock_reading());
+        Change::new(handler, local, bucket, sharing, wanted)
+    }
+
+    /// Returns the newest default retention that the `wanted` bucket has had at the peers whose archive this site is.
+    fn source_retention(&self, wanted: &SharedBucket, now_millis: u64) -> Option<Register> {
+        let sent = self.peers.iter().filter_map(|peer| {
+            let (scope, theirs) = peer.scope.as_ref().zip(peer.theirs.as_ref())?;
+            let bucket =
+                theirs.bucket.as_ref().filter(|it| !scope.sends && theirs.consent.sends && it.is_same(wanted))?;
+            values::checked_retention(bucket.settings.get(&Setting::Retention)?, now_millis)
+        });
+        sent.chain(self.local.notice.source_retention.clone()).max_by(|a, b| a.rank().cmp(&b.rank()))
+    }
+
+    /// Returns the settings of the `wanted` bucket that follow a claim at a peer, as far as that peer last said.
+    fn declared_at(&self, peer: &PeerCase, wanted: &SharedBucket) -> Option<BTreeSet<Setting>> {
+        peer.scope.as_ref()?;
+        let Some(theirs) = &peer.theirs else { return self.local.sharing()?.declared_at.get(&peer.name).cloned() };
+        let mut claimed = theirs.claimed.clone()?;
+        let ours = self.notice(peer);
+        claimed.retain(|setting| ours.takes(theirs, *setting));
+        (!claimed.is_empty() && theirs.bucket.as_ref()?.is_same(wanted)).then_some(claimed)
+    }
+
+    /// Returns the obstacle of a bucket whose default encryption needs a master key that the store was not given.
+    fn lacking_key(&self, handler: &S3Handler) -> Option<Obstacle> {
+        let why = values::check_keys(handler, &self.local.stored.held.as_ref()?.bucket).err()?;
+        (!matches!(why, KeyError::Missing(_))).then(|| Obstacle::LacksKey(why.to_string()))
+    }
+
+    /// Makes changes until no peer calls for another.
+    pub async fn follow(&mut self, handler: &S3Handler) -> Result<(), Error> {
+        for _ in 0..RACES_MAX + STEPS_PER_PEER * self.peers.len() {
+            match Box::pin(self.step(handler)).await {
+                Ok(false) => return Ok(()),
+                Ok(true) | Err(Error::BucketNotEmpty | Error::NoSuchBucket(_)) => {}
+                Err(error) if is_race(&error) => {}
+                Err(error) => return Err(error),
+            }
+            self.local = Local::read(handler, &self.local.name).await?;
+            self.select_scopes();
+        }
+        Err(Error::Unavailable(format!("bucket {} is being modified concurrently", self.local.name)))
+    }
+
+    /// Makes one change, and returns whether there was any.
+    async fn step(&mut self, handler: &S3Handler) -> Result<bool, Error> {
+        let local = self.local.clone();
+        for index in 0..self.peers.len() {
+            self.peers[index].obstacle = None;
+            let peer = &self.peers[index];
+            let Some(theirs) = &peer.theirs else { continue };
+            let (ours, theirs) = (self.notice(peer), local::translated(handler, theirs));
+            let usage = Usage { is_empty: false, is_bound: self.bound_ids.contains(&ours.local_id) };
+            let mut step = merge::next_step(&ours, &theirs, usage);
+            if matches!(step, Some(Step::Refuse(_))) && is_empty(handler, &local.name).await? {
+                step = merge::next_step(&ours, &theirs, Usage { is_empty: true, ..usage });
+            }
+            let obstacle = match step.or_else(|| merge::reasserted(&ours, &theirs).map(Step::Write)) {
+                None => self.lacking_key(handler).filter(|_| ours.agreed(&theirs).receives),
+                Some(Step::Write(wanted)) if ours.class.is_some() && wanted.team().map(|it| it.class) != ours.class => {
+                    Some(Obstacle::CannotApply(
+                        "a change of the class: run `isthmus bucket assign` or `unassign` at each site".into(),
+                    ))
+                }
+                Some(Step::Refuse(obstacle)) => Some(obstacle),
+                Some(Step::Remember(all)) => {
+                    return handler.objects.set_tombstones(&local.name, &all).await.map(|()| true);
+                }
+                Some(Step::Delete) => {
+                    let Some(held) = &local.stored.held else { continue };
+                    Box::pin(handler.objects.delete_stored_bucket(held)).await?;
+                    handler.metrics.filters.forget(&local.name, None);
+                    record(handler, &peer.name, format!("deleted the empty bucket {}", local.name));
+                    return Ok(true);
+                }
+                Some(Step::Write(wanted)) => {
+                    let change = self.change(handler, &wanted);
+                    let was_deleted = ours.living(&theirs).is_none();
+                    // One refused setting must not keep a revocation from a bucket that is already shared.
+                    let is_shared = ours.bucket.zip(theirs.bucket).is_some_and(|(own, other)| own.is_same(&other));
+                    if (is_shared || change.refused.is_none()) && !change.is_empty(&local) {
+                        change.commit(handler, &local).await?;
+                        if local.stored.held.is_none() {
+                            record(handler, &peer.name, format!("created bucket {}", local.name));
+                        } else if was_deleted {
+                            record(handler, &peer.name, format!("undid the deletion of bucket {}", local.name));
+                        } else if !is_shared {
+                            record(handler, &peer.name, format!("merged bucket {} with the peer's", local.name));
+                        } else if !change.changed.is_empty() {
+                            let settings = change.changed.join(", ");
+                            record(handler, &peer.name, format!("changed the {settings} of bucket {}", local.name));
+                        }
+                        return Ok(true);
+                    }
+                    change.refused.map(Obstacle::CannotApply)
+                }
+            };
+            self.peers[index].obstacle = obstacle;
+        }
+        self.apply_scopes(handler).await
+    }
+
+    /// Gives a selected bucket its identity, versioning and history window, and releases any other.
+    async fn apply_scopes(&self, handler: &S3Handler) -> Result<bool, Error> {
+        let local = &self.local;
+        let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
+        let was_shared = held.sharing.is_some() && !held.bucket.is_only_here;
+        let is_selected = self.scopes().iter().any(|scope| scope.sends || was_shared);
+        if is_selected && !own.is_deleted(&local.notice.tombstones) {
+            let mut wanted = own.clone();
+            // No claim would close such a copy when its class stops allowing public access.
+            if held.claim().is_none()
+                && self.forbids_public()
+                && values::is_public_read(&local.name, own)
+                && let Some(policy) = wanted.settings.get_mut(&Setting::Policy)
+            {
+                let origin = handler.objects.origin().as_str().to_owned();
+                *policy = Register { hlc: policy.hlc.saturating_add(1), origin, ..Register::default() };
+            }
+            let change = self.change(handler, &wanted);
+            return change.commit(handler, local).await.map(|()| !change.is_empty(local));
+        }
+        let Some(sharing) = local.sharing().filter(|sharing| sharing.is_selected) else { return Ok(false) };
+        let mut sharing = Sharing { is_selected: false, declared_at: BTreeMap::new(), ..sharing.clone() };
+        sharing.set_window(sharing.claimed_days(), handler.objects.clock_reading());
+        handler.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.map(|()| true)
+    }
+
+    /// Merges the bucket with a peer's, or without a peer undoes its deletion at other sites.
+    pub async fn resolve(&self, handler: &S3Handler, merge_with: Option<&str>) -> Result<(), Error> {
+        let name = &self.local.name;
+        let own = self.local.notice.bucket.as_ref().ok_or_else(|| Error::NoSuchBucket(name.clone()))?;
+        let refusal = |why: String| Error::Conflict(format!("cannot resolve bucket {name}: {why}"));
+        let wanted = merge_with.map_or_else(|| self.kept(own), |peer| self.merged(handler, own, peer));
+        let change = self.change(handler, &wanted.map_err(|why| refusal(why.to_string()))?);
+        if let Some(why) = &change.refused {
+            return Err(refusal(format!("this site cannot apply {why}")));
+        }
+        match change.commit(handler, &self.local).await {
+            Err(error) if is_race(&error) => Err(refusal("it is being modified concurrently; try again".into())),
+            committed => committed,
+        }
+    }
+
+    /// Makes the bucket a copy of an archive's. Returns whether the archive has one for this site.
+    pub async fn restore(&self, handler: &S3Handler, archive: &str, origin: &str) -> Result<bool, Error> {
+        let wanted = self.peers.iter().find(|peer| peer.name == archive).and_then(|peer| {
+            merge::restored(&self.notice(peer), &local::translated(handler, peer.theirs.as_ref()?), origin)
+        });
+        let Some(wanted) = wanted else { return Ok(false) };
+        let (name, change) = (&self.local.name, self.change(handler, &wanted));
+        if let Some(why) = &change.refused {
+            return Err(Error::Conflict(format!("cannot restore bucket {name}: this site cannot apply {why}")));
+        }
+        change.commit(handler, &self.local).await?;
+        record(handler, archive, format!("restored bucket {name}"));
+        Ok(true)
+    }
+
+    /// Returns a peer that would send another bucket of this name.
+    pub fn rival(&self) -> Option<&str> {
+        let own = self.local.notice.bucket.as_ref()?;
+        let is_rival = |peer: &&PeerCase| {
+            let Some(theirs) = &peer.theirs else { return false };
+            let has_another = theirs.living(&self.local.notice).is_some_and(|other| !other.is_same(own));
+            has_another && self.notice(peer).agreed(theirs).receives
+        };
+        self.peers.iter().find(is_rival).map(|peer| peer.name.as_str())
+    }
+
+    fn kept(&self, own: &SharedBucket) -> anyhow::Result<SharedBucket> {
+        if let Some(peer) = self.rival() {
+            bail!("{peer} has another bucket of this name; use --merge-with {peer}");
+        }
+        let mut kept = own.clone();
+        kept.revive(&self.local.notice.tombstones);
+        for peer in self.peers.iter().filter(|peer| peer.scope.is_some()) {
+            let Some(theirs) = &peer.theirs else { continue };
+            kept.revive(&theirs.tombstones);
+        }
+        ensure!(kept != *own, "no site is known to have deleted it");
+        Ok(kept)
+    }
+
+    fn merged(&self, handler: &S3Handler, own: &SharedBucket, name: &str) -> anyhow::Result<SharedBucket> {
+        let peer = self.peers.iter().find(|peer| peer.name == name && peer.scope.is_some());
+        let peer =
+            peer.with_context(|| format!("no BucketClass or SiteReplication shares it with a peer named {name:?}"))?;
+        let absent = || format!("{name} is not known to have a bucket of this name that was not deleted");
+        let (ours, theirs) =
+            (self.notice(peer), local::translated(handler, peer.theirs.as_ref().with_context(absent)?));
+        ensure!(ours.agreed(&theirs).receives, "this site does not receive it from {name}; merge the buckets there");
+        let is_merged = ours.living(&theirs).and(theirs.living(&ours)).is_some_and(|other| other.is_same(own));
+        ensure!(!is_merged, "it is already the same bucket as at {name}");
+        let objects = &handler.objects;
+        merge::merged(&ours, &theirs, objects.clock_reading().bits(), objects.origin().as_str()).with_context(absent)
+    }
+}
+
+/// Whether a bucket has neither versions nor open uploads.
+pub async fn is_empty(handler: &S3Handler, name: &str) -> Result<bool, Error> {
+    let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
+    let has_versions = !Box::pin(handler.objects.list(name, any)).await?.entries.is_empty();
+    Ok(!has_versions && Box::pin(handler.objects.uploads(name, "")).await?.is_empty())
+}
+
+fn record(handler: &S3Handler, peer: &str, change: String) {
+    storage_core::info!(peer, change, "Applied a peer's change to a bucket.");
+    handler.objects.audit_changes(&format!("peer {peer}"), vec![change]);
+}

@@ -1,0 +1,114 @@
+//! Forwards DeleteObjects. Each key is authorized here, and so is its bypass of governance retention.
+use super::allow::{BYPASS, check_key, check_version};
+use super::call::Call;
+use super::response::{invalid, send_bytes};
+use crate::handler::KEY_BYTES_MAX;
+use crate::object::write::DELETE_KEYS_MAX;
+use crate::request::text::to_xml;
+use crate::security::audit::KeyResult;
+use crate::security::auth::RequestLabels;
+use s3s::dto::{self, Delete, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject, ObjectIdentifier};
+use s3s::{S3Error, S3Result, s3_error};
+use storage_object::migration::{OldRequest, Reply, Upstream, xml};
+
+/// Returns the keys that the request names and may delete.
+pub fn permitted_keys(call: &Call<'_>) -> S3Result<Vec<String>> {
+    let named = &call.input::<DeleteObjectsInput>()?.delete.objects;
+    if named.is_empty() || named.len() > DELETE_KEYS_MAX {
+        return Err(s3_error!(MalformedXML, "The request must list between 1 and 1000 objects."));
+    }
+    Ok(named.iter().filter(|named| permit(call, named).is_ok()).map(|named| named.key.clone()).collect())
+}
+
+/// Returns why the deletion is allowed, for the audit log.
+fn permit(call: &Call<'_>, named: &ObjectIdentifier) -> S3Result<String> {
+    let reason = call.sender()?.may_delete(&call.route.bucket, &named.key, named.version_id.as_deref())?;
+    if named.key.is_empty() || named.key.len() > KEY_BYTES_MAX {
+        return Err(s3_error!(KeyTooLongError, "An object key must have 1 to 1024 bytes."));
+    }
+    check_key(&named.key)?;
+    check_version(named.version_id.as_deref()).map(|()| reason)
+}
+
+pub async fn forward(upstream: &Upstream, call: &Call<'_>, request: OldRequest) -> S3Result<Reply> {
+    let delete = &call.input::<DeleteObjectsInput>()?.delete;
+    let mut batches = [(request.clone(), Vec::new()), (request.header(BYPASS, "true"), Vec::new())];
+    let mut deleted = Vec::new();
+    let mut errors = Vec::new();
+    let mut reasons = Vec::new();
+    for named in &delete.objects {
+        let permitted = permit(call, named);
+        match &permitted {
+            Ok(_) => batches[usize::from(call.bypasses(&named.key))].1.push(named.clone()),
+            Err(error) => errors.push(refused(named, error)),
+        }
+        reasons.push(permitted.unwrap_or_else(|error| error.message().unwrap_or_default().to_owned()));
+    }
+    for (request, objects) in batches {
+        if objects.is_empty() {
+            continue;
+        }
+        let batch = Delete { objects, quiet: None };
+        match send(upstream, request, &batch).await {
+            Ok(result) => {
+                deleted.extend(xml::elements(&result, "Deleted").into_iter().map(parse_deleted));
+                errors.extend(xml::elements(&result, "Error").into_iter().map(parse_error));
+            }
+            Err(error) if deleted.is_empty() => return Err(error),
+            Err(error) => errors.extend(batch.objects.iter().map(|named| refused(named, &error))),
+        }
+    }
+    if let Some(labels) = call.extensions.get::<RequestLabels>() {
+        let results =
+            delete.objects.iter().zip(reasons).map(|(named, reason)| audited(named, reason, &deleted, &errors));
+        _ = labels.results.set(results.collect());
+    }
+    let deleted = Some(deleted).filter(|_| delete.quiet != Some(true));
+    let document = to_xml(&DeleteObjectsOutput { deleted, errors: Some(errors), ..Default::default() })?;
+    Ok(Reply { document, ..Reply::default() })
+}
+
+async fn send(upstream: &Upstream, request: OldRequest, batch: &Delete) -> S3Result<String> {
+    // A parser would read a plain CR as LF, and delete another key.
+    let body = to_xml(batch)?.replace('\r', "&#13;");
+    let result = send_bytes(upstream, request, body.into()).await?.document;
+    if xml::root(&result) == "DeleteResult" { Ok(result) } else { Err(invalid(upstream, "DeleteResult")) }
+}
+
+fn refused(named: &ObjectIdentifier, error: &S3Error) -> dto::Error {
+    dto::Error {
+        code: Some(error.code().as_str().to_owned()),
+        key: Some(named.key.clone()),
+        message: error.message().map(str::to_owned),
+        version_id: named.version_id.clone(),
+    }
+}
+
+fn parse_deleted(entry: &str) -> DeletedObject {
+    DeletedObject {
+        delete_marker: xml::text(entry, "DeleteMarker").map(|value| value == "true"),
+        delete_marker_version_id: xml::text(entry, "DeleteMarkerVersionId"),
+        key: xml::text(entry, "Key"),
+        version_id: xml::text(entry, "VersionId"),
+    }
+}
+
+fn parse_error(entry: &str) -> dto::Error {
+    let [code, key, message, version_id] = ["Code", "Key", "Message", "VersionId"].map(|name| xml::text(entry, name));
+    dto::Error { code, key, message, version_id }
+}
+
+fn audited(named: &ObjectIdentifier, decided: String, deleted: &[DeletedObject], errors: &[dto::Error]) -> KeyResult {
+    let version = named.version_id.clone().filter(|id| !id.is_empty());
+    let is_named = |key: &Option<String>, id: &Option<String>| {
+        key.as_ref() == Some(&named.key) && id.as_ref().filter(|id| !id.is_empty()) == version.as_ref()
+    };
+    let marker = deleted.iter().find(|entry| is_named(&entry.key, &entry.version_id));
+    let error = errors.iter().find(|entry| is_named(&entry.key, &entry.version_id));
+    KeyResult {
+        key: named.key.clone(),
+        version: version.or_else(|| marker?.delete_marker_version_id.clone()),
+        error: error.and_then(|error| error.code.clone()),
+        decided,
+    }
+}

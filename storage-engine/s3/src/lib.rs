@@ -1,0 +1,310 @@
+//! The S3 API.
+//!
+//! `server` accepts connections and passes each request to its gate, the entry point. The `s3s` library verifies the
+//! signature, `request` brings the request into its standard form, and `security` authorizes it. `s3s` then calls the
+//! operation, which is in `bucket` or `object`. `forward` takes its place while a bucket is being migrated, and `minio` has
+//! MinIO's extensions. `admin` authenticates the requests of the admin API, and `remote_upload` continues multipart uploads
+//! that began at another site.
+//!
+//! An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
+//! conditions and header limits. This module decides nothing about versions and never accesses a drive.
+//!
+//! This crate is internal. The supported API is what `storage_engine` re-exports.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod bucket;
+mod error;
+mod forward;
+mod handler;
+mod minio;
+mod object;
+mod request;
+mod security;
+mod server;
+
+pub mod admin;
+pub mod direct;
+
+#[doc(hidden)]
+pub mod catalogue;
+#[doc(hidden)]
+pub mod remote_upload;
+#[doc(hidden)]
+pub mod serving;
+
+pub use bucket::form::{check_document, unsupported_lifecycle_element};
+pub use bucket::inventory::InventoryWriter;
+pub use bucket::provision;
+#[doc(hidden)]
+pub use bucket::replication::wanted as wanted_replication;
+pub use error::STORAGE_FULL;
+pub use minio::health::{HealthCheck, HealthProbe};
+pub use security::access::Connection;
+pub use security::audit::{
+    ArchivedFile, AuditArchive, AuditKeeper, AuditLog, AuditReceiver, AuditSender, BucketArchive,
+};
+pub use server::budget::BudgetShares;
+pub use server::budget::poll_client_ready;
+pub use server::gate::RequestGate;
+pub use server::listener::S3Listener;
+pub use server::listener::{LocalConnector, LocalReservation, RequestRouter, RoutedConnections};
+pub use server::pace::forwarded_body;
+pub use server::rates::RateLimiter;
+pub use storage_core::percent::decode_query as query_decode;
+
+use bucket::{cors, inventory, lifecycle, notification, policy, public, replication, request_metrics};
+use handler::S3Handler;
+use minio::compatibility::{self, LikeMinio};
+use object::{acl, encryption, html_form, list, lock, multipart, read, restore, tag, write};
+use request::{detour, document};
+use s3s::config::{S3Config, StaticConfigProvider};
+use s3s::dto::*; // s3s's types are named after the operations they belong to
+use s3s::service::S3ServiceBuilder;
+use s3s::{S3, S3Request, S3Response, S3Result};
+use security::access::Authorizer;
+use security::rules::KnownRules;
+use security::{auth, failures, sts};
+use server::host::Domains;
+use server::proxy;
+use std::sync::Arc;
+use storage_object::Objects;
+use storage_services::account::Accounts;
+use storage_services::config::Settings;
+use storage_services::event::EventRegistry;
+
+const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::s3")];
+
+/// Builds the S3 API for `objects` and `accounts`, with the region and limits of `settings`.
+pub fn gate(
+    objects: Objects,
+    accounts: Arc<Accounts>,
+    settings: &Settings,
+    audit: Option<Arc<AuditLog>>,
+    events: Arc<EventRegistry>,
+) -> RequestGate {
+    let rates = RateLimiter::new(objects.metrics().clone());
+    limited_gate(objects, accounts, settings, audit, events, rates)
+}
+
+/// Builds the S3 API like [`gate`], with a rate limiter that may outlast it.
+pub fn limited_gate(
+    objects: Objects,
+    accounts: Arc<Accounts>,
+    settings: &Settings,
+    audit: Option<Arc<AuditLog>>,
+    events: Arc<EventRegistry>,
+    rates: Arc<RateLimiter>,
+) -> RequestGate {
+    if let Some(log) = &audit {
+        objects.set_audit_log(log.clone());
+    }
+    let metrics = objects.metrics().clone();
+    let region: Arc<str> = settings.region.as_str().into();
+    let domains = Domains::new(&settings.s3_domains);
+    let book = Arc::new(KnownRules::new(accounts.clone()));
+    let first_user: Arc<str> = settings.users.first().map_or("isthmus", |user| &user.name).into();
+    let relay = admin::relay::Relay::default();
+    let authorizer = Authorizer {
+        remote_uploads: remote_upload::RemoteUploads::new(objects.clone(), relay.clone()),
+        accounts: accounts.clone(),
+        book: book.clone(),
+        objects: objects.clone(),
+        first_user: first_user.clone(),
+        rates: rates.clone(),
+        is_second: false,
+        is_audited: audit.is_some(),
+    };
+    let handler = S3Handler {
+        objects: objects.clone(),
+        region: region.clone(),
+        metrics: metrics.clone(),
+        accounts: accounts.clone(),
+        book,
+        events,
+        first_user,
+        ownership: settings.object_ownership,
+        takes_keys_over_http: settings.customer_keys_over_http,
+        relay,
+        admin_service: Arc::default(),
+        transfers: Arc::default(),
+    };
+    let audit_bucket = settings.audit_bucket.as_ref().map(|bucket| bucket.name.clone());
+    let sharing = bucket::sharing::BucketSharing::new(handler.clone(), audit_bucket.clone());
+    let provisioner = Arc::new(provision::Provisioner {
+        domains: settings.s3_domains.clone(),
+        listen: settings.s3_listen,
+        tls_directory: settings.s3_tls_dir.clone(),
+        handler: handler.clone(),
+        audit_bucket,
+        sharing,
+    });
+    let admin = Arc::new(admin::AdminGate::new(authorizer.clone(), provisioner.clone()));
+    let mut second = builder(handler.clone(), &domains);
+    second.set_auth(auth::Secrets::new(None, objects.clone()));
+    second.set_access(Authorizer { is_second: true, ..authorizer.clone() });
+    let detour = detour::Detour { inner: second.build(), authorizer: authorizer.clone() };
+    let mut builder = builder(handler, &domains);
+    builder.set_auth(auth::Secrets::new(Some(accounts.clone()), objects.clone()));
+    builder.set_access(authorizer);
+    let forms = Arc::new(html_form::FormHandler {
+        inner: detour.inner.clone(),
+        secrets: auth::Secrets::new(Some(accounts.clone()), objects.clone()),
+        objects: objects.clone(),
+    });
+    let minio = Arc::new(minio::endpoints::MinioEndpoints {
+        objects: objects.clone(),
+        accounts: accounts.clone(),
+        has_public_metrics: settings.minio_public_metrics,
+    });
+    builder.set_route(sts::StsRoute { accounts, objects: objects.clone(), detour });
+    let failures = Arc::new(failures::Failures::new(settings.limits.failed_logins_per_minute_max));
+    let proxies = proxy::TrustedProxies::new(&settings.trusted_proxies);
+    RequestGate {
+        codec: builder.build(),
+        admin,
+        local: LocalConnector::default(),
+        forms,
+        minio,
+        cors_origins: settings.cors_allowed_origins.as_slice().into(),
+        proxies,
+        region,
+        domains,
+        failures,
+        rates,
+        drive_paths: settings.all_drives().into(),
+        audit,
+        metrics,
+        objects,
+        provisioner,
+    }
+}
+
+/// An s3s service for the operations, without authentication and authorization.
+fn builder(handler: S3Handler, domains: &Domains) -> S3ServiceBuilder {
+    let mut builder = S3ServiceBuilder::new(handler);
+    builder.set_host(domains.clone());
+    let mut limits = S3Config::default();
+    limits.xml_max_body_size = document::DOCUMENT_BYTES_MAX;
+    // Forms are served by `html_form`. s3s would hold their files in memory.
+    (limits.post_object_max_file_size, limits.form_max_fields_size) = (0, 0);
+    builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
+    builder
+}
+
+type ResponseFuture<'a, Output> = futures::future::BoxFuture<'a, S3Result<S3Response<Output>>>;
+
+/// Forwards each operation to its file.
+///
+/// The methods have the signatures that `async_trait` generates. Under their lifetime bounds rustc does not cache its proofs that
+/// futures are `Send`, and would repeat them for every operation. The futures are therefore created in functions without bounds.
+macro_rules! operations {
+    ($($name:ident($input:ident) -> $output:ident = $road:path;)*) => {
+        const HANDLED_INPUTS: &[&str] = &[$(stringify!($input)),*];
+
+        impl S3 for S3Handler {
+            $(fn $name<'handler, 'future>(&'handler self, request: S3Request<$input>) -> ResponseFuture<'future, $output>
+            where
+                'handler: 'future,
+                Self: 'future,
+            {
+                fn run(handler: &S3Handler, mut request: S3Request<$input>) -> ResponseFuture<'_, $output> {
+                    Box::pin(async move {
+                        if request.extensions.get::<LikeMinio>().is_some() {
+                            Box::pin(compatibility::adjust(&handler.objects, &request.headers, &mut request.input)).await?;
+                        }
+                        if let Some(call) = forward::Call::of(&mut request) {
+                            let forwarded = forward::intercept(handler, call).await?;
+                            if let Some(reply) = forwarded {
+                                return Ok(forward::respond(reply));
+                            }
+                        }
+                        $road(handler, request).await
+                    })
+                }
+                run(self, request)
+            })*
+        }
+    };
+}
+
+operations! {
+    create_bucket(CreateBucketInput) -> CreateBucketOutput = bucket::create;
+    delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = bucket::delete;
+    head_bucket(HeadBucketInput) -> HeadBucketOutput = bucket::head;
+    list_buckets(ListBucketsInput) -> ListBucketsOutput = bucket::list;
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = bucket::location;
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = bucket::versioning;
+    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = bucket::set_versioning;
+
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tag::bucket;
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = tag::set_bucket;
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = tag::clear_bucket;
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors::get;
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = cors::set;
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = cors::clear;
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput = lifecycle::get;
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput = lifecycle::set;
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = lifecycle::clear;
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput) -> GetBucketNotificationConfigurationOutput = notification::get;
+    put_bucket_notification_configuration(PutBucketNotificationConfigurationInput) -> PutBucketNotificationConfigurationOutput = notification::set;
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = encryption::get;
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = encryption::set;
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = encryption::clear;
+    get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput = replication::get;
+    put_bucket_replication(PutBucketReplicationInput) -> PutBucketReplicationOutput = replication::set;
+    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput = replication::clear;
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = policy::get;
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = policy::set;
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = policy::clear;
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = policy::status;
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = acl::bucket;
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = acl::set_bucket;
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput = acl::ownership;
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput = acl::set_ownership;
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput = acl::clear_ownership;
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = public::get;
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput = public::set;
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput = public::clear;
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = acl::object;
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = acl::set_object;
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tag::object;
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tag::set_object;
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tag::clear_object;
+
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput = lock::bucket;
+    put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput = lock::set_bucket;
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = lock::retention;
+    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput = lock::set_retention;
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = lock::hold;
+    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput = lock::set_hold;
+
+    get_object(GetObjectInput) -> GetObjectOutput = read::get;
+    head_object(HeadObjectInput) -> HeadObjectOutput = read::head;
+    get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = read::attributes;
+
+    put_object(PutObjectInput) -> PutObjectOutput = write::put;
+    copy_object(CopyObjectInput) -> CopyObjectOutput = write::copy;
+    delete_object(DeleteObjectInput) -> DeleteObjectOutput = write::delete;
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = write::delete_many;
+
+    list_objects(ListObjectsInput) -> ListObjectsOutput = list::objects;
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = list::objects_v2;
+    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = list::versions;
+
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = multipart::create;
+    upload_part(UploadPartInput) -> UploadPartOutput = multipart::upload_part;
+    upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = multipart::upload_part_copy;
+    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = multipart::complete;
+    abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = multipart::abort;
+    list_parts(ListPartsInput) -> ListPartsOutput = multipart::parts;
+    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = multipart::uploads;
+    restore_object(RestoreObjectInput) -> RestoreObjectOutput = restore::begin;
+    get_bucket_inventory_configuration(GetBucketInventoryConfigurationInput) -> GetBucketInventoryConfigurationOutput = inventory::get;
+    list_bucket_inventory_configurations(ListBucketInventoryConfigurationsInput) -> ListBucketInventoryConfigurationsOutput = inventory::list;
+    put_bucket_inventory_configuration(PutBucketInventoryConfigurationInput) -> PutBucketInventoryConfigurationOutput = inventory::set;
+    delete_bucket_inventory_configuration(DeleteBucketInventoryConfigurationInput) -> DeleteBucketInventoryConfigurationOutput = inventory::clear;
+    get_bucket_metrics_configuration(GetBucketMetricsConfigurationInput) -> GetBucketMetricsConfigurationOutput = request_metrics::get;
+    list_bucket_metrics_configurations(ListBucketMetricsConfigurationsInput) -> ListBucketMetricsConfigurationsOutput = request_metrics::list;
+    put_bucket_metrics_configuration(PutBucketMetricsConfigurationInput) -> PutBucketMetricsConfigurationOutput = request_metrics::set;
+    delete_bucket_metrics_configuration(DeleteBucketMetricsConfigurationInput) -> DeleteBucketMetricsConfigurationOutput = request_metrics::clear;
+}

@@ -1,0 +1,442 @@
+//! Multipart uploads: create, upload and copy parts, complete, abort, and list.
+use super::encryption::GivenKey;
+use super::list::{Names, limit};
+use super::read::{self, birth};
+use super::write::{bytes_of, conditions, content_headers, metadata, source, source_holds, uploaded_body};
+use super::{acl, encryption, lock, storage_class, tag};
+use crate::bucket::lifecycle;
+use crate::handler::{S3Handler, owner, timestamp, traced};
+use crate::remote_upload::RemoteUpload;
+use crate::request::checksum::{self, named_checksums, show_checksums};
+use crate::security::access::{sender, write_options};
+use crate::server::budget::{self, Need};
+use crate::server::host;
+use hyper::http::Extensions;
+use s3s::dto::{
+    AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumAlgorithm, ChecksumType,
+    CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart, CopyPartResult,
+    CreateMultipartUploadInput, CreateMultipartUploadOutput, ETag, Initiator, ListMultipartUploadsInput,
+    ListMultipartUploadsOutput, ListPartsInput, ListPartsOutput, MultipartUpload, Owner, Part, Range,
+    UploadPartCopyInput, UploadPartCopyOutput, UploadPartInput, UploadPartOutput,
+};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use storage_object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart};
+
+/// Highest part number, as in S3.
+const PARTS_MAX: u16 = 10_000;
+
+pub async fn create(
+    handler: &S3Handler,
+    request: S3Request<CreateMultipartUploadInput>,
+) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
+    let S3Request { input, headers, extensions, .. } = request;
+    // The object belongs to the trace of this request, although a later Complete makes it.
+    let traced = traced("CreateMultipartUpload", &input.bucket, &input.key, &headers, &extensions);
+    let checksum = upload_checksum(input.checksum_algorithm.as_ref(), input.checksum_type.as_ref())?;
+    let checksum_type = checksum.as_ref().map(checksum_type);
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let mut content = content_headers!(input, headers);
+    storage_class::set(&mut content, input.storage_class.as_ref())?;
+    let put = NewObject {
+        headers: content,
+        metadata: metadata(input.metadata)?,
+        tags: tag::from_header(input.tagging.as_deref())?,
+        access: acl::of_new_object(handler, &extensions, &headers, (&input.bucket, &input.key))?,
+        writer: sender(&extensions)?.name().map(str::to_owned),
+        protection: lock::asked!(input)?,
+        encryption: encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
+        expect: with_key(BodyClaims::default(), key.as_ref()),
+        traceparent: traced.traceparent(),
+        ..NewObject::default()
+    };
+    let upload =
+        handler.objects.create_upload_with(&input.bucket, &input.key, put, checksum, Some(write_options(&headers)));
+    let upload = upload.await.map_err(|e| handler.fail(e))?;
+    let mut output = CreateMultipartUploadOutput {
+        bucket: Some(input.bucket),
+        key: Some(input.key),
+        server_side_encryption: encryption::shown(upload.encryption.as_ref()),
+        ssekms_key_id: encryption::shown_key(upload.encryption.as_ref()),
+        upload_id: Some(upload.id),
+        checksum_algorithm: input.checksum_algorithm,
+        checksum_type,
+        ..Default::default()
+    };
+    encryption::show_key!(output, key);
+    Ok(S3Response::new(output))
+}
+
+/// The checksum of an upload. By default CRC-64/NVME covers the whole object and the others cover the checksums of the
+/// parts.
+///
+/// # Source
+/// Amazon S3 User Guide, "Checking object integrity": full object and composite checksum types.
+fn upload_checksum(
+    algorithm: Option<&ChecksumAlgorithm>,
+    asked: Option<&ChecksumType>,
+) -> S3Result<Option<UploadChecksum>> {
+    let Some(algorithm) = algorithm else {
+        return match asked {
+            None => Ok(None),
+            Some(_) => Err(s3_error!(InvalidRequest, "x-amz-checksum-type requires x-amz-checksum-algorithm.")),
+        };
+    };
+    let algorithm = checksum::algorithm(algorithm)?;
+    let is_of_whole = match asked.map(ChecksumType::as_str) {
+        None => algorithm == "crc64nvme",
+        Some(ChecksumType::FULL_OBJECT) => true,
+        Some(ChecksumType::COMPOSITE) => false,
+        Some(_) => return Err(s3_error!(InvalidRequest, "x-amz-checksum-type must be FULL_OBJECT or COMPOSITE.")),
+    };
+    if algorithm == "crc64nvme" && !is_of_whole || algorithm.starts_with("sha") && is_of_whole {
+        let asked = if is_of_whole { ChecksumType::FULL_OBJECT } else { ChecksumType::COMPOSITE };
+        return Err(s3_error!(InvalidRequest, "The {asked} checksum type cannot be used with {algorithm}."));
+    }
+    Ok(Some(UploadChecksum { algorithm, is_of_whole }))
+}
+
+fn checksum_type(checksum: &UploadChecksum) -> ChecksumType {
+    ChecksumType::from_static(if checksum.is_of_whole { ChecksumType::FULL_OBJECT } else { ChecksumType::COMPOSITE })
+}
+
+pub async fn upload_part(
+    handler: &S3Handler,
+    request: S3Request<UploadPartInput>,
+) -> S3Result<S3Response<UploadPartOutput>> {
+    let S3Request { input, headers, trailing_headers, extensions, .. } = request;
+    let number = part_number(input.part_number)?;
+    let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let expect = with_key(expect, key.as_ref());
+    let part =
+        store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
+    let mut output = UploadPartOutput {
+        e_tag: Some(ETag::Strong(part.etag)),
+        server_side_encryption: encryption::shown(part.encryption.as_ref()),
+        ssekms_key_id: encryption::shown_key(part.encryption.as_ref()),
+        ..Default::default()
+    };
+    encryption::show_key!(output, key);
+    show_checksums!(output, part.checksums);
+    Ok(S3Response::new(output))
+}
+
+pub async fn upload_part_copy(
+    handler: &S3Handler,
+    request: S3Request<UploadPartCopyInput>,
+) -> S3Result<S3Response<UploadPartCopyOutput>> {
+    let S3Request { input, headers, extensions, .. } = request;
+    let number = part_number(input.part_number)?;
+    let (bucket, key, id) = source(&input.copy_source)?;
+    let mut opened = handler.open_seen(&extensions, bucket, key, id).await?;
+    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_SOURCE)?;
+    encryption::unlock(&mut opened, source_key.as_ref())?;
+    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let from = birth(&opened)?;
+    let wanted = read::ReadConditions {
+        if_match: input.copy_source_if_match.as_ref().map(Into::into),
+        if_none_match: input.copy_source_if_none_match.as_ref().map(Into::into),
+        if_modified_since: input.copy_source_if_modified_since,
+        if_unmodified_since: input.copy_source_if_unmodified_since,
+    };
+    source_holds(wanted.unmet(&from.etag, from.order.hlc.millis()))?;
+    let range = match &input.copy_source_range {
+        None => 0..from.size_bytes,
+        Some(text) => copy_range(text, from.size_bytes)?,
+    };
+    let size_bytes = range.end - range.start;
+    if size_bytes > checksum::UPLOAD_BYTES_MAX {
+        return Err(s3_error!(EntityTooLarge, "A part cannot exceed 5 GiB."));
+    }
+    let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
+    let expect = with_key(expect, own_key.as_ref());
+    let body = bytes_of(&opened, range);
+    let part =
+        store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
+    let mut result = CopyPartResult {
+        e_tag: Some(ETag::Strong(part.etag)),
+        last_modified: Some(timestamp(part.modified_millis)),
+        ..Default::default()
+    };
+    show_checksums!(result, part.checksums);
+    let mut output = UploadPartCopyOutput {
+        copy_part_result: Some(result),
+        copy_source_version_id: opened.versioned.then(|| opened.version().id.to_string()),
+        server_side_encryption: encryption::shown(part.encryption.as_ref()),
+        ssekms_key_id: encryption::shown_key(part.encryption.as_ref()),
+        ..Default::default()
+    };
+    encryption::show_key!(output, own_key);
+    Ok(S3Response::new(output))
+}
+
+/// Stores a part at the site that began its upload.
+async fn store_part(
+    handler: &S3Handler,
+    extensions: &Extensions,
+    [bucket, key, id]: [&str; 3],
+    number: u16,
+    expect: BodyClaims,
+    body: Body,
+) -> S3Result<UploadedPart> {
+    match extensions.get::<RemoteUpload>() {
+        Some(remote) => {
+            handler.objects.begin_transfer();
+            remote.upload_part(number, expect, body).await
+        }
+        None => handler.objects.upload_part(bucket, key, id, number, expect, body).await.map_err(|e| handler.fail(e)),
+    }
+}
+
+/// Reads an upload and its parts at the site that began it.
+async fn read_parts(
+    handler: &S3Handler,
+    extensions: &Extensions,
+    [bucket, key, id]: [&str; 3],
+) -> S3Result<(Upload, Vec<UploadedPart>)> {
+    match extensions.get::<RemoteUpload>() {
+        Some(remote) => remote.parts().await,
+        None => handler.objects.parts(bucket, key, id).await.map_err(|e| handler.unread(e)),
+    }
+}
+
+fn with_key(expect: BodyClaims, given: Option<&GivenKey>) -> BodyClaims {
+    BodyClaims { customer_key: given.map(|given| given.key.clone()), ..expect }
+}
+
+/// `bytes=first-last`; both are required and within the source.
+pub fn copy_range(text: &str, size: u64) -> S3Result<std::ops::Range<u64>> {
+    match Range::parse(text) {
+        Ok(Range::Int { first, last: Some(last) }) if last < size => Ok(first..last + 1),
+        Ok(Range::Int { last: Some(_), .. }) => {
+            Err(s3_error!(InvalidArgument, "The copy range is outside the source object, which has {size} bytes."))
+        }
+        _ => Err(s3_error!(InvalidArgument, "The x-amz-copy-source-range value must be of the form bytes=first-last.")),
+    }
+}
+
+pub fn part_number(number: i32) -> S3Result<u16> {
+    let number = u16::try_from(number).ok().filter(|n| (1..=PARTS_MAX).contains(n));
+    number.ok_or_else(|| s3_error!(InvalidArgument, "Part number must be an integer between 1 and 10000, inclusive."))
+}
+
+pub async fn complete(
+    handler: &S3Handler,
+    request: S3Request<CompleteMultipartUploadInput>,
+) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
+    let S3Request { input, uri, headers, extensions, .. } = request;
+    let stated = checksum::of_whole(&headers)?;
+    let conditions = conditions(input.if_match, input.if_none_match);
+    let named = input.multipart_upload.and_then(|u| u.parts).unwrap_or_default();
+    if named.is_empty() {
+        return Err(s3_error!(MalformedXML, "The request must list at least one part."));
+    }
+    let parts = named.into_iter().map(part_ref).collect::<S3Result<Vec<_>>>()?;
+    if input.mpu_object_size.is_some() || input.checksum_type.is_some() {
+        let held = read_parts(handler, &extensions, [&input.bucket, &input.key, &input.upload_id]).await;
+        // An upload that has ended is answered below, with its result or as missing.
+        if let Ok((upload, held)) = held {
+            type_matches(input.checksum_type.as_ref(), upload.checksum.as_ref())?;
+            input.mpu_object_size.map_or(Ok(()), |stated| size_matches(stated, &parts, &held))?;
+        }
+    }
+    let (written, arrival) = if let Some(remote) = extensions.get::<RemoteUpload>() {
+        remote.complete(parts, stated, conditions).await?
+    } else {
+        let done =
+            handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
+        (done.await.map_err(|e| handler.fail(e))?, None)
+    };
+    let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
+    let expiration = lifecycle::expiration(handler, &input.bucket, &written.version).await;
+    let mut document = CompleteMultipartUploadOutput {
+        e_tag: Some(ETag::Strong(birth.etag.clone())),
+        location: Some(host::url(extensions.get(), &headers, uri.path())),
+        bucket: Some(input.bucket),
+        key: Some(input.key),
+        checksum_type: checksum::kind(&birth.checksums),
+        ..Default::default()
+    };
+    show_checksums!(document, checksum::shown(birth));
+    let body = match arrival {
+        None => document,
+        // As in S3, the headers go out now, and whitespace follows until the result or an error is known.
+        Some(arrival) => CompleteMultipartUploadOutput {
+            future: Some(Box::pin(async move { arrival.await.map(|()| document) })),
+            ..Default::default()
+        },
+    };
+    Ok(S3Response::new(CompleteMultipartUploadOutput {
+        expiration,
+        server_side_encryption: encryption::shown(birth.encryption.as_ref()),
+        ssekms_key_id: encryption::shown_key(birth.encryption.as_ref()),
+        version_id: written.versioned.then(|| written.version.id.to_string()),
+        ..body
+    }))
+}
+
+fn type_matches(stated: Option<&ChecksumType>, held: Option<&UploadChecksum>) -> S3Result<()> {
+    match (stated, held.map(checksum_type)) {
+        (Some(stated), Some(held)) if *stated != held => {
+            Err(s3_error!(InvalidRequest, "The upload was created with checksum type {}.", held.as_str()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn part_ref(part: CompletedPart) -> S3Result<PartRef> {
+    let number =
+        part_number(part.part_number.ok_or_else(|| s3_error!(MalformedXML, "Each part must have a PartNumber."))?)?;
+    let checksums = named_checksums!(part);
+    let etag = part.e_tag.ok_or_else(|| s3_error!(MalformedXML, "Each part must have an ETag."))?;
+    Ok(PartRef { number, etag: etag.into_value(), checksums })
+}
+
+fn size_matches(stated: i64, named: &[PartRef], held: &[UploadedPart]) -> S3Result<()> {
+    let numbers: BTreeSet<u16> = named.iter().map(|p| p.number).collect();
+    let total: u64 = held.iter().filter(|p| numbers.contains(&p.number)).map(|p| p.size_bytes).sum();
+    if u64::try_from(stated).ok() == Some(total) {
+        return Ok(());
+    }
+    Err(s3_error!(InvalidRequest, "x-amz-mp-object-size does not match the {total} bytes of the parts."))
+}
+
+pub async fn abort(
+    handler: &S3Handler,
+    request: S3Request<AbortMultipartUploadInput>,
+) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
+    let input = request.input;
+    if let Some(remote) = request.extensions.get::<RemoteUpload>() {
+        remote.abort().await?;
+    } else {
+        handler.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| handler.fail(e))?;
+    }
+    Ok(S3Response::new(AbortMultipartUploadOutput::default()))
+}
+
+pub async fn parts(handler: &S3Handler, request: S3Request<ListPartsInput>) -> S3Result<S3Response<ListPartsOutput>> {
+    let input = request.input;
+    let most = limit(input.max_parts, "max-parts")?;
+    let after = input.part_number_marker.unwrap_or(0);
+    budget::reserve(Need::LISTING).await?;
+    let (upload, mut held) =
+        read_parts(handler, &request.extensions, [&input.bucket, &input.key, &input.upload_id]).await?;
+    held.sort_by_key(|p| p.number);
+    held.retain(|p| i32::from(p.number) > after);
+    let shown = &held[..held.len().min(usize::try_from(most).unwrap_or_default())];
+    let rules = handler.rules(&input.bucket).await?;
+    let by = upload.initiator.as_deref().unwrap_or(handler.owner_of(&rules));
+    let part = |p: &UploadedPart| {
+        let mut part = Part {
+            e_tag: Some(ETag::Strong(p.etag.clone())),
+            last_modified: Some(timestamp(p.modified_millis)),
+            part_number: Some(p.number.into()),
+            size: i64::try_from(p.size_bytes).ok(),
+            ..Default::default()
+        };
+        show_checksums!(part, p.checksums);
+        part
+    };
+    Ok(S3Response::new(ListPartsOutput {
+        bucket: Some(input.bucket),
+        checksum_algorithm: upload.checksum.as_ref().map(checksum_algorithm),
+        checksum_type: upload.checksum.as_ref().map(checksum_type),
+        initiator: Some(initiator(by)),
+        is_truncated: Some(shown.len() < held.len()),
+        key: Some(input.key),
+        max_parts: Some(most),
+        next_part_number_marker: shown.last().map(|p| p.number.into()),
+        owner: Some(owner(&handler.owner_of_upload(&rules, &upload))),
+        part_number_marker: Some(after),
+        parts: Some(shown.iter().map(part).collect()),
+        upload_id: Some(input.upload_id),
+        ..Default::default()
+    }))
+}
+
+fn checksum_algorithm(checksum: &UploadChecksum) -> ChecksumAlgorithm {
+    ChecksumAlgorithm::from(checksum.algorithm.to_ascii_uppercase())
+}
+
+fn initiator(user: &str) -> Initiator {
+    let Owner { display_name, id } = owner(user);
+    Initiator { display_name, id }
+}
+
+pub async fn uploads(
+    handler: &S3Handler,
+    request: S3Request<ListMultipartUploadsInput>,
+) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
+    let input = request.input;
+    let names = Names::new(input.encoding_type.as_ref())?;
+    let most = limit(input.max_uploads, "max-uploads")?;
+    let prefix = input.prefix.clone().unwrap_or_default();
+    let delimiter = input.delimiter.clone().filter(|d| !d.is_empty());
+    budget::reserve(Need::LISTING).await?;
+    let most_rows = usize::try_from(most).unwrap_or_default();
+    let after = (
+        input.key_marker.clone().unwrap_or_default(),
+        input.upload_id_marker.clone().filter(|_| input.key_marker.is_some()),
+    );
+    // Rows in order: an upload by (key, id), or a common prefix for many uploads.
+    let mut rows: BTreeMap<(String, String), Option<Upload>> = BTreeMap::new();
+    let add_row = |upload: Upload| {
+        // One row beyond the page shows that the listing is truncated. No later upload can sort before it.
+        let sorted_by = upload.key.split('\0').next().unwrap_or_default();
+        if rows.len() > most_rows && rows.last_key_value().is_some_and(|((last, _), _)| sorted_by > last.as_str()) {
+            return ControlFlow::Break(());
+        }
+        let cut = delimiter
+            .as_ref()
+            .and_then(|d| Some(prefix.len() + upload.key[prefix.len()..].find(d.as_str())? + d.len()));
+        let (row, held) = match cut {
+            Some(end) => ((upload.key[..end].to_owned(), String::new()), None),
+            None => ((upload.key.clone(), upload.id.clone()), Some(upload)),
+        };
+        let later = match &after {
+            (key, None) => row.0 > *key,
+            (key, Some(id)) => row.0 > *key || row.0 == *key && row.1 > *id,
+        };
+        if later {
+            rows.insert(row, held);
+        }
+        if rows.len() > most_rows + 1 {
+            rows.pop_last();
+        }
+        ControlFlow::Continue(())
+    };
+    handler.objects.visit_uploads(&input.bucket, &prefix, &after.0, add_row).await.map_err(|e| handler.unread(e))?;
+    let is_truncated = rows.len() > most_rows && most > 0;
+    let shown: Vec<_> = rows.into_iter().take(most_rows).collect();
+    let last = shown.last().map(|(row, _)| row.clone()).filter(|_| is_truncated);
+    let prefixes: Vec<String> = shown.iter().filter(|(_, u)| u.is_none()).map(|((p, _), _)| p.clone()).collect();
+    let rules = handler.rules(&input.bucket).await?;
+    let by = |u: &Upload| u.initiator.clone().unwrap_or_else(|| handler.owner_of(&rules).to_owned());
+    let upload = |u: &Upload| MultipartUpload {
+        checksum_algorithm: u.checksum.as_ref().map(checksum_algorithm),
+        checksum_type: u.checksum.as_ref().map(checksum_type),
+        initiated: Some(timestamp(u.initiated_millis)),
+        initiator: Some(initiator(&by(u))),
+        key: Some(names.write(&u.key)),
+        owner: Some(owner(&handler.owner_of_upload(&rules, u))),
+        upload_id: Some(u.id.clone()),
+        ..Default::default()
+    };
+    Ok(S3Response::new(ListMultipartUploadsOutput {
+        bucket: Some(input.bucket),
+        common_prefixes: names.prefixes(&prefixes),
+        delimiter: names.option(input.delimiter.as_deref()),
+        encoding_type: input.encoding_type,
+        is_truncated: Some(is_truncated),
+        key_marker: Some(names.write(input.key_marker.as_deref().unwrap_or_default())),
+        max_uploads: Some(most),
+        next_key_marker: last.as_ref().map(|(key, _)| names.write(key)),
+        next_upload_id_marker: last.map(|(_, id)| id),
+        prefix: Some(names.write(&prefix)),
+        request_charged: None,
+        upload_id_marker: Some(input.upload_id_marker.unwrap_or_default()),
+        uploads: Some(shown.iter().filter_map(|(_, u)| u.as_ref()).map(upload).collect()),
+    }))
+}

@@ -1,0 +1,423 @@
+//! GET, HEAD and GetObjectAttributes: conditions, ranges, parts and the headers of a version.
+use super::{encryption, lock, restore, storage_class, tag};
+use crate::bucket::{lifecycle, replication};
+use crate::error::{custom, header, with_headers};
+use crate::handler::{S3Handler, timestamp, version_id};
+use crate::minio::compatibility;
+use crate::request::body::outgoing;
+use crate::request::checksum::{self, show_checksums};
+use crate::request::lenient;
+use crate::security::access::sender;
+use hyper::header::{HeaderName, HeaderValue};
+use hyper::http::Extensions;
+use hyper::{HeaderMap, StatusCode};
+use s3s::dto::{
+    Checksum, ChecksumMode, ETag, ETagCondition, GetObjectAttributesInput, GetObjectAttributesOutput,
+    GetObjectAttributesParts, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, ObjectAttributes,
+    ObjectPart, Range, StorageClass, Timestamp, TimestampFormat,
+};
+use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
+use std::collections::BTreeMap;
+use std::ops;
+use storage_model::version::{Birth, Part};
+use storage_object::OpenedVersion;
+
+/// Content type of objects stored without one.
+const CONTENT_TYPE_DEFAULT: &str = "binary/octet-stream";
+
+/// The ETags in an `If-Match` or `If-None-Match` header.
+#[derive(Debug, PartialEq, Eq)]
+pub enum WantedTags {
+    Any,
+    OneOf(Vec<String>),
+}
+
+impl WantedTags {
+    /// Returns the ETags that `s3s` parsed, or else the list of ETags in the header named `list`.
+    fn of(read: Option<&ETagCondition>, headers: &HeaderMap, list: &str) -> Option<WantedTags> {
+        match read {
+            Some(condition) => Some(condition.into()),
+            None => headers.get(list).and_then(|list| lenient::tags(list.to_str().ok()?)).map(WantedTags::OneOf),
+        }
+    }
+    fn has(&self, etag: &str) -> bool {
+        match self {
+            WantedTags::Any => true,
+            WantedTags::OneOf(all) => all.iter().any(|tag| tag == etag),
+        }
+    }
+}
+
+impl From<&ETagCondition> for WantedTags {
+    fn from(condition: &ETagCondition) -> Self {
+        condition.as_etag().map_or(WantedTags::Any, |tag| WantedTags::OneOf(vec![tag.value().to_owned()]))
+    }
+}
+
+/// The preconditions of a read request, such as `If-Match` and `If-Modified-Since`.
+#[derive(Default)]
+pub struct ReadConditions {
+    pub if_match: Option<WantedTags>,
+    pub if_none_match: Option<WantedTags>,
+    pub if_modified_since: Option<Timestamp>,
+    pub if_unmodified_since: Option<Timestamp>,
+}
+
+/// The ways in which a precondition of a read request can fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unmet {
+    NotModified,
+    PreconditionFailed,
+}
+
+impl ReadConditions {
+    /// Evaluates the preconditions for a version with this ETag, modified at `millis`. Returns `None` if all of them are met.
+    ///
+    /// # Source
+    /// RFC 9110 section 13.2.2: entity tags come before dates, which count whole seconds.
+    pub fn unmet(&self, etag: &str, millis: u64) -> Option<Unmet> {
+        let modified = timestamp(millis / 1000 * 1000);
+        let met = match (&self.if_match, &self.if_unmodified_since) {
+            (Some(wanted), _) => wanted.has(etag),
+            (None, Some(since)) => modified <= *since,
+            (None, None) => true,
+        };
+        if !met {
+            return Some(Unmet::PreconditionFailed);
+        }
+        let fresh = match (&self.if_none_match, &self.if_modified_since) {
+            (Some(unwanted), _) => !unwanted.has(etag),
+            (None, Some(since)) => modified > *since,
+            (None, None) => true,
+        };
+        (!fresh).then_some(Unmet::NotModified)
+    }
+}
+
+/// The bytes that a request asks for.
+struct RequestedBytes {
+    range: Option<Range>,
+    part: Option<i32>,
+}
+
+/// The bytes that it gets.
+#[derive(Debug, PartialEq)]
+struct ServedBytes {
+    bytes: ops::Range<u64>,
+    content_range: Option<String>,
+    parts: Option<i32>,
+    /// The checksums of exactly these bytes, if they are a part.
+    checksums: Option<BTreeMap<String, String>>,
+}
+
+impl RequestedBytes {
+    fn of(self, birth: &Birth) -> S3Result<ServedBytes> {
+        let size = birth.size_bytes;
+        let content_range =
+            |r: &ops::Range<u64>| (!r.is_empty()).then(|| format!("bytes {}-{}/{size}", r.start, r.end - 1));
+        match (self.range, self.part) {
+            (Some(_), Some(_)) => {
+                Err(s3_error!(InvalidRequest, "Cannot specify both Range header and partNumber query parameter."))
+            }
+            (None, None) => Ok(ServedBytes { bytes: 0..size, content_range: None, parts: None, checksums: None }),
+            (Some(range), None) => {
+                let bytes = range.check(size).ok().filter(|r| !r.is_empty()).ok_or_else(|| unsatisfiable(size))?;
+                Ok(ServedBytes { content_range: content_range(&bytes), bytes, parts: None, checksums: None })
+            }
+            (None, Some(number)) => {
+                let (bytes, part) = part_bytes(birth, number)?;
+                let parts = birth.etag.contains('-').then(|| i32::try_from(birth.parts.len()).unwrap_or(i32::MAX));
+                let checksums = Some(part.checksums.clone()).filter(|sums| !sums.is_empty());
+                Ok(ServedBytes { content_range: content_range(&bytes), bytes, parts, checksums })
+            }
+        }
+    }
+}
+
+fn part_bytes(birth: &Birth, number: i32) -> S3Result<(ops::Range<u64>, &Part)> {
+    let mut start = 0;
+    for part in &birth.parts {
+        if i32::from(part.number) == number {
+            return Ok((start..start + part.size_bytes, part));
+        }
+        start += part.size_bytes;
+    }
+    if number < 1 {
+        return Err(s3_error!(InvalidArgument, "partNumber must be between 1 and 10000."));
+    }
+    Err(custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, "The requested part number is not satisfiable."))
+}
+
+fn unsatisfiable(size: u64) -> S3Error {
+    let error = s3_error!(InvalidRange, "The requested range is not satisfiable.");
+    with_headers(error, [(header("content-range"), format!("bytes */{size}"))])
+}
+
+/// Fills the fields that GET and HEAD have in common.
+macro_rules! describe {
+    ($out:expr, $opened:expr, $birth:expr, $span:expr, $checksums:expr) => {{
+        let headers = &$birth.headers;
+        let one = |name: &str| headers.get(name).cloned();
+        $out.accept_ranges = Some("bytes".into());
+        $out.cache_control = one("cache-control");
+        $out.content_disposition = one("content-disposition");
+        $out.content_encoding = one("content-encoding");
+        $out.content_language = one("content-language");
+        $out.content_type = one("content-type").or_else(|| Some(CONTENT_TYPE_DEFAULT.into()));
+        $out.expires = one("expires").and_then(|t| Timestamp::parse(TimestampFormat::HttpDate, &t).ok());
+        $out.content_length = i64::try_from($span.bytes.end - $span.bytes.start).ok();
+        $out.content_range = $span.content_range.clone();
+        $out.parts_count = $span.parts;
+        $out.e_tag = Some(ETag::Strong($birth.etag.clone()));
+        $out.last_modified = Some(timestamp($birth.order.hlc.millis()));
+        $out.metadata = (!$birth.metadata.is_empty()).then(|| $birth.metadata.clone().into_iter().collect());
+        $out.server_side_encryption = encryption::shown($opened.encryption());
+        $out.ssekms_key_id = encryption::shown_key($opened.encryption());
+        lock::show!($out, $opened.version().guards());
+        $out.storage_class = storage_class::said($birth, $opened.cold.as_deref());
+        $out.restore = $opened.cold.as_deref().and_then(restore::header);
+        $out.version_id = $opened.versioned.then(|| $opened.version().id.to_string());
+        // Checksums cover the whole object and would be misleading with a range.
+        if $checksums && $span.content_range.is_none() {
+            show_checksums!($out, checksum::shown($birth));
+            $out.checksum_type = checksum::kind(&$birth.checksums);
+        }
+        if let Some(sums) = $span.checksums.as_ref().filter(|_| $checksums) {
+            show_checksums!($out, sums);
+            $out.checksum_type = checksum::kind(&$birth.checksums);
+        }
+    }};
+}
+
+pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
+    let S3Request { input, headers, extensions, .. } = request;
+    let mut opened =
+        open_anywhere(handler, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    encryption::unlock(&mut opened, key.as_ref())?;
+    let birth = birth(&opened)?;
+    let conditions = ReadConditions {
+        if_match: WantedTags::of(input.if_match.as_ref(), &headers, lenient::IF_MATCH),
+        if_none_match: WantedTags::of(input.if_none_match.as_ref(), &headers, lenient::IF_NONE_MATCH),
+        if_modified_since: input.if_modified_since,
+        if_unmodified_since: input.if_unmodified_since,
+    };
+    hold(&conditions, &opened, birth)?;
+    let range = input.range.filter(|_| range_applies(&headers, birth));
+    let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
+    let mut output = GetObjectOutput::default();
+    describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
+    encryption::show_key!(output, key);
+    output.expiration = expiration(handler, &input.bucket, &opened).await;
+    output.replication_status = replication::status(handler, &input.bucket, &opened).await;
+    output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
+    output.body = Some(outgoing(&opened, span.bytes).await?);
+    let mut headers = read_from(&opened);
+    headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
+    headers.extend(expires(birth).filter(|_| output.expires.is_none()));
+    Ok(S3Response::with_headers(output, headers))
+}
+
+pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
+    let S3Request { input, headers, extensions, .. } = request;
+    let mut opened =
+        open_anywhere(handler, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    encryption::unlock(&mut opened, key.as_ref())?;
+    let birth = birth(&opened)?;
+    let conditions = ReadConditions {
+        if_match: WantedTags::of(input.if_match.as_ref(), &headers, lenient::IF_MATCH),
+        if_none_match: WantedTags::of(input.if_none_match.as_ref(), &headers, lenient::IF_NONE_MATCH),
+        if_modified_since: input.if_modified_since,
+        if_unmodified_since: input.if_unmodified_since,
+    };
+    hold(&conditions, &opened, birth)?;
+    let range = input.range.filter(|_| range_applies(&headers, birth));
+    let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
+    let mut output = HeadObjectOutput::default();
+    describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
+    encryption::show_key!(output, key);
+    output.expiration = expiration(handler, &input.bucket, &opened).await;
+    output.replication_status = replication::status(handler, &input.bucket, &opened).await;
+    output.cache_control = input.response_cache_control.or(output.cache_control);
+    output.content_disposition = input.response_content_disposition.or(output.content_disposition);
+    output.content_encoding = input.response_content_encoding.or(output.content_encoding);
+    output.content_language = input.response_content_language.or(output.content_language);
+    output.content_type = input.response_content_type.or(output.content_type);
+    output.expires = input.response_expires.or(output.expires);
+    let mut headers = tag::count_header(tag_count(&opened));
+    headers.extend(read_from(&opened));
+    headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
+    headers.extend(expires(birth).filter(|_| output.expires.is_none()));
+    Ok(S3Response::with_headers(output, headers))
+}
+
+pub async fn attributes(
+    handler: &S3Handler,
+    request: S3Request<GetObjectAttributesInput>,
+) -> S3Result<S3Response<GetObjectAttributesOutput>> {
+    let S3Request { input, headers, extensions, .. } = request;
+    let mut opened = handler.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    encryption::unlock(&mut opened, key.as_ref())?;
+    let birth = birth(&opened)?;
+    // Clients send one header with commas or several headers; `s3s` only splits the latter.
+    let asked = || input.object_attributes.iter().flat_map(|a| a.as_str().split(','));
+    let wants = |name: &str| asked().any(|a| a.trim() == name);
+    let mut output = GetObjectAttributesOutput {
+        last_modified: Some(timestamp(birth.order.hlc.millis())),
+        version_id: opened.versioned.then(|| opened.version().id.to_string()),
+        ..Default::default()
+    };
+    output.e_tag = wants(ObjectAttributes::ETAG).then(|| ETag::Strong(birth.etag.clone()));
+    output.object_size = i64::try_from(birth.size_bytes).ok().filter(|_| wants(ObjectAttributes::OBJECT_SIZE));
+    output.storage_class = wants(ObjectAttributes::STORAGE_CLASS)
+        .then(|| StorageClass::from(storage_class::of(birth, opened.cold.as_deref())));
+    if wants(ObjectAttributes::CHECKSUM) {
+        let mut sums = Checksum { checksum_type: checksum::kind(&birth.checksums), ..Default::default() };
+        show_checksums!(sums, checksum::shown(birth));
+        output.checksum = Some(sums);
+    }
+    if wants(ObjectAttributes::OBJECT_PARTS) && birth.etag.contains('-') {
+        output.object_parts = Some(part_page(birth, input.part_number_marker, input.max_parts)?);
+    }
+    Ok(S3Response::new(output))
+}
+
+fn part_page(birth: &Birth, marker: Option<i32>, most: Option<i32>) -> S3Result<GetObjectAttributesParts> {
+    let most = usize::try_from(most.unwrap_or(1000))
+        .map_err(|_| s3_error!(InvalidArgument, "max-parts must not be negative."))?;
+    let after = marker.unwrap_or(0);
+    let rest: Vec<_> = birth.parts.iter().filter(|p| i32::from(p.number) > after).collect();
+    let shown = &rest[..rest.len().min(most.min(1000))];
+    let part = |p: &&Part| {
+        let mut part = ObjectPart {
+            part_number: Some(p.number.into()),
+            size: i64::try_from(p.size_bytes).ok(),
+            ..Default::default()
+        };
+        show_checksums!(part, p.checksums);
+        part
+    };
+    Ok(GetObjectAttributesParts {
+        is_truncated: Some(shown.len() < rest.len()),
+        max_parts: i32::try_from(most).ok(),
+        next_part_number_marker: shown.last().map(|p| p.number.into()),
+        part_number_marker: Some(after),
+        parts: Some(shown.iter().map(part).collect()),
+        total_parts_count: i32::try_from(birth.parts.len()).ok(),
+    })
+}
+
+/// Opens a version for reading: the one that the guard looked at, or from another store if it is not here yet.
+async fn open_anywhere(
+    handler: &S3Handler,
+    extensions: &Extensions,
+    bucket: &str,
+    key: &str,
+    id: Option<&str>,
+) -> S3Result<OpenedVersion> {
+    let id = version_id(id)?;
+    if let Some(seen) = sender(extensions)?.seen(bucket, key, id) {
+        return Ok(seen);
+    }
+    let opened = handler.objects.open_anywhere(bucket, key, id).await;
+    opened.map_err(|e| handler.unread_by_id(e, id.is_some()))
+}
+
+/// When an object expires, if it is the latest version of its key.
+async fn expiration(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -> Option<String> {
+    if opened.is_latest { lifecycle::expiration(handler, bucket, opened.version()).await } else { None }
+}
+
+/// The header that says which other store a version was read from.
+fn read_from(opened: &OpenedVersion) -> HeaderMap {
+    let place = opened.elsewhere.as_ref().and_then(|e| HeaderValue::try_from(&e.place).ok());
+    place.into_iter().map(|place| (header("x-isthmus-read-from"), place)).collect()
+}
+
+/// `Expires` as its owner wrote it, for values that are no dates.
+fn expires(birth: &Birth) -> Option<(HeaderName, HeaderValue)> {
+    Some((header("expires"), HeaderValue::try_from(birth.headers.get("expires")?).ok()?))
+}
+
+/// Returns the creation record of an opened version. Every version that can be opened has one.
+pub fn birth(opened: &OpenedVersion) -> S3Result<&Birth> {
+    opened.version().birth.as_ref().ok_or_else(|| s3_error!(NoSuchKey, "The specified key does not exist."))
+}
+
+fn tag_count(opened: &OpenedVersion) -> usize {
+    opened.version().tags.as_ref().map_or(0, |t| t.set.len())
+}
+
+fn wants_checksums(mode: Option<&ChecksumMode>) -> bool {
+    mode.is_some_and(|m| m.as_str().eq_ignore_ascii_case(ChecksumMode::ENABLED))
+}
+
+/// If-Range: the range only applies to the version of which the client already has a part (RFC 9110 section 13.1.5).
+fn range_applies(headers: &HeaderMap, birth: &Birth) -> bool {
+    let Some(condition) = headers.get("if-range").and_then(|v| v.to_str().ok()) else { return true };
+    match Timestamp::parse(TimestampFormat::HttpDate, condition) {
+        Ok(date) => date == timestamp(birth.order.hlc.millis() / 1000 * 1000),
+        Err(_) => condition.trim_matches('"') == birth.etag,
+    }
+}
+
+fn hold(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S3Result<()> {
+    let millis = birth.order.hlc.millis();
+    match conditions.unmet(&birth.etag, millis) {
+        None => Ok(()),
+        Some(Unmet::PreconditionFailed) => {
+            Err(s3_error!(PreconditionFailed, "At least one of the preconditions you specified did not hold."))
+        }
+        Some(Unmet::NotModified) => {
+            let mut headers =
+                vec![(header("etag"), format!("\"{}\"", birth.etag)), (header("last-modified"), http_date(millis)?)];
+            if opened.versioned {
+                headers.push((header("x-amz-version-id"), opened.version().id.to_string()));
+            }
+            Err(with_headers(s3_error!(NotModified), headers))
+        }
+    }
+}
+
+pub fn http_date(millis: u64) -> S3Result<String> {
+    let mut out = Vec::new();
+    timestamp(millis).format(TimestampFormat::HttpDate, &mut out).map_err(S3Error::internal_error)?;
+    String::from_utf8(out).map_err(S3Error::internal_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn etag(value: &str) -> Option<WantedTags> {
+        Some((&value.parse::<ETagCondition>().unwrap()).into())
+    }
+    fn at(millis: u64) -> Option<Timestamp> {
+        Some(timestamp(millis))
+    }
+
+    #[test]
+    fn entity_tags_come_before_dates() {
+        let unmet = |c: ReadConditions| c.unmet("abc", 10_999);
+        let none = ReadConditions::default;
+        assert_eq!(unmet(ReadConditions { if_match: etag("\"abc\""), if_unmodified_since: at(0), ..none() }), None);
+        assert_eq!(unmet(ReadConditions { if_match: etag("\"x\""), ..none() }), Some(Unmet::PreconditionFailed));
+        assert_eq!(
+            unmet(ReadConditions { if_none_match: etag("\"x\""), if_modified_since: at(99_000), ..none() }),
+            None
+        );
+        assert_eq!(unmet(ReadConditions { if_none_match: etag("*"), ..none() }), Some(Unmet::NotModified));
+    }
+
+    #[test]
+    fn dates_count_whole_seconds() {
+        let unmet = |c: ReadConditions| c.unmet("abc", 10_999);
+        let none = ReadConditions::default;
+        assert_eq!(unmet(ReadConditions { if_modified_since: at(10_000), ..none() }), Some(Unmet::NotModified));
+        assert_eq!(unmet(ReadConditions { if_modified_since: at(9_000), ..none() }), None);
+        assert_eq!(unmet(ReadConditions { if_unmodified_since: at(10_000), ..none() }), None);
+        assert_eq!(unmet(ReadConditions { if_unmodified_since: at(9_000), ..none() }), Some(Unmet::PreconditionFailed));
+    }
+}

@@ -1,0 +1,134 @@
+//! The JSON messages about an upload at another site. Replicators read only what they need to route and authorize them.
+use hyper::StatusCode;
+use s3s::{S3Error, S3ErrorCode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use storage_object::{Conditions, PartRef, Upload, UploadedPart};
+
+/// The operation of the private API with which a replicator delivers another site's request.
+pub const OPERATION: &str = "RemoteUpload";
+/// The replicator's route that takes a [`Request`], and returns the ID of the site that answered and its [`Reply`], or null if
+/// no site has the upload.
+pub const PATH: &str = "/remote-upload";
+
+/// Checksums in base64, by lower-case algorithm name.
+pub(super) type Checksums = BTreeMap<String, String>;
+
+/// One step of a call. It has no `Debug`, because it can hold an SSE-C key.
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    /// The ID of the upload's site, or `None` to search for it.
+    pub site: Option<String>,
+    pub bucket: String,
+    pub key: String,
+    pub(super) upload: String,
+    pub(super) step: Step,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Step {
+    Find,
+    BeginPart { transfer: u64, part: PartHead },
+    Chunk { transfer: u64, chunk: Chunk },
+    CancelPart { transfer: u64 },
+    ListParts,
+    Complete { parts: Vec<PartRef>, checksums: Checksums, conditions: Conditions },
+    Abort,
+}
+
+/// What the client has declared about a part. The upload's site verifies it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct PartHead {
+    pub number: u16,
+    pub size_bytes: Option<u64>,
+    pub md5: Option<[u8; 16]>,
+    pub checksums: BTreeMap<String, Option<String>>,
+    pub has_trailer: bool,
+    pub customer_key: Option<[u8; 32]>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Chunk {
+    /// The position among the chunks of the part, counted from 0.
+    pub sequence: u32,
+    /// The data in base64.
+    pub data: String,
+    /// The checksums of the request's trailer. Only the last chunk has this, and only if the client's body ended properly.
+    pub end: Option<Checksums>,
+}
+
+/// The answer to a [`Request`].
+#[derive(Serialize, Deserialize)]
+pub struct Reply(pub(super) Outcome);
+
+impl Reply {
+    /// Whether a search has found the upload at this site, or `None` if the site could not tell.
+    pub fn is_found(&self) -> Option<bool> {
+        match self.0 {
+            Outcome::Found { .. } => Some(true),
+            Outcome::Absent => Some(false),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    Absent,
+    /// `options` are those of CreateMultipartUpload, which policies can test.
+    Found {
+        options: Option<BTreeMap<String, String>>,
+    },
+    Done,
+    /// `is_encrypted` covers SSE-S3 and SSE-KMS, and `master_key` names the key of the latter.
+    Part {
+        part: UploadedPart,
+        is_encrypted: bool,
+        master_key: Option<String>,
+    },
+    Parts {
+        upload: Upload,
+        parts: Vec<UploadedPart>,
+    },
+    /// `version` is the binary encoding of the new version, in base64.
+    Completed {
+        version: String,
+        is_standby: bool,
+    },
+    /// The S3 error for the client.
+    Failed {
+        status: u16,
+        code: String,
+        message: String,
+    },
+}
+
+impl From<S3Error> for Outcome {
+    fn from(error: S3Error) -> Outcome {
+        Outcome::Failed {
+            status: error.status_code().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR).as_u16(),
+            code: error.code().as_str().to_owned(),
+            message: error.message().unwrap_or_default().to_owned(),
+        }
+    }
+}
+
+impl Outcome {
+    /// Converts an outcome other than the expected one to the client's error.
+    pub fn into_error(self) -> S3Error {
+        let Outcome::Failed { status, code, message } = self else {
+            return unavailable("that site gave an unexpected answer; upgrade the older site");
+        };
+        let code = S3ErrorCode::from_bytes(code.as_bytes()).unwrap_or(S3ErrorCode::InternalError);
+        let mut error = S3Error::with_message(code, message);
+        error.set_status_code(StatusCode::from_u16(status.clamp(400, 599)).unwrap_or(StatusCode::BAD_GATEWAY));
+        error
+    }
+}
+
+pub(super) fn unavailable(why: impl std::fmt::Display) -> S3Error {
+    let message = format!(
+        "The request needs the site that began the upload, but {why}. Try again, or start a new upload if that site is lost."
+    );
+    S3Error::with_message(S3ErrorCode::ServiceUnavailable, message)
+}

@@ -1,0 +1,194 @@
+//! [`Caller`]: the sender of an admin request, and what the policies allow.
+use super::facts::{facts, tag_fact};
+use super::{Authorizer, Connection, Signed};
+use crate::security::auth::{self, RequestLabels, SessionToken};
+use hyper::HeaderMap;
+use s3s::{Body, S3Request, S3Result, s3_error};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage_core::access::{self, AccessRequest, Terms, User, action};
+use storage_object::Error;
+use storage_services::account::Secret;
+
+type Facts = BTreeMap<String, Vec<String>>;
+
+/// The user who signed an admin request.
+pub struct Caller {
+    pub user: Arc<User>,
+    pub access_key: String,
+    /// The key that signed the request. MinIO's clients also encrypt with it.
+    pub secret_key: Secret,
+    facts: Facts,
+    labels: RequestLabels,
+    authorizer: Authorizer,
+}
+
+/// An action on a resource, to be evaluated without performing it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AccessQuestion {
+    /// One action, such as `s3:GetObject` or `admin:CreateUser`.
+    pub action: String,
+    /// A bucket, or `bucket/key`. Empty for admin actions.
+    #[serde(default)]
+    pub resource: String,
+    /// The values of condition keys, such as `aws:SourceIp`.
+    #[serde(default)]
+    pub conditions: BTreeMap<String, String>,
+}
+
+/// The answer to an [`AccessQuestion`].
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Decision {
+    pub allowed: bool,
+    /// The statement, ownership or grant that decided.
+    pub why: String,
+}
+
+impl Caller {
+    pub(crate) fn of(request: &S3Request<Body>, authorizer: Authorizer) -> S3Result<Caller> {
+        let keys = request.credentials.as_ref().ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))?;
+        let now_millis = authorizer.objects.now_millis();
+        let token = request.extensions.get::<SessionToken>();
+        let user = auth::signer(&authorizer.accounts, &keys.access_key, token, now_millis)?;
+        let labels = request.extensions.get::<RequestLabels>().cloned().unwrap_or_default();
+        _ = labels.user.set(user.name.clone());
+        let signed = Signed::of(&keys.access_key, &request.uri);
+        let connection = request.extensions.get::<Connection>().copied();
+        let none = BTreeMap::new();
+        let facts = facts(&request.headers, &none, &none, connection, Some((&user, &signed)), now_millis);
+        let secret_key = Secret(keys.secret_key.expose().to_owned());
+        Ok(Caller { user, access_key: keys.access_key.clone(), secret_key, facts, labels, authorizer })
+    }
+
+    /// Names the operation in metrics and the audit log. Only the first name counts.
+    pub fn name_operation(&self, operation: &'static str) {
+        _ = self.labels.name.set(operation.to_owned());
+    }
+
+    /// Records in the audit log what the request is about, such as a user. It must not contain a secret.
+    pub fn name_target(&self, target: String) {
+        _ = self.labels.target.set(target);
+    }
+
+    /// Whether the caller has an admin action. Nothing is recorded.
+    pub fn may(&self, action: &str) -> bool {
+        decide_admin(Some(&self.user), &self.facts, action).allowed
+    }
+
+    /// Whether a statement explicitly denies an admin action. Nothing is recorded.
+    #[doc(hidden)]
+    pub fn is_denied(&self, action: &str) -> bool {
+        let resource = access::resource("", None);
+        let request = AccessRequest { user: Some(&self.user), action, resource, facts: &self.facts };
+        matches!(access::decide(&request, Terms::default()), access::Verdict::Denied { .. })
+    }
+
+    /// Records a decision that no policy made in the audit log, in the place of [`require`](Self::require).
+    #[doc(hidden)]
+    pub fn record_verdict(&self, verdict: &str) {
+        _ = self.labels.verdict.set(verdict.to_owned());
+    }
+
+    /// Requires all of these admin actions, and records the decision in the audit log. Call it once per request.
+    ///
+    /// # Errors
+    /// A message that names the first missing action. An empty list is denied too.
+    pub fn require(&self, actions: &[&str]) -> Result<(), String> {
+        let mut result = Err("Access denied.".to_owned());
+        for action in actions {
+            let Decision { allowed, why } = decide_admin(Some(&self.user), &self.facts, action);
+            if !allowed {
+                result = Err(format!("Access denied: {} may not do {action}: {why}.", self.user.name));
+                break;
+            }
+            result = Ok(why);
+        }
+        let (Ok(verdict) | Err(verdict)) = &result;
+        _ = self.labels.verdict.set(verdict.clone());
+        result.map(drop)
+    }
+
+    /// Evaluates a question for the caller, on the caller's connection.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an unknown action or condition key, and any error of reading the bucket or object.
+    pub async fn check_own(&self, question: &AccessQuestion) -> Result<Decision, Error> {
+        self.check(Some(&self.user), self.facts.clone(), question).await
+    }
+
+    /// Returns up to `limit` pairs of a bucket and a prefix that the caller's policies name. They may not be accessible.
+    #[doc(hidden)]
+    pub fn named_folders(&self, limit: usize) -> Vec<(String, String)> {
+        let mut folders = BTreeSet::new();
+        for named in self.user.session.iter().chain(&self.user.policies) {
+            folders.extend(named.policy.folders(&self.facts, limit - folders.len()));
+        }
+        Vec::from_iter(folders)
+    }
+
+    /// Evaluates a question for another user, or for anonymous requests.
+    ///
+    /// # Errors
+    /// As [`check_own`](Self::check_own).
+    pub async fn check_other(&self, user: Option<&User>, question: &AccessQuestion) -> Result<Decision, Error> {
+        let (signed, none) = (Signed::of("", &hyper::Uri::default()), BTreeMap::new());
+        let now_millis = self.authorizer.objects.now_millis();
+        let facts = facts(&HeaderMap::new(), &none, &none, None, user.map(|user| (user, &signed)), now_millis);
+        self.check(user, facts, question).await
+    }
+
+    async fn check(&self, user: Option<&User>, mut facts: Facts, question: &AccessQuestion) -> Result<Decision, Error> {
+        for (key, value) in &question.conditions {
+            if !access::is_condition_key(&key.to_lowercase()) {
+                return Err(Error::Invalid(format!("unknown condition key {key:?}")));
+            }
+            facts.insert(key.to_lowercase(), vec![value.clone()]);
+        }
+        if let Some(action) = action::ADMIN.iter().find(|name| name.eq_ignore_ascii_case(&question.action)) {
+            return Ok(decide_admin(user, &facts, action));
+        }
+        let [name] = action::named(&question.action)[..] else {
+            let action = &question.action;
+            return Err(Error::Invalid(format!(
+                "invalid action {action:?}: expected one action, such as s3:GetObject"
+            )));
+        };
+        let action = format!("s3:{name}");
+        let path = question.resource.strip_prefix(access::BUCKET_ARN).unwrap_or(&question.resource);
+        let (bucket, key) = path.split_once('/').map_or((path, None), |(bucket, key)| (bucket, Some(key)));
+        let resource = access::resource(bucket, key);
+        if bucket.is_empty() || name == "CreateBucket" {
+            return Ok(decide(&AccessRequest { user, action: &action, resource, facts: &facts }, Terms::default()));
+        }
+        let objects = &self.authorizer.objects;
+        let rules = self.authorizer.book.of(objects, bucket).await?;
+        let mut acl = None;
+        if let Some(key) = key.filter(|key| !key.is_empty() && action::is_of_object(&action)) {
+            match objects.open(bucket, key, None).await {
+                Ok(opened) => {
+                    let tags = opened.version().tags.iter().flat_map(|tags| &tags.set);
+                    facts.extend(tags.map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));
+                    acl = Some(rules.acl_of(opened.version()));
+                }
+                Err(Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(match rules.terms(user, acl.as_deref()) {
+            Ok(terms) => decide(&AccessRequest { user, action: &action, resource, facts: &facts }, terms),
+            Err(error) => Decision { allowed: false, why: error.message().unwrap_or_default().to_owned() },
+        })
+    }
+}
+
+fn decide_admin(user: Option<&User>, facts: &Facts, action: &str) -> Decision {
+    decide(&AccessRequest { user, action, resource: access::resource("", None), facts }, Terms::default())
+}
+
+fn decide(request: &AccessRequest<'_>, terms: Terms<'_>) -> Decision {
+    let verdict = access::decide(request, terms);
+    Decision { allowed: verdict.is_allowed(), why: verdict.to_string() }
+}

@@ -1,0 +1,313 @@
+//! The AWS Security Token Service (STS), served at the S3 endpoint as in MinIO.
+//!
+//! AssumeRole issues temporary credentials to the signing user, and AssumeRoleWithWebIdentity to the subject of a token.
+//! There are no roles: RoleArn is ignored, because clients must send it. So are ExternalId and session tags, as in MinIO: they
+//! only supply condition keys that no policy here can test. Other parameters without effect are refused.
+//!
+//! Source: AWS Security Token Service API Reference, 2011-06-15.
+use super::auth::{RequestLabels, SessionToken};
+use crate::request::detour::Detour;
+use crate::request::text::{date, has_parameter, query_pairs};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::http::Extensions;
+use hyper::{HeaderMap, Method, StatusCode, Uri};
+use s3s::route::S3Route;
+use s3s::{Body, HttpResponse, S3Request, S3Response, S3Result};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Arc;
+use storage_core::access::USER_ARN;
+use storage_core::listen::read_limited;
+use storage_object::{Error, Objects};
+use storage_services::account::{Accounts, AssumeError, SessionKeys, TokenError};
+
+/// Most bytes of a call: a token and a policy.
+const CALL_BYTES_MAX: usize = 32 << 10;
+/// Most parameters of a call, so that their parsed form fits the connection's allowance. AWS's 50 session tags need 150.
+const FIELDS_MAX: usize = 256;
+/// Most bytes of the policy of a session; the token carries it.
+const POLICY_BYTES_MAX: usize = 2048;
+/// How long a session may last, in seconds, and how long it does unless it is said.
+const SECONDS: std::ops::RangeInclusive<u64> = 900..=86_400;
+const SECONDS_DEFAULT: u64 = 3_600;
+/// The parameters that are lists.
+const LISTS: [&str; 2] = ["Tags", "TransitiveTagKeys"];
+
+/// Whether a request is an STS call. S3 has no POST to the root path, so the two cannot be confused.
+pub fn is_call(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    method == Method::POST
+        && uri.path() == "/"
+        && (kind.starts_with("application/x-www-form-urlencoded") || has_parameter(uri, "Action"))
+}
+
+/// The `s3s` route that handles STS calls. It passes all other requests to `detour`.
+pub struct StsRoute {
+    pub accounts: Arc<Accounts>,
+    pub objects: Objects,
+    pub detour: Detour,
+}
+
+/// Why a call failed: the status, and the code and message of the answer.
+struct Refusal(StatusCode, &'static str, String);
+
+fn refusal(code: &'static str, why: impl Into<String>) -> Refusal {
+    Refusal(StatusCode::BAD_REQUEST, code, why.into())
+}
+
+#[async_trait::async_trait]
+impl S3Route for StsRoute {
+    fn is_match(&self, method: &Method, uri: &Uri, headers: &HeaderMap, extensions: &mut Extensions) -> bool {
+        is_call(method, uri, headers) || self.detour.is_match(method, uri, headers, extensions)
+    }
+
+    /// Each call checks its sender itself.
+    async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
+        Ok(())
+    }
+
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        if !is_call(&request.method, &request.uri, &request.headers) {
+            return self.detour.call(request).await;
+        }
+        let labels = request.extensions.get::<RequestLabels>().cloned().unwrap_or_default();
+        let signer = request.credentials.as_ref().map(|signer| signer.access_key.clone());
+        let token = request.extensions.get::<SessionToken>().cloned();
+        let (status, document) = match self.answer(request, signer, token, &labels).await {
+            Ok(document) => (StatusCode::OK, document),
+            Err(Refusal(status, code, why)) => (status, error_document(code, &why)),
+        };
+        let mut response = S3Response::new(Body::from(document));
+        response.status = Some(status);
+        response.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/xml"));
+        Ok(response)
+    }
+}
+
+impl StsRoute {
+    async fn answer(
+        &self,
+        request: S3Request<Body>,
+        signer: Option<String>,
+        token: Option<SessionToken>,
+        labels: &RequestLabels,
+    ) -> Result<String, Refusal> {
+        let fields = Fields::read(request).await?;
+        let action = fields.get("Action").unwrap_or_default();
+        let known = ["AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity"];
+        let Some(action) = known.into_iter().find(|known| *known == action) else {
+            return Err(refusal(
+                "InvalidAction",
+                format!("Unsupported action {action:?}; use one of: {}", known.join(", ")),
+            ));
+        };
+        if fields.get("Version") != Some("2011-06-15") {
+            return Err(refusal("InvalidParameterValue", "The STS Version parameter must be 2011-06-15."));
+        }
+        let unsigned = || {
+            Refusal(StatusCode::FORBIDDEN, "MissingAuthenticationToken", "AssumeRole requires a signed request.".into())
+        };
+        let result = match action {
+            "AssumeRoleWithWebIdentity" => self.with_web_identity(&fields, labels).await?,
+            "AssumeRole" => self.assume(&fields, &signer.ok_or_else(unsigned)?, token, labels).await?,
+            _ => self.who(&fields, &signer.ok_or_else(unsigned)?, token, labels)?,
+        };
+        Ok(format!(
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{action}Response xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\">\
+             <{action}Result>{result}</{action}Result></{action}Response>"
+        ))
+    }
+
+    /// The name of who signed, for the answer and the audit log.
+    fn signer(&self, access_key: &str, token: Option<SessionToken>, labels: &RequestLabels) -> Result<String, Refusal> {
+        let token = token.as_ref().map(|token| token.0.as_str());
+        let signer = self.accounts.now().signer(access_key, token, self.objects.now_millis());
+        let denied = |_| {
+            Refusal(
+                StatusCode::FORBIDDEN,
+                "InvalidClientTokenId",
+                "The credentials are invalid, expired or revoked.".into(),
+            )
+        };
+        let name = signer.map_err(denied)?.name.clone();
+        let _ = labels.user.set(name.clone());
+        Ok(name)
+    }
+
+    fn who(
+        &self,
+        fields: &Fields,
+        access_key: &str,
+        token: Option<SessionToken>,
+        labels: &RequestLabels,
+    ) -> Result<String, Refusal> {
+        let _ = labels.name.set("GetCallerIdentity".into());
+        fields.only(&[])?;
+        let name = text(&self.signer(access_key, token, labels)?);
+        Ok(format!("<Arn>{USER_ARN}{name}</Arn><UserId>{name}</UserId><Account></Account>"))
+    }
+
+    async fn assume(
+        &self,
+        fields: &Fields,
+        access_key: &str,
+        token: Option<SessionToken>,
+        labels: &RequestLabels,
+    ) -> Result<String, Refusal> {
+        let _ = labels.name.set("AssumeRole".into());
+        fields.only(&[
+            "RoleArn",
+            "RoleSessionName",
+            "DurationSeconds",
+            "Policy",
+            "ExternalId",
+            "Tags",
+            "TransitiveTagKeys",
+        ])?;
+        let name = self.signer(access_key, token, labels)?;
+        let keys = self.accounts.begin_session(access_key, fields.seconds()?, fields.policy()?).await.map_err(from)?;
+        Ok(credentials(&keys) + &assumed(&name, fields))
+    }
+
+    async fn with_web_identity(&self, fields: &Fields, labels: &RequestLabels) -> Result<String, Refusal> {
+        let _ = labels.name.set("AssumeRoleWithWebIdentity".into());
+        fields.only(&["RoleArn", "RoleSessionName", "DurationSeconds", "Policy", "WebIdentityToken"])?;
+        let token = fields.get("WebIdentityToken").unwrap_or_default();
+        let begun = self.accounts.begin_web_session(token, fields.seconds()?, fields.policy()?).await;
+        let (keys, issuer, subject) = begun.map_err(from)?;
+        let name = format!("{}:{}", issuer.name, subject.name);
+        let _ = labels.user.set(name.clone());
+        let (said, audience, provider) = (text(&subject.name), text(&subject.audience), text(&issuer.issuer));
+        Ok(format!(
+            "{}{}<SubjectFromWebIdentityToken>{said}</SubjectFromWebIdentityToken><Audience>{audience}</Audience>\
+             <Provider>{provider}</Provider>",
+            credentials(&keys),
+            assumed(&name, fields)
+        ))
+    }
+}
+
+/// The fields of a call, from its address and its body.
+struct Fields(BTreeMap<String, String>);
+
+impl Fields {
+    async fn read(request: S3Request<Body>) -> Result<Fields, Refusal> {
+        let body = read_limited(request.input, CALL_BYTES_MAX).await;
+        let body =
+            body.map_err(|_| refusal("ValidationError", "The request body is incomplete or larger than 32 KiB."))?;
+        let query = request.uri.query().unwrap_or_default();
+        if body.iter().chain(query.as_bytes()).filter(|byte| **byte == b'&').count() >= FIELDS_MAX {
+            return Err(refusal("ValidationError", format!("The request has more than {FIELDS_MAX} parameters.")));
+        }
+        let body = std::str::from_utf8(&body).ok().and_then(query_pairs);
+        let query = query_pairs(query);
+        let (query, body) = query
+            .zip(body)
+            .ok_or_else(|| refusal("ValidationError", "The request parameters are not valid URL-encoded UTF-8."))?;
+        let all = query.into_iter().chain(body).filter(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"));
+        Ok(Fields(all.collect()))
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// Refuses fields that would have no effect.
+    fn only(&self, known: &[&str]) -> Result<(), Refusal> {
+        let is_other = |name: &&String| {
+            // The items of a list have names such as `Tags.member.1.Key`.
+            let name = name.split(".member.").next().filter(|list| LISTS.contains(list)).unwrap_or(name.as_str());
+            !known.contains(&name) && !matches!(name, "Action" | "Version")
+        };
+        match self.0.keys().find(is_other) {
+            Some(name) => Err(refusal("InvalidParameterValue", format!("{name} is not supported by this store."))),
+            None => Ok(()),
+        }
+    }
+
+    fn seconds(&self) -> Result<u64, Refusal> {
+        let Some(text) = self.get("DurationSeconds") else { return Ok(SECONDS_DEFAULT) };
+        text.parse().ok().filter(|seconds| SECONDS.contains(seconds)).ok_or_else(|| {
+            let (least, most) = (SECONDS.start(), SECONDS.end());
+            refusal("ValidationError", format!("DurationSeconds must be between {least} and {most}."))
+        })
+    }
+
+    fn policy(&self) -> Result<Option<Value>, Refusal> {
+        let Some(text) = self.get("Policy").filter(|text| !text.is_empty()) else { return Ok(None) };
+        if text.len() > POLICY_BYTES_MAX {
+            let why = format!("A session policy must not exceed {POLICY_BYTES_MAX} bytes.");
+            return Err(refusal("PackedPolicyTooLarge", why));
+        }
+        let policy = serde_json::from_str(text);
+        policy.map(Some).map_err(|error| {
+            refusal("MalformedPolicyDocument", format!("The session policy is not valid JSON: {error}"))
+        })
+    }
+}
+
+fn from(error: AssumeError) -> Refusal {
+    let why = error.to_string();
+    match error {
+        AssumeError::Policy(_) => refusal("MalformedPolicyDocument", why),
+        AssumeError::Token(TokenError::Invalid(_)) => refusal("InvalidIdentityToken", why),
+        AssumeError::Token(TokenError::Expired) => refusal("ExpiredTokenException", why),
+        AssumeError::Token(TokenError::Away(_)) => refusal("IDPCommunicationError", why),
+        AssumeError::Denied(_) => Refusal(StatusCode::FORBIDDEN, "AccessDenied", why),
+        AssumeError::Store(Error::Invalid(_)) => refusal("ValidationError", why),
+        AssumeError::Store(_) => Refusal(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why),
+    }
+}
+
+fn credentials(keys: &SessionKeys) -> String {
+    let SessionKeys { access_key, secret_key, token, ends_millis } = keys;
+    // Clients want whole seconds.
+    let ends = date(ends_millis / 1000 * 1000);
+    format!(
+        "<Credentials><AccessKeyId>{access_key}</AccessKeyId><SecretAccessKey>{}</SecretAccessKey>\
+         <SessionToken>{token}</SessionToken><Expiration>{ends}</Expiration></Credentials>",
+        secret_key.0
+    )
+}
+
+fn assumed(name: &str, fields: &Fields) -> String {
+    let (name, session) = (text(name), text(fields.get("RoleSessionName").unwrap_or_default()));
+    format!(
+        "<AssumedRoleUser><Arn>{USER_ARN}{name}</Arn><AssumedRoleId>{name}:{session}</AssumedRoleId></AssumedRoleUser>"
+    )
+}
+
+fn error_document(code: &str, why: &str) -> String {
+    format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<ErrorResponse xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\">\
+         <Error><Type>Sender</Type><Code>{code}</Code><Message>{}</Message></Error></ErrorResponse>",
+        text(why)
+    )
+}
+
+/// A text as XML holds it.
+fn text(plain: &str) -> String {
+    let mut out = String::with_capacity(plain.len());
+    for c in plain.chars() {
+        match c {
+            '<' => out.push_str("&lt;"),
+            '>' => out.push_str("&gt;"),
+            '&' => out.push_str("&amp;"),
+            '"' => out.push_str("&quot;"),
+            c if c < ' ' => _ = write!(out, "&#xfffd;"),
+            c => out.push(c),
+        }
+    }
+    out
+}
+
+/// Converts an S3 error response to the STS error format. Used for errors that occur before the STS call is parsed,
+/// such as an invalid signature.
+pub fn as_answer(mut response: HttpResponse) -> HttpResponse {
+    let document = response.body().bytes().and_then(|bytes| String::from_utf8(bytes.to_vec()).ok()).unwrap_or_default();
+    if let Some((before, error)) = document.split_once("<Error>").filter(|_| !document.contains("<ErrorResponse")) {
+        *response.body_mut() = Body::from(format!("{before}<ErrorResponse><Error>{error}</ErrorResponse>"));
+    }
+    response
+}

@@ -1,0 +1,404 @@
+//! The entry point for each S3 request. It runs the checks that precede `s3s`, throttles failed logins, corrects responses where `s3s`
+//! differs from S3, and records metrics and the audit log.
+use super::budget::{Account, NoMemory};
+use super::host::Domains;
+use super::listener::LocalConnector;
+use super::pace::{PACE_LIMIT, PacedBody};
+use super::preflight;
+use super::proxy::TrustedProxies;
+use super::rates::RateLimiter;
+use super::standby;
+use crate::admin::{self, AdminGate, RESERVED_PREFIX};
+use crate::bucket::provision::Provisioner;
+use crate::bucket::{listen, request_metrics};
+use crate::error;
+use crate::forward;
+use crate::handler::KEY_BYTES_MAX;
+use crate::minio::compatibility;
+use crate::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
+use crate::minio::unsupported;
+use crate::object::html_form::{FormHandler, is_form};
+use crate::object::list::ListRows;
+use crate::request::detour::NamedBucket;
+use crate::request::document::{carries_document, copy_while_read};
+use crate::request::text;
+use crate::request::withheld::withhold;
+use crate::security::access::{Connection, is_write};
+use crate::security::audit::{AuditLog, AuditedRequest, PendingLine};
+use crate::security::auth::{self, RequestLabels};
+use crate::security::failures::{Failures, PENALTY};
+use crate::security::sts;
+use crate::serving::Probe;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
+use hyper::{Method, Request, StatusCode};
+use s3s::service::S3Service;
+use s3s::{Body, HttpError, HttpResponse, S3Error, S3Result, s3_error};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage_core::metrics::Metrics;
+use storage_core::percent;
+use storage_drive::entropy;
+use storage_object::bucket::name;
+use storage_object::{Completeness, Objects};
+use tokio::time::{Instant, sleep};
+
+/// The S3 API as a service that answers HTTP requests.
+#[derive(Clone)]
+pub struct RequestGate {
+    pub(crate) codec: S3Service,
+    #[doc(hidden)]
+    pub admin: Arc<AdminGate>,
+    /// The connections of clients in this process, which the listener serves.
+    #[doc(hidden)]
+    pub local: LocalConnector,
+    pub(crate) forms: Arc<FormHandler>,
+    pub(crate) minio: Arc<MinioEndpoints>,
+    /// The origins that may use buckets without a CORS configuration.
+    pub(crate) cors_origins: Arc<[String]>,
+    pub(crate) proxies: TrustedProxies,
+    /// The service that describes and creates buckets for the replicator. It shares its cache of bucket policies with the S3
+    /// operations.
+    #[doc(hidden)]
+    pub provisioner: Arc<Provisioner>,
+    pub(crate) region: Arc<str>,
+    pub(crate) domains: Domains,
+    pub(crate) failures: Arc<Failures>,
+    #[doc(hidden)]
+    pub rates: Arc<RateLimiter>,
+    /// The directories of this machine's drives, in which slow uploads are spooled.
+    pub(crate) drive_paths: Arc<[PathBuf]>,
+    pub(crate) audit: Option<Arc<AuditLog>>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// The object layer. It is used here only to read CORS configurations, and to check whether a failover drill has blocked
+    /// a bucket or writes are paused.
+    pub(crate) objects: Objects,
+}
+
+impl RequestGate {
+    /// Makes this gate count failed logins together with `other`, so that a new term does not reset their throttling.
+    #[doc(hidden)]
+    pub fn sharing_failures_of(self, other: &RequestGate) -> RequestGate {
+        RequestGate { failures: other.failures.clone(), ..self }
+    }
+
+    /// Answers one request.
+    ///
+    /// # Errors
+    /// Only when no answer can be written; the connection must be closed.
+    pub async fn answer(&self, request: Request<Incoming>, from: Connection) -> Result<HttpResponse, HttpError> {
+        let start = Instant::now();
+        let operation = RequestLabels::default();
+        let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(operation.clone());
+        let client = self.proxies.client_of(from, &parts.headers);
+        let from = client.as_ref().map_or(from, |client| *client);
+        parts.extensions.insert(from);
+        auth::note_session_token(&mut parts);
+        let is_sts = sts::is_call(&parts.method, &parts.uri, &parts.headers);
+        let access_key = auth::access_key(&parts).to_owned();
+        let path = self.domains.path(&parts).into_owned();
+        let (body, end) = PacedBody::new(body, PACE_LIMIT);
+        if parts.method == Method::OPTIONS {
+            // Browsers send it without a signature, before the signed request.
+            let response = Box::pin(self.preflight(&parts, &path)).await?;
+            return Ok(self.sent(("Preflight", None), response, end.was_seen(), start));
+        }
+        if parts.uri.path().starts_with(MINIO_PREFIX)
+            && client.is_ok()
+            && let Some(response) = Box::pin(self.minio.answer(&parts, &bucket_of(&path), from, &self.failures)).await
+        {
+            return Ok(response);
+        }
+        let is_admin = path.starts_with(RESERVED_PREFIX)
+            || admin::is_replication_metrics(&parts.method, &parts.uri, &path)
+            || parts.uri.path().starts_with(MINIO_PREFIX)
+                && Box::pin(self.minio.is_admin(&parts, &bucket_of(&path))).await;
+        if is_admin && let Some(probe) = Probe::of(&parts.method, &parts.uri, &parts.headers) {
+            return Ok(Box::pin(probe.answer(&self.objects)).await);
+        }
+        // An admin request has no bucket or key.
+        let path = if is_admin { "/".to_owned() } else { path };
+        let traffic = request_metrics::Traffic::of(&parts);
+        let _writing = is_write(&parts.method).then(|| {
+            Account::begin_write();
+            self.objects.fences().write(&bucket_of(&path))
+        });
+        let may_change_bucket = is_write(&parts.method) && !is_admin;
+        let unchecked = if may_change_bucket { self.objects.site_roles().unchecked_write() } else { None };
+        let is_guarded = may_change_bucket && unchecked.is_none();
+        let mut audited = self.audit.as_deref().map(|log| {
+            let request = AuditedRequest::new(from, &access_key, &path, &parts.uri);
+            let request = request.with_console_event(&parts.uri, &self.minio.accounts, self.objects.now_millis());
+            Box::new(PendingLine { log: Some(log), request, labels: &operation, objects: &self.objects, start })
+        });
+        let for_pages = preflight::of_answer(&self.objects, &self.cors_origins, &parts, &path).await;
+        let admitted = match client {
+            Ok(_) if is_admin => match admin::check_mechanism(&parts.headers) {
+                Ok(()) => self.admit_signature(&parts).await,
+                refused => refused,
+            },
+            Ok(_) => self.admit(&mut parts, &path).await,
+            Err(error) => Err(error),
+        };
+        let body = if body.is_end_stream() { Body::empty() } else { Body::http_body_unsync(body) };
+        let mut response = match admitted {
+            Ok(()) if is_admin => Box::pin(self.answer_admin(parts, body, &operation)).await?,
+            Ok(()) if is_form(&parts.method, &parts.headers) => {
+                let is_resendable = standby::is_resendable(&parts.headers);
+                let upload = Box::pin(async { self.forms.upload(parts, &path, body).await.or_else(refused) });
+                Box::pin(standby::guarded(&self.objects, &bucket_of(&path), is_resendable, upload)).await?
+            }
+            Ok(()) => {
+                if carries_document(&parts.method, &parts.uri) {
+                    parts.extensions.insert(NamedBucket(bucket_of(&path)));
+                }
+                let body = withhold(&mut parts, &path, body);
+                let body = copy_while_read(&mut parts, &path, body);
+                if is_guarded {
+                    let is_resendable = standby::is_resendable(&parts.headers);
+                    let call = Box::pin(self.codec.call(Request::from_parts(parts, body)));
+                    Box::pin(standby::guarded(&self.objects, &bucket_of(&path), is_resendable, call)).await?
+                } else {
+                    self.codec.call(Request::from_parts(parts, body)).await?
+                }
+            }
+            Err(error) => refused(error)?,
+        };
+        let access_key = operation.form_access_key.get().unwrap_or(&access_key);
+        if response.status() == StatusCode::NOT_FOUND && operation.hides_absence.load(Ordering::Relaxed) {
+            response = refused(s3_error!(AccessDenied, "Access Denied"))?;
+        }
+        let name = operation.name.get().map_or("none", String::as_str);
+        if operation.name.get().is_none()
+            && let Some(reason) = login_failure(&response)
+        {
+            let wait = self.failures.wait(from.client, access_key, start).filter(|_| reason == "signature");
+            // The failure is counted before the delay, during which the client may disconnect.
+            if reason == "signature" {
+                self.failures.failed(from.client, access_key, start);
+            }
+            match wait {
+                // Only wrong signatures are delayed: the holder of the secret may come from the same address.
+                Some(wait) => {
+                    self.metrics.login_failed("too_often");
+                    sleep(PENALTY).await;
+                    response = refused(slow_down(wait))?;
+                }
+                None => self.metrics.login_failed(reason),
+            }
+        }
+        if is_sts {
+            response = sts::as_answer(response);
+        }
+        response.headers_mut().extend(for_pages);
+        let trace_id = operation.trace_id.get().map(String::as_str);
+        let mut response = self.sent((name, trace_id), response, end.was_seen(), start);
+        let admin_error = is_admin.then(|| admin::finish(&mut response));
+        traffic.count(&self.metrics, &response);
+        if let Some(counted) = operation.counted.get() {
+            counted.count(&self.metrics, &response);
+        }
+        if let Some(line) = &mut audited {
+            let document = response.body().bytes().unwrap_or_default();
+            let error =
+                if response.status().as_u16() < 400 { "" } else { std::str::from_utf8(&document).map_or("", code) };
+            let error = admin_error.as_deref().unwrap_or(error);
+            line.write(&response, error);
+        }
+        Ok(response)
+    }
+
+    async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {
+        let changes = labels.changes.get_or_init(Default::default).clone();
+        let response = changes.collect(self.admin.verifier.call(admin::request(parts, body))).await;
+        // A route takes a body that got no memory for an invalid one, which the client would not send again.
+        if Account::current().is_some_and(|account| account.was_refused()) {
+            refused(NoMemory.into())
+        } else {
+            response
+        }
+    }
+
+    async fn preflight(&self, parts: &Parts, path: &str) -> Result<HttpResponse, HttpError> {
+        let answered = match names_fit(path) {
+            Ok(()) => preflight::answer(&self.objects, &self.cors_origins, parts, path).await,
+            Err(error) => Err(error),
+        };
+        answered.or_else(refused)
+    }
+
+    /// Finishes and counts an answer, with its operation and, if sampled, its trace.
+    fn sent(
+        &self,
+        (operation, trace_id): (&str, Option<&str>),
+        mut response: HttpResponse,
+        was_read: bool,
+        start: Instant,
+    ) -> HttpResponse {
+        dress(operation, &self.region, &mut response);
+        if !was_read {
+            // The rest of the body would be read as the next request.
+            response.headers_mut().insert("connection", HeaderValue::from_static("close"));
+        }
+        self.metrics.request(operation, response.status().as_u16(), Some(start.elapsed()), trace_id);
+        response
+    }
+
+    /// Refuses requests that are malformed or that the store cannot accept now. `path` begins with the bucket.
+    async fn admit(&self, parts: &mut Parts, path: &str) -> S3Result<()> {
+        if let Some(Completeness::Unchecked) = self.objects.completeness() {
+            return Err(error::try_later(
+                "the store started on empty or too few drives, and has not been checked for data loss",
+            ));
+        }
+        self.admit_signature(parts).await?;
+        self.domains.check(&self.objects, parts).await?;
+        names_fit(path)?;
+        unsupported::check_request(parts, path)?;
+        if is_write(&parts.method)
+            && let Some(why) = self.objects.writes_wait()
+        {
+            return Err(error::try_later(&why));
+        }
+        if compatibility::may_matter(parts, path) {
+            Box::pin(compatibility::mark(&self.objects, parts, path)).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the form of a request's signature. With `minio_compatibility`, it may name any region.
+    async fn admit_signature(&self, parts: &Parts) -> S3Result<()> {
+        let admit = |region| auth::admit(parts, region, self.objects.now_millis());
+        match admit(&self.region) {
+            Err(_) if admit(auth::ANY_REGION).is_ok() && compatibility::is_on(&self.objects).await? => Ok(()),
+            admitted => admitted,
+        }
+    }
+}
+
+fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {
+    error.to_http_response().map_err(|e| HttpError::new(Box::new(e)))
+}
+
+/// The answer to a client with too many failed logins.
+fn slow_down(wait: Duration) -> S3Error {
+    let seconds = wait.as_secs() + 1;
+    let error = s3_error!(SlowDown, "Too many wrong signatures for this access key; try again in {seconds} s.");
+    error::with_headers(error, [(error::header("retry-after"), seconds.to_string())])
+}
+
+/// The reason of a failed login, one of `LOGIN_FAILURES`; for answers given before the operation was known.
+fn login_failure(response: &HttpResponse) -> Option<&'static str> {
+    if response.status() != StatusCode::FORBIDDEN {
+        return None;
+    }
+    let document = response.body().bytes()?;
+    let reasons =
+        [("SignatureDoesNotMatch", "signature"), ("RequestTimeTooSkewed", "clock"), ("AccessDenied", "denied")];
+    let code = code(std::str::from_utf8(&document).ok()?);
+    reasons.into_iter().find(|(name, _)| *name == code).map(|(_, reason)| reason)
+}
+
+/// The code in an error document; empty if there is none.
+fn code(document: &str) -> &str {
+    document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code)
+}
+
+/// The bucket in a path; empty if there is none.
+fn bucket_of(path: &str) -> String {
+    let path = path.strip_prefix('/').unwrap_or(path);
+    percent::decode_path(path.split_once('/').map_or(path, |(bucket, _)| bucket)).unwrap_or_default()
+}
+
+/// Validates the bucket name and the key. Unlike `s3s`, it says what is wrong with them.
+fn names_fit(path: &str) -> S3Result<()> {
+    let (bucket, key) = path.strip_prefix('/').and_then(|p| p.split_once('/')).unwrap_or((path.trim_matches('/'), ""));
+    if !bucket.is_empty() {
+        let bucket =
+            percent::decode_path(bucket).ok_or_else(|| s3_error!(InvalidURI, "The bucket name is not valid UTF-8."))?;
+        name::check(&bucket).map_err(|e| error::from_object(e, false))?;
+    }
+    // Decoding only makes a key shorter.
+    if key.len() > KEY_BYTES_MAX && percent::decode_path(key).is_none_or(|k| k.len() > KEY_BYTES_MAX) {
+        return Err(s3_error!(KeyTooLongError, "An object key must not exceed {KEY_BYTES_MAX} bytes of UTF-8."));
+    }
+    Ok(())
+}
+
+/// Corrects responses where s3s differs from S3.
+fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
+    let id = entropy::request_id().as_simple().to_string();
+    if response.status().as_u16() >= 400 {
+        rewrite(response, |document| complete(document, region, &id));
+    }
+    listen::tell(response);
+    forward::insert_body(response);
+    if let Some(status) = response.extensions_mut().remove::<StatusCode>() {
+        *response.status_mut() = status;
+    }
+    let id = HeaderValue::try_from(id).expect("hexadecimal digits are a header value");
+    response.headers_mut().insert("x-amz-request-id", id);
+    if let Some(rows) = response.extensions_mut().remove::<ListRows>() {
+        rewrite(response, |document| rows.put_into(document));
+    }
+    if response.headers().get("content-type").is_some_and(|kind| kind == "application/xml")
+        && response.body().bytes().is_some_and(|document| !is_plain(&document))
+    {
+        rewrite(response, text::as_xml_can_hold);
+    }
+    if response.status() == StatusCode::NOT_MODIFIED {
+        response.headers_mut().remove("content-type");
+        *response.body_mut() = Body::empty();
+    }
+    // `s3s` sets the status of a ranged GET, but leaves that of a ranged HEAD at 200.
+    if operation == "HeadObject"
+        && response.headers().contains_key("content-range")
+        && response.status() == StatusCode::OK
+    {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    }
+    if operation == "GetObjectAttributes" && response.status() == StatusCode::OK {
+        // S3 shows the ETag of GetObjectAttributes without quotes.
+        let bare = |document: &str| document.replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
+        rewrite(response, bare);
+    }
+}
+
+/// Whether XML can hold these bytes as they are. Without an early exit the compiler checks many bytes at once.
+fn is_plain(document: &[u8]) -> bool {
+    document.iter().fold(true, |plain, byte| plain & ((*byte >= b' ') | (*byte == b'\n') | (*byte == b'\t')))
+}
+
+/// Adds the request ID to an error response, and a message if `s3s` gave only a code. A client that signed for another region
+/// learns the right one.
+fn complete(document: &str, region: &str, id: &str) -> String {
+    let message = match code(document) {
+        _ if document.contains("<Message>") => None,
+        "SignatureDoesNotMatch" => {
+            Some("The signature does not match; check the access key, the secret and the clock.")
+        }
+        "IncompleteBody" => Some("The length of the request body does not match Content-Length."),
+        "InvalidURI" => Some("The path or query cannot be decoded."),
+        "MalformedXML" => Some("The XML is not well-formed or does not match the schema of this operation."),
+        "MissingContentLength" => Some("Content-Length is missing."),
+        _ => Some("The request is not valid."),
+    };
+    let message = message.map(|m| format!("<Message>{m}</Message>")).unwrap_or_default();
+    let region = match code(document) {
+        "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError" => format!("<Region>{region}</Region>"),
+        _ => String::new(),
+    };
+    document.replace("</Error>", &format!("{message}{region}<RequestId>{id}</RequestId></Error>"))
+}
+
+/// Changes the XML document of an answer.
+fn rewrite(response: &mut HttpResponse, change: impl FnOnce(&str) -> String) {
+    let document = response.body().bytes().and_then(|b| String::from_utf8(b.to_vec()).ok());
+    if let Some(document) = document.filter(|d| !d.is_empty()) {
+        *response.body_mut() = Body::from(change(&document));
+    }
+}

@@ -1,0 +1,42 @@
+//! A mistake in a store's settings, with the setting that has it.
+use storage_core::access::Definition;
+
+/// One mistake in a store's settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The top-level setting that has the mistake, such as `users`. `None` if it is reported for the settings as a whole.
+    pub setting: Option<&'static str>,
+    pub message: String,
+}
+
+impl Problem {
+    /// Converts a problem in the definition of a user, group or policy.
+    pub(super) fn in_definition((kind, message): (Definition, String)) -> Problem {
+        let setting = match kind {
+            Definition::User => "users",
+            Definition::Group => "groups",
+            Definition::Policy => "policies",
+        };
+        Problem { setting: Some(setting), message }
+    }
+}
+
+/// Collects problems in the order in which they are found.
+#[derive(Default)]
+pub(super) struct Problems(pub Vec<Problem>);
+
+impl Problems {
+    pub fn push(&mut self, setting: &'static str, message: String) {
+        self.0.push(Problem { setting: Some(setting), message });
+    }
+
+    pub fn extend(&mut self, setting: &'static str, messages: impl IntoIterator<Item = String>) {
+        messages.into_iter().for_each(|message| self.push(setting, message));
+    }
+
+    /// Adds a problem of the settings as a whole.
+    pub fn push_general(&mut self, message: String) {
+        self.0.push(Problem { setting: None, message });
+    }
+}
