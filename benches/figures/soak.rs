@@ -1,8 +1,9 @@
 //! The soak test (`just soak`): two sites replicate to each other under a steady mixed load, and their memory, threads,
 //! file descriptors and disk use must level off.
 //!
-//! Unlike the benchmarks it has a verdict. It exits with 1 if a resource keeps growing, a request fails or the sites
-//! differ at the end, and with 2 if the run cannot tell. docs/design/testing.md describes it.
+//! Unlike the benchmarks it has a verdict. It exits with 1 if the sites do not keep up with the load, a resource keeps
+//! growing, a request fails or the sites differ at the end, and with 2 if the run cannot tell. docs/design/testing.md
+//! describes it.
 mod report;
 mod usage;
 mod workload;
@@ -15,7 +16,7 @@ use futures::future::try_join_all;
 use isthmus::exit;
 use report::{Finding, Sample, Verdict};
 use serde::Serialize;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ const CONNECTIONS: usize = 16;
 const SAMPLE_EVERY: Duration = Duration::from_secs(7);
 /// Every so many samples, one is printed and `isthmus status` runs.
 const SAMPLES_PER_LINE: usize = 4;
-/// A run that completes a smaller share of its operations did not apply the intended load.
+/// A build that reaches a smaller share of the intended rate is too slow.
 const COMPLETED_SHARE_MIN: f64 = 0.95;
 /// The longest wait for a site to become healthy, and for its metrics.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,12 +46,18 @@ const LOG_LINES: usize = 10;
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Soak test")]
 pub struct Options {
-    /// Run at this percentage of full load, which is measured first.
+    /// Measure the full load of this binary first: the previous release, built with the same profile.
+    #[arg(long, value_name = "FILE", conflicts_with = "rate")]
+    previous: Option<PathBuf>,
+    /// Run at this percentage of the previous release's full load.
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
     load_percent: u32,
     /// Run this many operations per second on both sites together, without measuring full load.
     #[arg(long, value_name = "N", conflicts_with = "load_percent", value_parser = clap::value_parser!(u32).range(2..))]
     rate: Option<u32>,
+    /// Judge the rate and the responses but not the resources, so that a run of minutes has a verdict.
+    #[arg(long)]
+    rate_only: bool,
     /// Fail as soon as the drives of both sites take more space than this. Disk use rises with the rate.
     #[arg(long, value_name = "N", default_value_t = 8)]
     disk_gib_max: u32,
@@ -59,7 +66,7 @@ pub struct Options {
 /// The result of a run, which is filled in as the run proceeds.
 #[derive(Default, Serialize)]
 struct Report {
-    /// Operations per second on both sites together: at full load, as intended, and as completed.
+    /// Operations per second on both sites together: of the previous release at full load, as intended, and as completed.
     full_rate: Option<f64>,
     rate: f64,
     completed_rate: f64,
@@ -72,6 +79,14 @@ struct Report {
     notes: Vec<String>,
 }
 
+/// What a pair of sites is started for.
+#[derive(Clone, Copy)]
+enum Phase {
+    /// Derives the rate from the previous release. A rate derived from the tested build would let a slower one pass.
+    Calibrate,
+    Test,
+}
+
 /// The running sites and their clients, in the order of [`SITES`].
 struct Soak<'a> {
     args: &'a Args,
@@ -82,52 +97,82 @@ struct Soak<'a> {
 
 /// Runs the soak test with the sites' files in `dir`, and prints the report.
 pub async fn run(args: &Args, dir: &Path) -> anyhow::Result<ExitCode> {
+    let mut report = Report::default();
+    match (&args.soak.previous, args.soak.rate) {
+        (Some(program), _) => {
+            let previous = Args { program: program.clone(), ..args.clone() };
+            run_phase(Phase::Calibrate, &previous, dir, &mut report).await?;
+            ensure!(report.failures.is_empty(), "measure {}: {}", program.display(), report.failures.join("; "));
+            report.notes.clear();
+        }
+        (None, Some(rate)) => report.rate = rate.into(),
+        (None, None) => bail!("the soak test needs --previous or --rate; `just release-check soak` provides the first"),
+    }
+    run_phase(Phase::Test, args, dir, &mut report).await?;
+    let verdict = report.verdict(&args.soak);
+    match args.output {
+        Format::Table => report.print(&args.soak),
+        Format::Json => println!("{}", serde_json::json!({"verdict": verdict, "soak": report})),
+    }
+    Ok(ExitCode::from(match verdict {
+        Verdict::Sustained | Verdict::Level => exit::OK,
+        Verdict::Unknown => exit::UNKNOWN,
+        Verdict::Growing | Verdict::Slow | Verdict::Failed => exit::DEGRADED,
+    }))
+}
+
+/// Runs a phase on new sites, and removes them again.
+async fn run_phase(phase: Phase, args: &Args, parent: &Path, report: &mut Report) -> anyhow::Result<()> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let dir = &parent.join("soak");
     let sites = sites::start_mesh(args, dir, &SITES).await?;
     let mut soak = Soak { args, dir, sites: &sites, workloads: Vec::new() };
-    let mut report = Report::default();
     let ended = tokio::select! {
-        ended = soak.run(&mut report) => ended,
+        ended = soak.run(phase, report) => ended,
         _ = interrupt.recv() => Err(anyhow::anyhow!("the run was interrupted")),
         _ = terminate.recv() => Err(anyhow::anyhow!("the run was terminated")),
     };
     report.failures.extend(soak.workloads.iter().flat_map(|workload| workload.counts.failures.take()));
     report.notes.extend(SITES.iter().flat_map(|site| warnings(&dir.join(site), site)));
     let stopped = sites::stop(sites).await;
-    report.failures.extend([ended, stopped].into_iter().filter_map(|result| Some(format!("{:#}", result.err()?))));
-    let verdict = report.verdict();
-    match args.output {
-        Format::Table => report.print(),
-        Format::Json => println!("{}", serde_json::json!({"verdict": verdict, "soak": report})),
-    }
-    Ok(ExitCode::from(match verdict {
-        Verdict::Level => exit::OK,
-        Verdict::Unknown => exit::UNKNOWN,
-        Verdict::Growing | Verdict::Failed => exit::DEGRADED,
-    }))
+    let removed = std::fs::remove_dir_all(dir).context("remove the sites");
+    let errors = [ended, stopped, removed].into_iter().filter_map(Result::err);
+    report.failures.extend(errors.map(|error| format!("{error:#}")));
+    Ok(())
 }
 
 impl Soak<'_> {
-    async fn run(&mut self, report: &mut Report) -> anyhow::Result<()> {
+    async fn run(&mut self, phase: Phase, report: &mut Report) -> anyhow::Result<()> {
         self.until_healthy().await?;
         eprintln!("Writing the data set.");
         let workloads = try_join_all(self.sites.iter().map(|site| Workload::prepare(&site.server))).await?;
         self.workloads = workloads.into_iter().map(Rc::new).collect();
         self.until_replicated().await?;
         let span = self.args.span(3_600);
-        report.rate = match self.args.soak.rate {
-            Some(rate) => rate.into(),
-            None => {
-                *report.full_rate.insert(self.full_rate(span).await?) * f64::from(self.args.soak.load_percent) / 100.0
-            }
-        };
+        if self.args.soak.previous.is_some() && !self.args.soak.rate_only {
+            // A new store has nothing to compact yet, so it is faster than it will be during a long run.
+            eprintln!("Warming up at full load.");
+            self.saturate(span / 15).await?;
+        }
+        match phase {
+            Phase::Calibrate => self.calibrate(span, report).await,
+            Phase::Test => self.test(span, report).await,
+        }
+    }
+
+    async fn test(&self, span: Duration, report: &mut Report) -> anyhow::Result<()> {
         let rate = report.rate / SITES.len() as f64;
         eprintln!("Running {:.0} operations per second for {} s.", report.rate, span.as_secs());
+        let begun = Instant::now();
         let before = self.count(|counts| counts.operations.get());
         let loads = self.workloads.iter().map(|work| load::open(&work.server, CONNECTIONS, rate, span, work.clone()));
         tokio::try_join!(try_join_all(loads), self.observe(span, report))?;
-        report.completed_rate = (self.count(|counts| counts.operations.get()) - before) as f64 / span.as_secs_f64();
-        report.findings = report::findings(&report.samples, span.as_secs_f64(), self.args.drives);
+        self.until_replicated().await?;
+        let completed = self.count(|counts| counts.operations.get()) - before;
+        report.completed_rate = completed as f64 / begun.elapsed().max(span).as_secs_f64();
+        if !self.args.soak.rate_only {
+            report.findings = report::findings(&report.samples, span.as_secs_f64(), self.args.drives);
+        }
         eprintln!("Comparing the sites.");
         report.objects_checked = self.compare().await?;
         self.until_healthy().await
@@ -137,15 +182,15 @@ impl Soak<'_> {
         self.workloads.iter().map(|workload| of(&workload.counts)).sum()
     }
 
-    /// Measures the operations per second that the sites sustain, which takes a twelfth as long as the `run`.
-    async fn full_rate(&self, run: Duration) -> anyhow::Result<f64> {
-        eprintln!("Measuring full load.");
-        // A new store has nothing to compact yet, so it is faster than it will be during the run.
-        let initial = self.saturate(run / 15).await?;
-        let rate = self.saturate(run / 60).await?;
-        ensure!(rate > 0.0, "no operation succeeded at full load");
-        eprintln!("Full load is {rate:.0} operations per second, after {initial:.0} at first.");
-        Ok(rate)
+    /// Measures full load, and sets the rate for a test that lasts for `run`.
+    async fn calibrate(&self, run: Duration, report: &mut Report) -> anyhow::Result<()> {
+        let Options { load_percent, rate_only, .. } = self.args.soak;
+        eprintln!("Measuring the full load of {}.", self.args.program.display());
+        let full_rate = self.saturate(if rate_only { run } else { run / 60 }).await?;
+        ensure!(full_rate > 0.0, "no operation succeeded at full load");
+        report.full_rate = Some(full_rate);
+        report.rate = full_rate * f64::from(load_percent) / 100.0;
+        Ok(())
     }
 
     /// Applies full load for `span`. Returns the operations per second, including the time that replication needs to finish.
@@ -219,7 +264,6 @@ impl Soak<'_> {
 
     /// Checks that the sites agree with each other and with the clients. Returns the number of objects read.
     async fn compare(&self) -> anyhow::Result<usize> {
-        self.until_replicated().await?;
         for site in SITES {
             self.command(site, &["verify", BUCKET]).await?;
         }
@@ -271,33 +315,40 @@ fn warnings(dir: &Path, site: &str) -> Vec<String> {
 }
 
 impl Report {
-    fn had_its_load(&self) -> bool {
-        self.completed_rate >= COMPLETED_SHARE_MIN * self.rate
-    }
-
-    fn verdict(&self) -> Verdict {
+    fn verdict(&self, options: &Options) -> Verdict {
         if !self.failures.is_empty() {
-            return Verdict::Failed;
+            Verdict::Failed
+        } else if self.completed_rate < COMPLETED_SHARE_MIN * self.rate {
+            Verdict::Slow
+        } else if options.rate_only {
+            Verdict::Sustained
+        } else {
+            self.findings.iter().map(|finding| finding.verdict).max().unwrap_or(Verdict::Unknown)
         }
-        let worst = self.findings.iter().map(|finding| finding.verdict).max().unwrap_or(Verdict::Unknown);
-        if self.had_its_load() { worst } else { worst.max(Verdict::Unknown) }
     }
 
-    fn print(&self) {
+    fn print(&self, options: &Options) {
         self.notes.iter().for_each(|note| println!("NOTE     {note}"));
         self.findings.iter().for_each(|finding| println!("{finding}"));
         self.failures.iter().for_each(|failure| println!("{:8} {failure}", Verdict::Failed));
-        let summary = match self.verdict() {
+        let summary = match self.verdict(options) {
+            Verdict::Sustained => "the sites kept up with the load",
             Verdict::Level => "every resource levels off",
-            Verdict::Unknown if !self.had_its_load() => "the sites did not keep up with the load",
+            Verdict::Slow => "the sites did not keep up with the load",
             Verdict::Unknown => "the run was too short to tell whether every resource levels off",
             Verdict::Growing => "a resource keeps growing",
             Verdict::Failed => "a request or a check failed",
         };
+        if let Some(full) = self.full_rate {
+            println!(
+                "The load was {}% of the previous release's {full:.0} operations per second.",
+                options.load_percent
+            );
+        }
         let Report { rate, completed_rate, objects_checked, .. } = self;
         println!(
             "Completed {completed_rate:.0} of {rate:.0} operations per second, then checked {objects_checked} objects."
         );
-        println!("{:8} {summary}", self.verdict());
+        println!("{:8} {summary}", self.verdict(options));
     }
 }

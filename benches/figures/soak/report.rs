@@ -46,9 +46,12 @@ const RESOURCES: [Resource; 5] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Verdict {
+    /// The sites kept up with the load, and their resources were not judged.
+    Sustained,
     Level,
     Unknown,
     Growing,
+    Slow,
     Failed,
 }
 
