@@ -35,7 +35,7 @@ book *ARGS:
 bench *ARGS:
     cargo bench --locked --profile dist -p isthmus --bench figures -- {{ARGS}}
 
-# Check that two sites' memory, threads, descriptors and disk use level off in an hour at half load: `just soak --rate 500`.
+# Check that two sites' memory, threads, descriptors and disk use level off in an hour: `just soak --previous BINARY`, `just soak --rate 500`.
 soak *ARGS:
     cargo bench --locked --profile dist -p isthmus --bench figures -- --only soak {{ARGS}}
 
@@ -68,7 +68,7 @@ long name="":
 ci *STEPS:
     bash .ci/run {{STEPS}}
 
-# Everything that must pass before a release. It takes hours, and resumes where it stopped: `just release-check --status`.
+# What must pass before a release, besides CI. It repeats a step only if its inputs have changed: `just release-check --status`.
 release-check *STEPS:
     bin/release-check {{STEPS}}
 

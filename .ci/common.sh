@@ -16,6 +16,7 @@ use_cached_dependencies() {
   export CARGO_TARGET_DIR=$ISTHMUS_CI_CACHE/cargo
   if [ "$(cat "$ISTHMUS_CI_CACHE/checkout" 2>/dev/null)" != "$PWD" ]; then
     cargo clean --workspace --locked
+    cargo clean --workspace --locked --profile release
     cargo clean --workspace --locked --profile dist
     cargo clean --workspace --locked --manifest-path "$CHECKER"
     cargo clean --workspace --locked --manifest-path "$WAN_LINK"

@@ -12,7 +12,8 @@ from .paths import REPOSITORY, STATE
 from .process import run
 
 # The upgrade scenario starts from this commit, which is the previous release.
-PREVIOUS_RELEASE = "d49f36a"
+# bin/release-check reads this line too.
+PREVIOUS_RELEASE = "086563c1"
 BUILDS = STATE / "builds"
 BUILD_SECONDS = 3600
 STOCK_IMAGES = {

@@ -6,13 +6,14 @@ from pathlib import Path
 
 from harness import installer, minio
 from harness.expect import expect, expect_refusal, log, wait
-from harness.images import PREVIOUS_RELEASE
 from harness.kube import Json, is_ready
 from harness.mesh import Mesh
 from harness.paths import REPOSITORY
 from harness.process import run
 from harness.site import REPLICATOR, REPLICATOR_POD, SITE, Options, Site
 
+# The last release whose chart gave the replicator the policy OrderedReady.
+ORDERED_RELEASE = "d49f36a"
 # MinIO's Service has no such port.
 WRONG_ENDPOINT = {"externalStore": minio.SETTINGS | {"endpoint": "http://minio.minio.svc:9009"}}
 
@@ -30,7 +31,7 @@ def expect_policy(site: Site, expected: str) -> None:
 
 
 def corrected_upgrade(mesh: Mesh) -> None:
-    """Correct a replicator that is not Ready, in a release from the previous chart and after changing its policy."""
+    """Correct a replicator that is not Ready, in a release from an earlier chart and after changing its policy."""
     expect_policy(mesh.sites[0], "Parallel")
     site = Site(mesh.sites[0].name)
     site.kube = site.cluster.namespace("corrected")
@@ -40,7 +41,7 @@ def corrected_upgrade(mesh: Mesh) -> None:
     minio.give_keys(site.kube)
     try:
         with tempfile.TemporaryDirectory() as old:
-            run("git", "-C", REPOSITORY, "archive", "--output", f"{old}/tar", PREVIOUS_RELEASE, "manifests", "crds")
+            run("git", "-C", REPOSITORY, "archive", "--output", f"{old}/tar", ORDERED_RELEASE, "manifests", "crds")
             run("tar", "-C", old, "-xf", f"{old}/tar")
             upgrade(site, Path(old, "manifests/chart"), WRONG_ENDPOINT)
         site.kube.wait_condition(SITE, "StoreReachable", "False")
