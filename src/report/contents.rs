@@ -39,6 +39,7 @@ pub struct ContentsReport {
 /// What becomes of a difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "DifferenceOutlook")]
 pub enum Outlook {
     /// A link is expected to end it.
     Pending,

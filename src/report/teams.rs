@@ -66,6 +66,7 @@ pub struct TeamBucket {
 /// Whether a bucket reaches all peers of its class in time, and has the same settings there.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "TeamReplication")]
 pub struct Replicated {
     pub is_healthy: bool,
     pub reason: String,

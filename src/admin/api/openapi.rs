@@ -21,6 +21,9 @@ fn document() -> Value {
     }
     let error = json!({"description": "The request failed.", "content": content(schemas.subschema_for::<ApiError>())});
     schemas.subschema_for::<ErrorCode>();
+    let mut schemas = schemas.take_definitions(true);
+    // Clients that were generated from 0.2.0 know this schema by another name.
+    schemas.insert("Replicated2".into(), json!({"$ref": "#/components/schemas/Replicated", "deprecated": true}));
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -40,7 +43,7 @@ fn document() -> Value {
                 "x-amazon-apigateway-authtype": "awsSigv4",
             }},
             "responses": {"Error": error},
-            "schemas": schemas.take_definitions(true),
+            "schemas": schemas,
         },
     })
 }
