@@ -364,6 +364,15 @@ impl Replicator {
     /// link that has not drained after [`isthmus_support::shutdown::DRAIN`] is logged and aborted. Its in-flight versions are resent after a
     /// restart. Dropping this future aborts the links too.
     pub async fn run(&self, stop: CancellationToken) {
+        self.run_boxed(stop).await;
+    }
+
+    /// Returns a boxed future, so that this crate compiles it instead of each crate that awaits it.
+    fn run_boxed(&self, stop: CancellationToken) -> futures::future::BoxFuture<'_, ()> {
+        Box::pin(self.run_services(stop))
+    }
+
+    async fn run_services(&self, stop: CancellationToken) {
         let stopping = &self.tasks.stopping;
         let _serving = self.channel.serving();
         // It has its own task, so that applying a large rule set delays no link's news.

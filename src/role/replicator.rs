@@ -29,9 +29,17 @@ const NO_CERTIFICATE: &str = "cannot read the client certificate for the store";
 /// Runs the `replicator` role until it receives a shutdown signal, and returns the exit code.
 pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
     match config::replicator(file, kubeconfig) {
-        Ok(settings) => exit_code(serve(settings, file).await),
+        Ok(settings) => exit_code(serve_boxed(settings, file).await),
         Err(problems) => print_problems(&problems),
     }
+}
+
+/// Returns a boxed future, so that this crate compiles it instead of each crate that awaits it.
+fn serve_boxed(
+    settings: config::Replicator,
+    file: Option<&Path>,
+) -> futures::future::BoxFuture<'_, Result<(), Failed>> {
+    Box::pin(serve(settings, file))
 }
 
 async fn serve(settings: config::Replicator, file: Option<&Path>) -> Result<(), Failed> {

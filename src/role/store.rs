@@ -42,11 +42,21 @@ pub async fn run(file: &Path, new_store: bool) -> u8 {
 /// Runs the `store` role like [`run`], and treats empty volumes as `options` say.
 pub async fn run_with(file: &Path, new_store: bool, options: OpenOptions) -> u8 {
     match config::store(file) {
-        Ok(mut settings) => exit_code(match settings.cluster.take() {
-            Some(cluster) => Box::pin(node::serve(file, settings, cluster, new_store, options)).await,
-            None => serve(file, settings, new_store, options).await,
-        }),
+        Ok(settings) => exit_code(serve_boxed(file, settings, new_store, options).await),
         Err(problems) => print_problems(&problems),
+    }
+}
+
+/// Returns a boxed future, so that this crate compiles it instead of each crate that awaits it.
+fn serve_boxed(
+    file: &Path,
+    mut settings: config::Store,
+    new_store: bool,
+    options: OpenOptions,
+) -> futures::future::BoxFuture<'_, Result<(), Failed>> {
+    match settings.cluster.take() {
+        Some(cluster) => Box::pin(node::serve(file, settings, cluster, new_store, options)),
+        None => Box::pin(serve(file, settings, new_store, options)),
     }
 }
 

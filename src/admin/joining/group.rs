@@ -63,7 +63,7 @@ pub struct SharedSite {
 
 /// The response to a request that stops site replication.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct SiteStopped {
+pub struct SiteStopped {
     /// The ID of this site.
     pub site: String,
     pub peers: Vec<String>,

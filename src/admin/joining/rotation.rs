@@ -33,7 +33,7 @@ struct Announcement {
 
 /// The response to `isthmus peer rotate-key`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct KeyRotated {
+pub struct KeyRotated {
     /// The new CA certificate, as PEM.
     pub ca: String,
     /// The peers that refuse the former key.
