@@ -113,7 +113,7 @@ impl Presence {
 }
 
 /// Runs a function when a future ends or is dropped.
-pub struct OnDrop<F: FnMut()>(pub(crate) F);
+pub struct OnDrop<F: FnMut()>(pub F);
 
 impl<F: FnMut()> Drop for OnDrop<F> {
     fn drop(&mut self) {

@@ -83,7 +83,7 @@ pub struct Sharing {
     pub source_retention: Option<Register>,
     /// Whether site replication selects the bucket now, and so needs its versioning.
     pub is_selected: bool,
-    pub(crate) window: Option<HistoryWindow>,
+    pub window: Option<HistoryWindow>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<Team>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -26,16 +26,16 @@ pub struct DocumentContent {
     /// The system object's metadata, as named values.
     pub fields: BTreeMap<String, String>,
     /// The size in bytes of the data that the system object holds, like the object size in a [`Birth`].
-    pub(crate) size_bytes: u64,
-    pub(crate) etag: String,
-    pub(crate) crc64nvme: u64,
-    pub(crate) checksums: BTreeMap<String, String>,
-    pub(crate) parts: Vec<Part>,
+    pub size_bytes: u64,
+    pub etag: String,
+    pub crc64nvme: u64,
+    pub checksums: BTreeMap<String, String>,
+    pub parts: Vec<Part>,
     /// The encryption required for the objects that this system object describes. Once it is set, older releases refuse
     /// to open the drives, because they would not apply the encryption.
-    pub(crate) encryption: Option<Encryption>,
+    pub encryption: Option<Encryption>,
     /// The blobs with the system object's data.
-    pub(crate) data: BlobSet,
+    pub data: BlobSet,
 }
 
 /// A system object as it was read from the drives.
