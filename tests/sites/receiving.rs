@@ -106,7 +106,7 @@ async fn a_restored_archive_claims_nothing_that_it_lacks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn object_lock_at_either_site_does_not_stop_the_archive_and_each_keeps_its_default_retention() {
+async fn object_lock_at_either_site_does_not_stop_the_archive() {
     let sites = archived(&["hardened", "locked"]).await;
     let [fra, archive] = sites.first();
     archive.run("bucket set hardened --retention compliance:30d", 0).await;
@@ -127,16 +127,6 @@ async fn object_lock_at_either_site_does_not_stop_the_archive_and_each_keeps_its
     }
     assert!(fra.s3.get_object_lock_configuration().bucket("hardened").send().await.is_err());
     archive.until_succeeds("status").await;
-
-    fra.wipe().await;
-    archive.restart().await;
-    fra.start().await;
-    fra.until_succeeds("peer restore ams").await;
-    for (site, bucket, days) in [(fra, "locked", Some(1)), (fra, "hardened", None), (archive, "locked", None)] {
-        let lock = site.s3.get_object_lock_configuration().bucket(bucket).send().await.ok();
-        let found = lock.and_then(|it| it.object_lock_configuration?.rule?.default_retention?.days);
-        assert_eq!(found, days, "{bucket} at {}", site.name);
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

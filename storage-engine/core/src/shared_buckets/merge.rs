@@ -148,8 +148,6 @@ pub fn merged(ours: &Notice, theirs: &Notice, hlc: u64, origin: &str) -> Option<
 pub fn restored(ours: &Notice, theirs: &Notice, origin: &str) -> Option<SharedBucket> {
     let agreed = ours.agreed(theirs);
     let offered = theirs.living(ours).filter(|_| agreed.sends && ours.bucket.as_ref() == ours.living(theirs))?;
-    let mut offered = offered.clone();
-    offered.settings.extend(theirs.source_retention.clone().map(|it| (Setting::Retention, it)));
     let own = ours.bucket.clone().unwrap_or_default();
     let takes = |setting: Setting| {
         let is_shared = setting.is_initial() || agreed.settings && ours.compares(theirs, setting);
@@ -157,5 +155,5 @@ pub fn restored(ours: &Notice, theirs: &Notice, origin: &str) -> Option<SharedBu
             matches!(setting, Setting::Owner | Setting::Encryption) || offered.settings[&setting].origin != origin;
         is_shared && is_wanted && !own.settings.contains_key(&setting) && !ours.declared.contains(&setting)
     };
-    Some(join(&own, &offered, &takes))
+    Some(join(&own, offered, &takes))
 }

@@ -1,5 +1,5 @@
 //! What one store tells one peer about one bucket name, and what two such notices allow.
-use super::entry::{Generations, Register, Setting, SharedBucket, includes};
+use super::entry::{Generations, Setting, SharedBucket, includes};
 use super::scope::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,9 +62,6 @@ pub struct Notice {
     /// Why the site gives no consent to the peer's bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Rejection>,
-    /// At an archive, the default retention that its source last had.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub source_retention: Option<Register>,
 }
 
 impl Notice {

@@ -78,9 +78,6 @@ pub struct Sharing {
     pub stamps: BTreeMap<Setting, (u64, String)>,
     /// The owner as a peer sent it.
     pub owner: Option<Register>,
-    /// At an archive, the default retention of its source. It has no effect here, and is kept for a restore.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub source_retention: Option<Register>,
     /// Whether site replication selects the bucket now, and so needs its versioning.
     pub is_selected: bool,
     pub window: Option<HistoryWindow>,

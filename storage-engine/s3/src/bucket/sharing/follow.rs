@@ -101,22 +101,10 @@ impl Case {
         let mut sharing = Sharing {
             is_selected: true,
             declared_at: declared_at.collect(),
-            source_retention: self.source_retention(wanted, objects.now_millis()),
             ..local.sharing().cloned().unwrap_or_default()
         };
         sharing.set_window(sharing.claimed_days().or(days), objects.clock_reading());
         Change::new(handler, local, bucket, sharing, wanted)
-    }
-
-    /// Returns the newest default retention that the `wanted` bucket has had at the peers whose archive this site is.
-    fn source_retention(&self, wanted: &SharedBucket, now_millis: u64) -> Option<Register> {
-        let sent = self.peers.iter().filter_map(|peer| {
-            let (scope, theirs) = peer.scope.as_ref().zip(peer.theirs.as_ref())?;
-            let bucket =
-                theirs.bucket.as_ref().filter(|it| !scope.sends && theirs.consent.sends && it.is_same(wanted))?;
-            values::checked_retention(bucket.settings.get(&Setting::Retention)?, now_millis)
-        });
-        sent.chain(self.local.notice.source_retention.clone()).max_by(|a, b| a.rank().cmp(&b.rank()))
     }
 
     /// Returns the settings of the `wanted` bucket that follow a claim at a peer, as far as that peer last said.

@@ -35,7 +35,6 @@ impl Local {
             notice.claimed = held.claim().map(|claim| claim.declared.clone());
             notice.declared.extend(notice.claimed.iter().flatten().copied());
             notice.origin = held.team().map(|_| handler.objects.origin().as_str().to_owned());
-            notice.source_retention = held.sharing.as_ref().and_then(|it| it.source_retention.clone());
             let mut bucket = shared_bucket(handler, held, &stored, &notice.local_id);
             let users = bucket.settings.iter().flat_map(|(setting, value)| values::grantees(*setting, value));
             notice.users = users.map(|user| (user.clone(), mark(handler, &user))).collect();

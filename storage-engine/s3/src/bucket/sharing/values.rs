@@ -226,15 +226,6 @@ pub fn check_register(setting: Setting, value: &Register, now_millis: u64) -> an
     Ok(())
 }
 
-/// Returns a peer's default retention for storing, if it is valid.
-pub fn checked_retention(value: &Register, now_millis: u64) -> Option<Register> {
-    let is_valid = check_register(Setting::Retention, value, now_millis).is_ok()
-        && value.text.as_deref().is_none_or(|text| text.len() <= NAME_BYTES_MAX && retention(text).is_ok())
-        && value.unmatched.is_empty()
-        && value.former.is_empty();
-    is_valid.then(|| value.clone())
-}
-
 /// Checks the names and IDs in a peer's message.
 pub fn check_message(message: &Message) -> Result<(), Error> {
     let is_valid = |ids: &Generations| {
