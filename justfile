@@ -10,7 +10,7 @@ demo *ARGS:
 check *BASE:
     bin/check {{BASE}}
 
-# Run some tests without building the rest, named as in bin/check: `just only drive`, `just only unit system:local::drill`.
+# Run some tests without building the rest, named as in bin/check: `just only drive`, `just only unit:isthmus-drill system:local::drill`.
 only +TESTS:
     bin/check --only {{TESTS}}
 
@@ -113,7 +113,7 @@ recovery *ARGS="1-4":
 # Code of one module (link, journal, version) changed at random; its unit tests must notice (cargo install --locked cargo-mutants).
 # Minutes for each change: `just mutants link --shard 0/50` does a fiftieth; what is changed stands in .cargo/mutants.toml.
 mutants module *ARGS:
-    PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 cargo mutants -p {{ if module == "version" { "storage-model" } else { "isthmus" } }} -F 'src/{{module}}' {{ARGS}} -- --lib {{module}}::
+    PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 cargo mutants -p {{ if module == "version" { "storage-model" } else { "isthmus-" + module } }} -F 'src/{{module}}' {{ARGS}} -- --lib {{ if module == "version" { "version::" } else { "" } }}
 
 # Simulated drives that hang, are pulled, replaced, put back and healed under load: `just drives 1000`.
 drives seeds="200":

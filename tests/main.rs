@@ -30,11 +30,10 @@ mod verify;
 mod wait;
 
 /// The source directories of the crates that make up the binary.
-const SOURCE_DIRS: [&str; 6] = [
-    "src",
-    "storage-engine/src",
-    "storage-engine/drive/src",
-    "storage-engine/model/src",
-    "storage-engine/cluster/src",
-    "storage-engine/consensus/src",
-];
+fn source_dirs() -> Vec<std::path::PathBuf> {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let store = root.join("storage-engine");
+    let crates = std::fs::read_dir(&store).expect("list the store").map(|entry| entry.expect("read an entry").path());
+    let dirs = crates.filter(|dir| !dir.ends_with("test-support")).map(|dir| dir.join("src"));
+    dirs.filter(|dir| dir.is_dir()).chain([root.join("src"), store.join("src")]).collect()
+}

@@ -1,6 +1,6 @@
 //! Text from users and peers stays text in the output of every command.
 use super::isthmus;
-use crate::SOURCE_DIRS;
+use crate::source_dirs;
 use isthmus::drill::Plan;
 use isthmus::drill::report::{Report, Verdict};
 use isthmus::report::answer::{ConflictReport, DeleteReport, Explained, RowReport, VersionRow};
@@ -186,7 +186,7 @@ fn no_code_prints_without_escaping() {
     let raw_json = regex::Regex::new(r"say!\(.*serde_json::").unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
-    SOURCE_DIRS.iter().for_each(|dir| sources(&root.join(dir), &mut files));
+    source_dirs().iter().for_each(|dir| sources(dir, &mut files));
     printers.iter().for_each(|file| assert!(root.join(file).exists(), "{file} does not exist"));
     let mut found = Vec::new();
     for file in &files {
@@ -194,8 +194,11 @@ fn no_code_prints_without_escaping() {
         if name.contains("tests") || printers.contains(&&*name) {
             continue;
         }
-        // Only the root library replaces `eprintln!`.
-        let has_std_eprintln = name == "src/main.rs" || name.starts_with("storage-engine");
+        // `isthmus_support` replaces `eprintln!` in itself, and in the crates that import its macros.
+        let crate_dir: PathBuf = name.split('/').take(2).collect();
+        let library = std::fs::read_to_string(root.join(crate_dir).join("lib.rs")).unwrap_or_default();
+        let has_std_eprintln =
+            !name.starts_with("src/support/") && !library.contains("#[macro_use]\nextern crate isthmus_support;");
         let text = std::fs::read_to_string(file).expect("read a source file");
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let prints = |line: &&str| {

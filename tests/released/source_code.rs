@@ -1,6 +1,6 @@
 //! Extracts environment variable names from the source code, and candidate route paths for `admin.rs`.
 use super::Facts;
-use crate::SOURCE_DIRS;
+use crate::source_dirs;
 use regex::Regex;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub fn add_variables(facts: &mut Facts) {
 /// The source files of the product: path and text.
 pub fn read_sources() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut found, mut folders) = (Vec::new(), SOURCE_DIRS.map(|dir| root.join(dir)).to_vec());
+    let (mut found, mut folders) = (Vec::new(), source_dirs());
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("read a folder") {
             let path = entry.expect("read an entry").path();

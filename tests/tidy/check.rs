@@ -1,6 +1,6 @@
 //! Checks that `bin/check`, the justfile and the mutation tests name tests and paths that exist. A filter that matches
 //! no test would otherwise pass silently.
-use crate::sources::{assert_exists, code_lines, read, read_all_sources, read_sources, root};
+use crate::sources::{assert_exists, code_lines, packages, read, read_all_sources, read_sources, root};
 use std::process::Command;
 
 /// The test binaries that have modules, and their directories.
@@ -61,6 +61,9 @@ fn every_selection_of_the_quick_check_matches_tests() {
     let names = BINARIES.map(|(binary, _)| (binary, test_names(binary)));
     for selection in table.lines().flat_map(|row| row.split_whitespace().skip(1)).chain(unknown.split_whitespace()) {
         let exists = match selection.split_once(':') {
+            Some(("unit", name)) => packages()
+                .iter()
+                .any(|dir| read(&format!("{dir}Cargo.toml")).contains(&format!("[package]\nname = \"{name}\""))),
             Some((binary, module)) => names.iter().any(|(known, names)| {
                 *known == binary && names.iter().any(|name| name.starts_with(&format!("{module}::")))
             }),
@@ -87,8 +90,12 @@ fn every_row_of_the_quick_check_can_match_and_every_source_file_has_a_row() {
 
 #[test]
 fn the_quick_check_selects_by_the_first_row_and_more_for_an_unknown_path() {
-    assert_eq!(plan("storage-engine/drive/src/log.rs"), ["drive", "engine", "tidy"]);
-    assert_eq!(plan("src/store/s3/send.rs"), ["system:foreign", "tidy", "unit"]);
+    assert_eq!(
+        plan("storage-engine/drive/src/log.rs"),
+        ["drive", "engine", "tidy", "unit:storage-core", "unit:storage-object"]
+    );
+    assert_eq!(plan("src/store/s3/send.rs"), ["system:foreign", "tidy", "unit:isthmus-store"]);
+    assert_eq!(plan("storage-engine/s3/src/lib.rs"), ["engine", "tidy", "unit:storage-s3"]);
     assert!(plan("tests/local/mesh.rs").contains(&"system:local::mesh".to_owned()));
     assert!(!plan("tests/local/site.rs").contains(&"system:local::site".to_owned()), "this file has no tests");
     let unknown = plan("a/new/directory");
@@ -124,7 +131,8 @@ fn every_file_of_integration_tests_is_a_module() {
     for dir in ["tests", "storage-engine/tests", "e2e/tests"] {
         let files = read_sources(&[dir]);
         let is_root = |path: &str| path.ends_with("/main.rs") || path == "storage-engine/tests/clients.rs";
-        let is_package = |path: &str| path.starts_with("tests/support/") || path.starts_with("tests/tidy/");
+        let is_package =
+            |path: &str| ["tests/servers/", "tests/support/", "tests/tidy/"].iter().any(|dir| path.starts_with(dir));
         for (path, _) in files.iter().filter(|(path, _)| !is_root(path) && !is_package(path)) {
             let (parent, name) = path.trim_end_matches(".rs").rsplit_once('/').expect("a directory");
             let is_parent = |other: &str| {

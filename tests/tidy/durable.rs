@@ -1,5 +1,5 @@
-//! Checks that the product changes files only through `storage_engine::durable`, apart from the drives' own format.
-use crate::sources::{CLUSTER, CONSENSUS, code_lines, is_within, read_sources};
+//! Checks that the product changes files only through `storage_core::durable`, apart from the drives' own format.
+use crate::sources::{code_lines, is_within, read_product_sources};
 
 /// The functions of `std::fs` and `tokio::fs` that change a directory, by the start of their names.
 const FUNCTIONS: [&str; 7] = ["write", "copy", "rename", "create_dir", "remove_", "hard_link", "symlink("];
@@ -33,8 +33,9 @@ fn changes_files(line: &str) -> bool {
 #[test]
 fn files_are_changed_only_through_the_durable_module() {
     let mut found = Vec::new();
-    for (path, text) in read_sources(&["src", "storage-engine/src", CLUSTER, CONSENSUS]) {
-        if path.contains("tests") || is_within(&path, &["storage-engine/core/src/durable"]) {
+    for (path, text) in read_product_sources() {
+        if path.contains("tests") || is_within(&path, &["storage-engine/core/src/durable", "storage-engine/drive/src"])
+        {
             continue;
         }
         let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
@@ -44,7 +45,7 @@ fn files_are_changed_only_through_the_durable_module() {
             }
         }
     }
-    assert!(found.is_empty(), "use storage_engine::durable, so that these survive a power failure: {found:#?}");
+    assert!(found.is_empty(), "use storage_core::durable, so that these survive a power failure: {found:#?}");
 }
 
 #[test]

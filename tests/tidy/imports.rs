@@ -1,9 +1,9 @@
-//! Finds the imports between the files of a top-level module, and their cycles.
+//! Finds the imports between the files of a crate, and their cycles.
 use crate::sources::{code_lines, read_sources};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The path of a module below a top-level module, such as `["run", "owner"]`.
+/// The path of a module in its crate, such as `["run", "owner"]`.
 pub type Module = Vec<String>;
 
 /// Each file, with the other files that it names.
@@ -20,7 +20,7 @@ pub fn sources(directory: &str) -> BTreeMap<Module, String> {
     read_sources(&[directory])
         .into_iter()
         .map(file)
-        .filter(|(module, _)| !module.iter().any(|m| m == "tests" || m == "mod"))
+        .filter(|(module, _)| !module.iter().any(|m| m == "tests"))
         .collect()
 }
 
@@ -60,26 +60,49 @@ pub fn paths(mut code: &str) -> Vec<Module> {
     found
 }
 
-/// Resolves the paths in the files of the top-level module `top`.
-pub fn imports(top: &str, sources: &BTreeMap<Module, String>) -> Imports {
+/// Resolves the paths in the files of a crate, apart from its `lib.rs`.
+pub fn imports(sources: &BTreeMap<Module, String>) -> Imports {
     let resolve = |from: &Module, path: Module| {
-        let mut absolute = [&["crate".to_owned(), top.to_owned()], from.as_slice()].concat();
+        let mut absolute = from.clone();
         for name in path {
             match name.as_str() {
-                "crate" => absolute.truncate(1),
+                "crate" => absolute.clear(),
                 "super" => drop(absolute.pop()),
                 "self" => {}
                 _ => absolute.push(name),
             }
         }
-        let inside = absolute.get(2..).filter(|_| absolute[1] == top)?;
-        (1..=inside.len()).rev().map(|length| inside[..length].to_vec()).find(|file| sources.contains_key(file))
+        (1..=absolute.len()).rev().map(|length| absolute[..length].to_vec()).find(|file| sources.contains_key(file))
     };
     let named_by = |(from, code): (&Module, &String)| {
         let files = paths(code).into_iter().filter(|path| path.len() > 1).filter_map(|path| resolve(from, path));
         (from.clone(), files.filter(|file| file != from).collect())
     };
-    sources.iter().map(named_by).collect()
+    sources.iter().filter(|(file, _)| file[0] != "lib").map(named_by).collect()
+}
+
+/// Merges the files whose paths start with the same `depth(file)` names.
+pub fn grouped(imports: &Imports, depth: fn(&Module) -> usize) -> Imports {
+    let group = |file: &Module| -> Module { file.iter().take(depth(file)).cloned().collect() };
+    let mut groups = Imports::new();
+    for (from, named) in imports {
+        groups.entry(group(from)).or_default().extend(named.iter().map(group).filter(|to| *to != group(from)));
+    }
+    groups
+}
+
+/// Fails unless `layers` are the crate's top-level modules, and each uses only the earlier ones.
+#[track_caller]
+pub fn assert_layers(imports: &Imports, layers: &[&str]) {
+    let existing: BTreeSet<&str> = imports.keys().map(|file| file[0].as_str()).collect();
+    assert_eq!(existing, layers.iter().copied().collect(), "every top-level module is a layer");
+    let layer = |file: &Module| layers.iter().position(|name| *name == file[0]);
+    let mut upward = Vec::new();
+    for (from, named) in imports {
+        let higher = named.iter().filter(|to| layer(to) > layer(from));
+        upward.extend(higher.map(|to| format!("{} uses {}", from.join("/"), to.join("/"))));
+    }
+    assert!(upward.is_empty(), "{upward:#?}");
 }
 
 /// Returns the files that `from` imports directly or indirectly, following only the imports that `follows` accepts.
@@ -112,12 +135,12 @@ pub fn in_forbidden_cycle(imports: &Imports) -> Vec<String> {
 fn cycles_are_found_through_every_form_of_path() {
     let cycle = |files: &[(&str, &str)]| {
         let file = |(path, code): &(&str, &str)| (path.split('/').map(String::from).collect(), code.to_string());
-        in_forbidden_cycle(&imports("replicator", &files.iter().map(file).collect()))
+        in_forbidden_cycle(&imports(&files.iter().map(file).collect()))
     };
     let family =
         [("a", "use x::X; use y::Y;"), ("a/x", "use super::{A, y::{self, Y as Z},};"), ("a/y", "use super::A;")];
     assert_eq!(cycle(&family), Vec::<String>::new());
-    let siblings = [family[0], family[1], ("a/y", "fn f() { crate::replicator::a::x::g::<u8>() }")];
+    let siblings = [family[0], family[1], ("a/y", "fn f() { crate::a::x::g::<u8>() }")];
     assert_eq!(cycle(&siblings), ["a/x", "a/y"]);
     let with_outsider = [("a", "use super::b::B;"), ("a/x", "use super::A;"), ("b", "use super::a::x::X;")];
     assert_eq!(cycle(&with_outsider), ["a", "a/x", "b"]);

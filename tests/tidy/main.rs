@@ -1,8 +1,8 @@
-//! Checks the source tree against the architecture: allowed dependencies between modules and on libraries, maximum file
-//! length, and a module comment in every file.
+//! Checks those rules of ARCHITECTURE.md that the compiler cannot, such as the layers inside a crate and the length of files.
 mod check;
 mod durable;
 mod imports;
+mod logging;
 mod modules;
 mod object;
 mod replicator;
@@ -10,7 +10,8 @@ mod sources;
 mod tiers;
 
 use sources::{
-    CLUSTER, CONSENSUS, STORE, assert_only_in, code_lines, is_within, package_dirs, read_all_sources, read_sources,
+    CLUSTER, CONSENSUS, assert_only_in, code_lines, is_within, package_dirs, read_all_sources, read_product_sources,
+    read_sources, store_dirs,
 };
 
 /// A longer file is to be split, each part with its own subject.
@@ -40,16 +41,17 @@ fn no_file_exceeds_the_line_limit() {
 fn no_module_is_included_by_path() {
     let found: Vec<_> = read_all_sources()
         .into_iter()
-        // The root package groups its own modules in that way.
-        .filter(|(path, text)| path != "src/lib.rs" && code_lines(text).any(|line| line.starts_with("#[path")))
+        .filter(|(_, text)| code_lines(text).any(|line| line.starts_with("#[path")))
         .map(|(path, _)| path)
         .collect();
     assert!(found.is_empty(), "share code through a test support crate instead: {found:?}");
 }
 
 #[test]
-fn sql_lives_in_the_journal() {
-    assert_only_in(&["src"], "sqlx::", &["src/journal"]);
+fn a_file_is_named_after_its_module() {
+    let paths = read_product_sources().into_iter().map(|(path, _)| path);
+    let found: Vec<_> = paths.filter(|path| path.ends_with("/mod.rs")).collect();
+    assert!(found.is_empty(), "rename NAME/mod.rs to NAME.rs: {found:?}");
 }
 
 #[test]
@@ -78,28 +80,19 @@ fn kubernetes_stays_at_the_rule_edge() {
 }
 
 #[test]
-fn only_telemetry_knows_open_telemetry_and_the_link_traces_nothing() {
-    assert_only_in(&["src"], "opentelemetry", &["src/telemetry/trace"]);
-    assert_only_in(&STORE, "opentelemetry", &[]);
-    for word in ["telemetry::", "tracing::"] {
-        assert_only_in(&["src/link"], word, &[]);
-    }
-}
-
-#[test]
-fn what_people_read_is_worded_below_the_verbs() {
-    for word in ["cli::output", "cli::status"] {
-        assert_only_in(&["src"], word, &["src/cli", "src/main.rs"]);
-    }
+fn only_the_trace_module_knows_open_telemetry() {
+    assert_only_in(&["src/telemetry"], "opentelemetry", &["src/telemetry/trace"]);
 }
 
 #[test]
 fn the_store_knows_no_resources_and_knows_peers_only_to_share_buckets() {
-    for word in ["struct Site", "struct Rule", "isthmus::"] {
-        assert_only_in(&STORE, word, &[]);
+    // The peers of these two crates are the nodes of one store.
+    let dirs: Vec<_> = store_dirs().into_iter().filter(|dir| dir != CLUSTER && dir != CONSENSUS).collect();
+    for word in ["struct Site", "struct Rule"] {
+        assert_only_in(&dirs, word, &[]);
     }
     assert_only_in(
-        &STORE,
+        &dirs,
         "struct Peer",
         &["storage-engine/core/src/shared_buckets", "storage-engine/s3/src/bucket/sharing"],
     );
@@ -116,16 +109,23 @@ fn drive_files_are_opened_by_the_drive_alone() {
         "storage-engine/object/src/set/blob/write/spool",
         "storage-engine/s3/src/security/audit",
         "storage-engine/core/src/worker/tests.rs",
+        "storage-engine/cluster/src/control/directories",
     ];
-    assert_only_in(&STORE, "std::fs", &allowed);
-    assert_only_in(&[CLUSTER, CONSENSUS], "std::fs", &["storage-engine/cluster/src/control/directories"]);
+    assert_only_in(&store_dirs(), "std::fs", &allowed);
 }
 
 #[test]
-fn only_tests_and_simulations_turn_on_injected_bugs() {
+fn only_tests_and_simulations_turn_on_injected_bugs_and_fixtures() {
     for package in sources::packages().iter().filter(|package| *package != "e2e/") {
         let manifest = sources::read(&format!("{package}Cargo.toml"));
-        let mut tables = manifest.split("\n[").filter(|table| table.contains("injected-bugs\""));
-        assert!(tables.all(|table| table.starts_with("dev-dependencies]")), "{package}Cargo.toml");
+        let enables =
+            |table: &str, feature: &str| ['"', '/'].iter().any(|c| table.contains(&format!("{c}{feature}\"")));
+        for table in manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies]")) {
+            assert!(!enables(table, "injected-bugs"), "{package}Cargo.toml enables injected-bugs");
+            assert!(
+                package.starts_with("tests/") || !enables(table, "fixtures"),
+                "{package}Cargo.toml enables fixtures"
+            );
+        }
     }
 }

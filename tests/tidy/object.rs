@@ -1,51 +1,39 @@
 //! Checks the structure of the engine's object layer.
-use crate::imports::{Imports, Module, imports, in_forbidden_cycle, paths, sources};
+use crate::imports::{Imports, Module, assert_layers, grouped, imports, in_forbidden_cycle, paths, sources};
 use crate::sources::{assert_only_in, code_lines, read};
 
 const DIRECTORY: &str = "storage-engine/object/src";
 /// The modules of the object layer, from the lowest to the highest.
-const LAYERS: [&str; 9] = ["error", "body", "set", "pool", "metadata", "request", "background", "objects", "fixture"];
+const LAYERS: [&str; 10] =
+    ["error", "body", "set", "pool", "metadata", "request", "background", "objects", "admin", "fixture"];
 
-/// Returns the imports of each file. A name that `object.rs` re-exports counts as an import of the file that it comes from.
+/// Returns the imports of each file. A name that `lib.rs` re-exports counts as an import of the file that it comes from.
 fn object_imports() -> Imports {
-    let root = read(&format!("{DIRECTORY}.rs"));
+    let root = read(&format!("{DIRECTORY}/lib.rs"));
     let exports = paths(&code_lines(&root).collect::<Vec<_>>().join("\n").replace("super::", ""));
     let mut sources = sources(DIRECTORY);
     for (file, code) in &mut sources {
         for path in paths(code) {
             let relative = vec!["super".to_owned(); file.len()];
-            let inside =
-                path.strip_prefix(&["crate".to_owned(), "object".to_owned()]).or(path.strip_prefix(&relative[..]));
+            let inside = path.strip_prefix(&["crate".to_owned()]).or(path.strip_prefix(&relative[..]));
             let Some(name) = inside.and_then(|inside| inside.iter().find(|name| *name != "pools")) else { continue };
             for export in exports.iter().filter(|export| export.last() == Some(name)) {
-                *code += &format!("\ncrate::object::{};", export.join("::"));
+                *code += &format!("\ncrate::{};", export.join("::"));
             }
         }
     }
-    imports("object", &sources)
+    imports(&sources)
 }
 
 #[test]
 fn each_layer_uses_only_the_layers_below_it() {
-    let layer = |file: &Module| LAYERS.iter().position(|name| *name == file[0]).expect("every file is in a layer");
-    let mut upward = Vec::new();
-    for (from, named) in &object_imports() {
-        let higher = named.iter().filter(|to| layer(to) > layer(from));
-        upward.extend(higher.map(|to| format!("{} uses {}", from.join("/"), to.join("/"))));
-    }
-    assert!(upward.is_empty(), "{upward:#?}");
+    assert_layers(&object_imports(), &LAYERS);
 }
 
 #[test]
 fn the_services_of_a_layer_form_no_cycle() {
     // The files of `set` and of `pool` implement one type each.
-    let service = |file: &Module| -> Module {
-        file.iter().take(if ["set", "pool"].contains(&file[0].as_str()) { 1 } else { 2 }).cloned().collect()
-    };
-    let mut services = Imports::new();
-    for (from, named) in &object_imports() {
-        services.entry(service(from)).or_default().extend(named.iter().map(service).filter(|to| *to != service(from)));
-    }
+    let services = grouped(&object_imports(), |file| if ["set", "pool"].contains(&file[0].as_str()) { 1 } else { 2 });
     assert_eq!(in_forbidden_cycle(&services), Vec::<String>::new());
 }
 
@@ -56,7 +44,7 @@ fn an_import_through_a_re_export_is_found() {
 }
 
 #[test]
-fn only_the_top_layer_and_the_private_api_add_methods_to_objects() {
-    let allowed = ["storage-engine/object/src/objects", "storage-engine/api/src/lib.rs"];
-    assert_only_in(&["storage-engine/src"], "impl Objects", &allowed);
+fn only_the_top_layers_add_methods_to_objects() {
+    let allowed = ["storage-engine/object/src/objects", "storage-engine/object/src/admin.rs"];
+    assert_only_in(&[DIRECTORY], "impl Objects", &allowed);
 }

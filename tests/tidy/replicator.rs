@@ -1,33 +1,24 @@
-//! Checks the imports inside `src/replicator`: its submodules form layers, and its files form no cycle, except a parent
+//! Checks the imports inside `src/replicator`: its subsystems form layers, and its files form no cycle, except a parent
 //! module with its own descendants.
-use crate::imports::{Module, imports, in_forbidden_cycle, paths, sources};
-use crate::sources::root;
-use std::collections::BTreeSet;
+use crate::imports::{assert_layers, grouped, imports, in_forbidden_cycle, paths, sources};
+use crate::modules::first_column;
 
 const DIRECTORY: &str = "src/replicator";
 
 #[test]
-fn each_submodule_uses_only_those_that_architecture_md_lists_before_it() {
-    let page = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("read ARCHITECTURE.md");
-    let section = page.split("### Directories of the replicator").nth(1).expect("the section exists");
-    let rows = section.lines().take_while(|line| !line.starts_with('#')).filter(|line| line.starts_with("| `"));
-    let names = rows.flat_map(|row| row.split('|').nth(1).unwrap_or_default().split('`').skip(1).step_by(2));
-    let listed: Vec<&str> = names.map(|name| name.trim_end_matches(".rs").trim_end_matches('/')).collect();
-    let imports = imports("replicator", &sources(DIRECTORY));
-    let existing: BTreeSet<&str> = imports.keys().map(|file| file[0].as_str()).collect();
-    assert_eq!(listed.iter().copied().collect::<BTreeSet<_>>(), existing, "the table lists every submodule");
-    let layer = |file: &Module| listed.iter().position(|name| *name == file[0]);
-    let mut upward = Vec::new();
-    for (from, named) in &imports {
-        let later = named.iter().filter(|to| layer(to) > layer(from));
-        upward.extend(later.map(|to| format!("{} uses {}", from.join("/"), to.join("/"))));
-    }
-    assert!(upward.is_empty(), "{upward:#?}");
+fn each_subsystem_uses_only_those_that_architecture_md_lists_before_it() {
+    let listed = first_column("### Subsystems of the replicator");
+    assert_layers(&imports(&sources(DIRECTORY)), &listed.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_services_of_a_subsystem_form_no_cycle() {
+    assert_eq!(in_forbidden_cycle(&grouped(&imports(&sources(DIRECTORY)), |_| 2)), Vec::<String>::new());
 }
 
 #[test]
 fn files_form_no_cycle_except_a_parent_with_its_descendants() {
-    assert_eq!(in_forbidden_cycle(&imports("replicator", &sources(DIRECTORY))), Vec::<String>::new());
+    assert_eq!(in_forbidden_cycle(&imports(&sources(DIRECTORY))), Vec::<String>::new());
 }
 
 #[test]
@@ -47,10 +38,11 @@ fn only_the_admin_handlers_know_the_replicator() {
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
     let mut sources = sources(DIRECTORY);
+    sources.retain(|file, _| file[0] != "lib");
     let methods = sources.remove(&vec!["admin".to_owned(), "methods".to_owned()]).unwrap();
     let mut bodies = methods.split(" fn ").skip(1).map(|method| method.split_once(" {\n").unwrap().1);
     assert_eq!(bodies.find(|body| body.lines().nth(1) != Some("}")), None, "it must only forward to a service");
     let knowing = sources.iter().filter(|(_, code)| names_it(code)).map(|(file, _)| file.join("/"));
     assert_eq!(knowing.filter(|file| !is_handler(file)).collect::<Vec<_>>(), Vec::<String>::new());
-    assert!(sources.values().all(|code| !code.contains("impl Replicator")), "its methods belong in replicator.rs");
+    assert!(sources.values().all(|code| !code.contains("impl Replicator")), "its methods belong in lib.rs");
 }

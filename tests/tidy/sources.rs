@@ -2,9 +2,7 @@
 use std::fs;
 use std::path::Path;
 
-/// The source directories of the store's three crates.
-pub const STORE: [&str; 3] = ["storage-engine/src", "storage-engine/drive/src", "storage-engine/model/src"];
-/// The source directories of the crates that spread a store over several nodes. Each has its own module names.
+/// The source directories of the crates that spread a store over several nodes.
 pub const CLUSTER: &str = "storage-engine/cluster/src";
 pub const CONSENSUS: &str = "storage-engine/consensus/src";
 
@@ -26,7 +24,30 @@ pub fn packages() -> Vec<String> {
 
 /// The directories of this name, such as `src`, in all packages that have one.
 pub fn package_dirs(name: &str) -> Vec<String> {
-    packages().iter().map(|package| format!("{package}{name}")).filter(|dir| root().join(dir).is_dir()).collect()
+    // The root package's `src` already contains the packages below it.
+    packages()
+        .iter()
+        .filter(|package| !package.starts_with("src/"))
+        .map(|package| format!("{package}{name}"))
+        .filter(|dir| root().join(dir).is_dir())
+        .collect()
+}
+
+/// The source directory of each crate of the product, apart from the root crate, whose `src` contains others.
+pub fn crate_dirs() -> Vec<String> {
+    let packages = packages().into_iter().filter(|package| package.starts_with("src/"));
+    packages.map(|package| package.trim_end_matches('/').to_owned()).chain(store_dirs()).collect()
+}
+
+/// The source directories of the store's crates.
+pub fn store_dirs() -> Vec<String> {
+    let dirs = package_dirs("src").into_iter();
+    dirs.filter(|dir| dir.starts_with("storage-engine/") && !dir.contains("test-support")).collect()
+}
+
+/// The paths and texts of the product's Rust files.
+pub fn read_product_sources() -> Vec<(String, String)> {
+    [read_sources(&["src"]), read_sources(&store_dirs())].concat()
 }
 
 /// The Rust files below a directory: the path from the repository's root, and the text.
@@ -82,7 +103,7 @@ pub fn is_within(file: &str, modules: &[impl AsRef<str>]) -> bool {
 
 /// Fails if the code of a file below `dirs` contains `word`, unless the file is within one of the `allowed` modules.
 #[track_caller]
-pub fn assert_only_in(dirs: &[&str], word: &str, allowed: &[&str]) {
+pub fn assert_only_in(dirs: &[impl AsRef<str>], word: &str, allowed: &[&str]) {
     let found: Vec<String> = read_sources(dirs)
         .into_iter()
         .filter(|(path, text)| !is_within(path, allowed) && code_lines(text).any(|line| line.contains(word)))
