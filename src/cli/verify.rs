@@ -1,5 +1,5 @@
 //! `isthmus rule verify RULE [--repair [--existing]]`: starts a comparison in a running process
-//! (`replicator/compare/verify.rs`), shows its progress, and prints the verdict.
+//! (`replicator/outbound/compare/verify.rs`), shows its progress, and prints the verdict.
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::{OneRule, for_rule};

@@ -1,7 +1,7 @@
 //! Journal records for external S3 targets: the mapping from local version IDs to the target's version IDs, and
 //! incomplete multipart uploads.
 //!
-//! Both can be rebuilt from the target (`replicator/send/foreign/known.rs`). Losing them costs one request per version
+//! Both can be rebuilt from the target (`replicator/outbound/send/foreign/known.rs`). Losing them costs one request per version
 //! and does not create duplicates.
 use storage_model::version::VersionId;
 

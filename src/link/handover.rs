@@ -1,6 +1,6 @@
 //! Moves a link's checkpoint back, so that it sends the backlog of keys that it takes over from another rule's link.
 //!
-//! `replicator/handovers.rs` saves that backlog before the other link gives up the keys.
+//! `replicator/state/handovers.rs` saves that backlog before the other link gives up the keys.
 use super::{BrakeState, Checkpoint, ExistingPass, Millis, Reach, Scope, Settings, Since};
 use serde::{Deserialize, Serialize};
 use storage_core::feed::Cursor;

@@ -1,5 +1,5 @@
 //! The link's state machine. Each event updates the state, and a single pass then computes the resulting actions. It
-//! never blocks or performs I/O; `replicator/run.rs` or the simulator drives it.
+//! never blocks or performs I/O; `replicator/outbound/run.rs` or the simulator drives it.
 //!
 //! Invariant: a change read from the feed stays outstanding in its batch until it is acknowledged, gets a retry row, or
 //! is discarded by a rewind to the checkpoint. No change before a saved cursor can therefore be lost.

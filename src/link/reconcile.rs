@@ -3,7 +3,7 @@
 //!
 //! A [`Descent`] holds one page of local items and produces the next request for the peer. It first asks for range
 //! digests, splits the ranges that differ, and asks for the items of small ranges. The cost grows with the number of
-//! differences rather than with the page size. This module is pure; `replicator/compare/reconcile.rs` sends the
+//! differences rather than with the page size. This module is pure; `replicator/outbound/compare/reconcile.rs` sends the
 //! requests and compares several pages concurrently.
 //!
 //! Range boundaries fall between keys, so all versions of a key are compared together.

@@ -1,5 +1,5 @@
 //! A token bucket for a bandwidth limit that several links share. It only calculates when bytes may be sent;
-//! `replicator/send/limits.rs` does the waiting.
+//! `replicator/outbound/send/limits.rs` does the waiting.
 //!
 //! Interactive rules have priority over bulk rules, except for one turn in eight, so bulk traffic is never starved.
 

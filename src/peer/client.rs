@@ -2,7 +2,7 @@
 //! acknowledgements in any order. `client/pooling.rs` adds a second session for bulk data where the link needs one.
 //!
 //! Links decide what to send and when to retry. The client does not reconnect: the owner of a [`Connection`]
-//! (`replicator/send/line.rs`) waits for [`Connection::closed`] and then connects again.
+//! (`replicator/outbound/send/line.rs`) waits for [`Connection::closed`] and then connects again.
 mod abilities;
 mod dial;
 mod flow;

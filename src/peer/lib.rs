@@ -117,7 +117,7 @@ pub enum Ack {
 }
 
 /// Handles the requests that arrive at the peer listener: checks the peer's permissions and writes versions to the
-/// local store. `replicator/receive.rs` implements it.
+/// local store. `replicator/inbound/receive.rs` implements it.
 #[async_trait]
 pub trait Receiver: Send + Sync + 'static {
     /// Applies one version to this site's store, or says why not.

@@ -4,7 +4,7 @@
 //! `preflight` checks a drill that this site starts and `conduct` drives it, while `answer` follows a peer's drill. Both
 //! sides change the site through `participant` and measure it through `observer`. Whatever needs cleanup (the canary
 //! bucket, or test objects in user buckets) is recorded in the journal, and any of the site's processes removes it after
-//! the deadline. `replicator/drill_registry.rs` holds the injected faults.
+//! the deadline. `outbound/drill_registry.rs` holds the injected faults.
 mod answer;
 mod client;
 mod conduct;

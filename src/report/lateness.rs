@@ -6,7 +6,7 @@
 //! commit order. If newer versions finish before older ones, the late count is too low by that number until the older ones
 //! finish.
 //!
-//! Performs no I/O; `replicator/run/measure.rs` supplies the measurements.
+//! Performs no I/O; `replicator/outbound/run/measure.rs` supplies the measurements.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

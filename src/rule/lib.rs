@@ -431,7 +431,7 @@ fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &
 
 /// Returns the settings of the link from `rule` to `destination`.
 ///
-/// Limits that several links share (those of the rule, the peer and the site) are not included: `replicator/send/limits.rs`
+/// Limits that several links share (those of the rule, the peer and the site) are not included: `replicator/outbound/send/limits.rs`
 /// enforces them. A link of a bulk rule may have only a quarter as much in flight (to a site, half the bytes), which leaves bandwidth for interactive
 /// links to the same peer.
 ///

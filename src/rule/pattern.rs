@@ -2,7 +2,7 @@
 //!
 //! A pattern is the beginning of a bucket name followed by `*`. Two patterns that match one name therefore differ in length,
 //! so the most specific one is always defined. No pattern matches the bucket of a drill. Only the store knows its audit
-//! bucket and its migrations, so `replicator/grants.rs` excludes those.
+//! bucket and its migrations, so `replicator/state/grants.rs` excludes those.
 use super::{Grant, PeerDoc};
 use isthmus_drill as drill;
 use storage_core::bucket_pattern::wildcards_of;

@@ -1,4 +1,4 @@
-//! Computes which links to start, update and stop when the rule set changes. `replicator/links.rs` applies the changes
+//! Computes which links to start, update and stop when the rule set changes. `replicator/outbound/links.rs` applies the changes
 //! in order.
 //!
 //! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill

@@ -1,7 +1,7 @@
 //! The client for an external S3 target: a replication destination that is not an isthmus site.
 //!
 //! This module knows versions, but not links, journals or rules. It sends each request once and reports the outcome;
-//! `replicator/send/foreign.rs` decides which requests are needed. `tier` uses the same SDK client for tiering.
+//! `replicator/outbound/send/foreign.rs` decides which requests are needed. `tier` uses the same SDK client for tiering.
 pub mod connect;
 pub mod dialect;
 pub mod distance;

@@ -1,7 +1,7 @@
 //! Frames that request and return the settings of a link's destination bucket. The request can also carry bucket
 //! configuration to replicate.
 //!
-//! This file only enforces size limits. `replicator/receive/bucket.rs` checks permissions.
+//! This file only enforces size limits. `replicator/inbound/receive/bucket.rs` checks permissions.
 use super::reconcile::{Answer, ITEMS_MAX};
 use super::store::StoreNews;
 use super::{AtMost, Error};

@@ -1,7 +1,7 @@
 //! Frames that request and return hashes of object data, used to compare contents between sites.
 //!
 //! Large versions are requested in byte ranges (spans). One request covers at most [`SPAN_BYTES_MAX`] per span and
-//! [`ASKED_BYTES_MAX`] in total. `replicator/compare/content.rs` checks permissions.
+//! [`ASKED_BYTES_MAX`] in total. `replicator/outbound/compare/content.rs` checks permissions.
 use super::{AtMost, Error};
 use minicbor::bytes::ByteVec;
 use storage_model::version::VersionId;

@@ -1,6 +1,6 @@
 //! The Read and Found frames, with which a site reads a version from a peer before it has been replicated.
 //!
-//! A large version is read with several range requests. `replicator/read/lend.rs` checks permissions.
+//! A large version is read with several range requests. `replicator/inbound/read/lend.rs` checks permissions.
 use super::{Error, Parts, kind};
 use bytes::Bytes;
 use storage_model::version::{Version, VersionId};

@@ -1,7 +1,7 @@
 //! The Digest and Items frames, which request the contents of key ranges for a comparison, and the Answer frame, which
 //! is also the response to bucket, content and drill requests.
 //!
-//! This file only enforces size limits. `replicator/compare/answer.rs` checks permissions.
+//! This file only enforces size limits. `replicator/outbound/compare/answer.rs` checks permissions.
 use super::bucket::BucketState;
 use super::content::{Content, ContentFields, SPANS_MAX};
 use super::drill::DrillState;

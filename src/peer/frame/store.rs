@@ -1,4 +1,4 @@
-//! The change feed high-water marks that two sites exchange in bucket frames. `replicator/refill.rs` compares them to
+//! The change feed high-water marks that two sites exchange in bucket frames. `replicator/outbound/refill.rs` compares them to
 //! detect that a store has lost data.
 use super::Error;
 use minicbor::bytes::ByteVec;

@@ -1,2 +1,2 @@
-//! The types behind `isthmus rule suspend`. `replicator/suspensions.rs` defines them.
+//! The types behind `isthmus rule suspend`. `state/suspensions.rs` defines them.
 pub use crate::state::suspensions::{Subject, Suspensions};

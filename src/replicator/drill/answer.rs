@@ -1,5 +1,5 @@
 //! Performs the steps of a drill that a peer drives. A step affects only the drill's canary bucket or the links that the
-//! drill named. `replicator/receive/drill.rs` has already checked that the peer may run drills.
+//! drill named. `inbound/receive/drill.rs` has already checked that the peer may run drills.
 use super::live::LiveLinks;
 use super::observer::Observer;
 use super::participant::Participant;

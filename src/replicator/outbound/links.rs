@@ -258,7 +258,7 @@ impl Links {
             || state.links.range(&first..).next().is_some_and(|(name, _)| name.rule == rule_uid)
     }
 
-    /// Returns the report of each started link, without the fields that `replicator/link_status.rs` adds.
+    /// Returns the report of each started link, without the fields that `monitoring/link_status.rs` adds.
     pub fn reports(&self) -> Vec<LinkReport> {
         self.state.lock().links.iter().map(|(name, link)| self.drills.with_cut(name, link.report())).collect()
     }

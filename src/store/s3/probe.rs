@@ -1,6 +1,6 @@
 //! Checks whether a bucket can be a replication target, and detects its dialect. The probe reads the bucket's settings, then
 //! writes and deletes a canary object under a reserved key. Problems are reported with reason codes.
-//! `replicator/send/foreign/gate.rs` runs it before anything is sent, and rechecks the settings periodically.
+//! `replicator/outbound/send/foreign/gate.rs` runs it before anything is sent, and rechecks the settings periodically.
 use super::connect::Endpoint;
 use super::dialect::uuid;
 use super::error::of;

@@ -2,7 +2,7 @@
 //!
 //! The store never connects to its replicator. A read therefore waits in [`RemoteReads`] until the replicator picks it
 //! up by long polling the private API and returns the result from another site. If no replicator polls for the bucket,
-//! the read fails immediately. `object/request/read.rs` checks that the version was not deleted locally, and the other site
+//! the read fails immediately. `object/src/request/read.rs` checks that the version was not deleted locally, and the other site
 //! decides whether to serve it.
 use super::{RemoteAnswer, RemoteRead};
 use async_trait::async_trait;

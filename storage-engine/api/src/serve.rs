@@ -2,7 +2,7 @@
 //!
 //! It speaks HTTP/2 over mutual TLS. Each call is its own HTTP request with its own flow control window, so a caller can
 //! transfer many versions in parallel on one connection. Their writes share the drives' group commits, as S3 requests do. Only
-//! the configured identities are allowed. `node.rs` runs it; `object` and `api/drill.rs` do the work.
+//! the configured identities are allowed. `node.rs` runs it; `object` and `storage_object::admin::drill` do the work.
 mod answer;
 mod audit;
 mod json;

@@ -1,7 +1,7 @@
 //! Authorization: IAM policies, ownership and ACLs. Pure.
 //!
 //! Every request passes [`decide`]. A request is denied unless a user policy or the bucket policy allows it, the user owns the
-//! bucket or object, or an ACL grants it. An explicit Deny overrides all of these. `s3/security/access.rs` determines which actions a
+//! bucket or object, or an ACL grants it. An explicit Deny overrides all of these. `s3/src/security/access.rs` determines which actions a
 //! request needs, and `users` holds the policies of each user.
 //!
 //! Source: IAM User Guide, "Policy evaluation logic".

@@ -1,7 +1,7 @@
 //! The change feed of a bucket, which delivers every committed change after a cursor at least once.
 //!
 //! This module defines the events that a reader receives, and merges the logs of several drives into one feed.
-//! `object/metadata/feed/changes.rs` does the reads from the drives.
+//! `object/src/metadata/feed/changes.rs` does the reads from the drives.
 pub mod activity;
 pub mod backlog;
 pub mod cursor;

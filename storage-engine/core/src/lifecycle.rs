@@ -1,7 +1,7 @@
 //! Bucket lifecycle rules, which expire or transition old versions, delete markers and multipart uploads. Pure.
 //!
 //! `document` parses the S3 configuration, and `due` computes which action is due, when, and by which rule.
-//! `object/background/lifecycle.rs` applies the actions.
+//! `object/src/background/lifecycle.rs` applies the actions.
 //!
 //! Source: Amazon S3 User Guide, "Lifecycle configuration elements" and "Expiring objects".
 mod document;

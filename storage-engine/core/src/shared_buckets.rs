@@ -2,7 +2,7 @@
 //!
 //! Each store has one `entry` per bucket name, which is a state-based CRDT. It tells a peer about the names in its `scope`
 //! through a `stream` of notices. `merge` compares two notices and says what to change, and `standing` says whether the two
-//! stores agree. `s3/bucket/sharing.rs` does the I/O, and replicators carry the messages (`request`).
+//! stores agree. `s3/src/bucket/sharing.rs` does the I/O, and replicators carry the messages (`request`).
 //!
 //! See `docs/design/site-replication.md`.
 pub mod entry;

@@ -1,7 +1,7 @@
 //! Decides which team a bucket belongs to, and whether a team's claim may bind it. Pure.
 //!
 //! A bucket's [`Team`] is stored with the bucket, outlives the claim and travels to its copies. `admission` compares claims with
-//! the stored buckets, and `s3/bucket/sharing/claims.rs` does the I/O.
+//! the stored buckets, and `s3/src/bucket/sharing/claims.rs` does the I/O.
 //!
 //! See `docs/design/team-buckets.md`.
 pub mod admission;

@@ -1,5 +1,5 @@
 //! Returns a local bucket's settings to a peer, and applies the bucket configuration that the peer sends if the `inbound`
-//! list of its Peer resource allows that. `replicator/compare/buckets.rs` is the requesting side.
+//! list of its Peer resource allows that. `outbound/compare/buckets.rs` is the requesting side.
 use super::SiteReceiver;
 use super::shared_bucket::NOT_SHARED;
 use isthmus_drill::is_canary;

@@ -1,9 +1,9 @@
 //! Checks that a link's source and destination buckets are compatible, reports mismatches as
 //! conditions, and replicates bucket configuration if the rule enables that. A blocking condition pauses the link. The
-//! same exchange carries the change feed positions used to detect data loss (`replicator/refill.rs`).
+//! same exchange carries the change feed positions used to detect data loss (`outbound/refill.rs`).
 //!
 //! One cancel-safe task runs per link, and `schedule.rs` says when it checks.
-//! `replicator/receive/bucket.rs` is the peer's side.
+//! `inbound/receive/bucket.rs` is the peer's side.
 use super::schedule::{PEER_TIMEOUT, Schedule};
 use super::verify::Comparison;
 use crate::outbound::refill::{Losses, Refill};
@@ -116,7 +116,7 @@ impl BucketWatcher {
             return Ok(None);
         };
         let FarEnd::Site(connection) = far_end else {
-            // The bucket is looked at by the link's gate (`replicator/send/foreign/gate.rs`).
+            // The bucket is looked at by the link's gate (`outbound/send/foreign/gate.rs`).
             self.refill.follow(&route, 0).await?;
             return Ok(None);
         };

@@ -1,5 +1,5 @@
 //! The journal entries of ReplicationJobs: the request of each job, and the progress of each of its links.
-//! `replicator/jobs.rs` reads and writes them.
+//! `operations/jobs.rs` reads and writes them.
 //!
 //! Progress is stored with the link's epoch, a number that increases with each new owner of the link. The progress with the
 //! highest epoch wins. A replicator never reports progress for a link that another process owns.

@@ -4,7 +4,7 @@
 //! A page that differs is compared again after the link has caught up. A difference counts only if it is unchanged and
 //! the link is not about to send it; otherwise the version is reported as pending. Repairs are sent under the link's
 //! lease, a few versions at a time, and the side that the link reads is never modified.
-//! `replicator/compare/proof.rs` runs the same
+//! `outbound/compare/proof.rs` runs the same
 //! check continuously.
 mod content;
 mod current;
@@ -71,7 +71,7 @@ pub struct Comparison {
     /// A flag that pauses the comparison, between pages or versions, while it is true. `None` if the comparison cannot be
     /// paused.
     pub pause: Option<watch::Receiver<bool>>,
-    /// Whether the rule replicates bucket configuration (`replicator/compare/buckets.rs`).
+    /// Whether the rule replicates bucket configuration (`outbound/compare/buckets.rs`).
     pub documents: bool,
     /// The site's data loss and resync state.
     pub refill: Arc<Refill>,

@@ -1,6 +1,6 @@
 //! Makes a link compare all keys after either side has lost data. This is needed because the destination may have lost
 //! versions already sent, or the source may have reused feed positions that the link has already passed.
-//! `compare/buckets.rs` triggers the comparison, and `replicator/run.rs` runs it.
+//! `compare/buckets.rs` triggers the comparison, and `outbound/run.rs` runs it.
 use super::Refill;
 use crate::outbound::send::losses::Losses;
 use crate::outbound::send::push::{Route, consumer_name};

@@ -1,5 +1,5 @@
 //! Lets a link leave the store alone while its bucket does not change. It keeps its last measurement, closes its read of the
-//! change feed, and waits for news from `replicator/activity.rs`.
+//! change feed, and waits for news from `outbound/activity.rs`.
 use super::RunningLink;
 use crate::outbound::activity::{BucketWatch, Mode};
 use crate::state::signals::{Turn, Updates};

@@ -2,7 +2,7 @@
 //! it.
 //!
 //! While another process owns the link, this one is on standby. If the lease is lost, the link stops immediately. If
-//! links are rebalanced, the link drains and releases its lease. `replicator/links.rs` runs one [`own`] task per link.
+//! links are rebalanced, the link drains and releases its lease. `outbound/links.rs` runs one [`own`] task per link.
 use super::begin::{Blocked, Loaded};
 use super::idle::Idle;
 use super::measure::Measures;

@@ -1,6 +1,6 @@
 //! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
 //! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
-//! long. `replicator/links.rs` sets the limits from the resources.
+//! long. `outbound/links.rs` sets the limits from the resources.
 use super::open_reads::OpenReads;
 use crate::sharing::members::clearance::Clearance;
 use futures::StreamExt;

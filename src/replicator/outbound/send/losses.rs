@@ -1,4 +1,4 @@
-//! What one link knows about data loss at its two ends. `replicator/refill/links.rs` reports a loss here, and the link's
+//! What one link knows about data loss at its two ends. `outbound/refill/links.rs` reports a loss here, and the link's
 //! event loop reacts by comparing all keys.
 use isthmus_store::Cursor;
 use serde::{Deserialize, Serialize};

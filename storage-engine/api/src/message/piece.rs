@@ -1,6 +1,6 @@
 //! Private API requests for the resumable transfer of a large version in chunks (called pieces in the code).
 //!
-//! An interrupted transfer resumes by sending only the missing chunks. `object/request/replica/pieces.rs` stores them.
+//! An interrupted transfer resumes by sending only the missing chunks. `object/src/request/replica/pieces.rs` stores them.
 use super::tag;
 use storage_model::version::order::version_id;
 use storage_model::version::{Version, VersionId};

@@ -1,5 +1,5 @@
 //! Private API messages for proxied reads: the store asks a replicator in another process to read a version that has
-//! not been replicated here yet. `api/remote.rs` queues these reads until they are answered.
+//! not been replicated here yet. `remote.rs` queues these reads until they are answered.
 use super::tag;
 use std::ops::Range;
 use storage_model::version::order::version_id;

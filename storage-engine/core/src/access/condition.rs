@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use std::net::IpAddr;
 
-/// The supported condition keys, in lower case. `s3/security/access/facts.rs` supplies their values.
+/// The supported condition keys, in lower case. `s3/src/security/access/facts.rs` supplies their values.
 pub const KNOWN: [&str; 35] = [
     "aws:currenttime",
     "aws:epochtime",

@@ -1,7 +1,7 @@
 //! Types that describe the backlog of a change feed reader: a filter for the changes it wants, their count, and the log
 //! ranges known to contain none.
 //!
-//! Measuring a backlog never moves a cursor. `object/metadata/feed/backlog.rs` does the reads from the drives.
+//! Measuring a backlog never moves a cursor. `object/src/metadata/feed/backlog.rs` does the reads from the drives.
 use super::cursor::Position;
 use std::collections::BTreeMap;
 use storage_drive::Lsn;

@@ -3,7 +3,7 @@
 //! Nothing is stored per version. The replicator lists the [`Destination`]s of each bucket, and the consumer for each
 //! destination reports its [`Progress`] as feed positions plus a short list of exceptions. A version has reached a
 //! destination if its current state was logged before those positions. A change to its tags or retention logs it again,
-//! which makes it pending again. `object/metadata/feed/delivery.rs` stores the reports and looks up log positions.
+//! which makes it pending again. `object/src/metadata/feed/delivery.rs` stores the reports and looks up log positions.
 use super::Cursor;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -4,7 +4,7 @@
 //! Drives log the same change at different positions and times. A change is delivered once it is *settled*: either a
 //! write quorum of drives has it, or one drive has flagged both the version and its later metadata as committed. An
 //! unsettled change holds back the cursor of every drive that has it. So the cursor never passes a change that was
-//! neither delivered nor aborted, and a change is only delivered once the cursor passes it. `object/metadata/feed/changes.rs` reads
+//! neither delivered nor aborted, and a change is only delivered once the cursor passes it. `object/src/metadata/feed/changes.rs` reads
 //! the logs and resolves undecided changes.
 use super::FeedEvent;
 use std::collections::BTreeMap;

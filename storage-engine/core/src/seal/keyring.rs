@@ -1,4 +1,4 @@
-//! The master keys of a running store. `object/metadata/encryption/master_keys.rs` reads their file and decides which of them may be used.
+//! The master keys of a running store. `object/src/metadata/encryption/master_keys.rs` reads their file and decides which of them may be used.
 use super::block::{DataKey, KEY_BYTES};
 use super::key_file::MasterKey;
 use super::service::KeyService;

@@ -1,5 +1,5 @@
 //! The S3 operations that put, get and delete a lifecycle configuration, and the `x-amz-expiration` header.
-//! `object/background/lifecycle.rs` applies the rules.
+//! `object/src/background/lifecycle.rs` applies the rules.
 //!
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration; User Guide, "Lifecycle configuration elements".
 use crate::handler::{S3Handler, timestamp};

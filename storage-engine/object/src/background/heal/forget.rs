@@ -3,7 +3,7 @@
 //!
 //! Records that never left this site are dropped completely: finished multipart uploads and their parts, transfer
 //! chunks, and versions in buckets that were never replicated. Tombstones of replicated buckets are first archived in
-//! packs (`object/metadata/packed.rs`).
+//! packs (`metadata/packed.rs`).
 use super::Healer;
 use crate::error::unavailable;
 use crate::metadata::damage;

@@ -1,7 +1,7 @@
 //! The Object Lock configuration of a bucket, including the default retention for new versions.
 //!
 //! Once Object Lock is enabled, neither it nor versioning can be turned off, because a locked null version could
-//! otherwise be overwritten. `version/guard.rs` decides what is allowed, and `object/request/operation/lock.rs` changes the retention and
+//! otherwise be overwritten. `version/guard.rs` decides what is allowed, and `request/operation/lock.rs` changes the retention and
 //! legal hold of existing versions.
 //!
 //! Source: Amazon S3 User Guide, "Locking objects with Object Lock".

@@ -1,4 +1,4 @@
-//! The setting `minio_compatibility`, and the buckets that it applies to. `s3/minio/compatibility.rs` has its effects.
+//! The setting `minio_compatibility`, and the buckets that it applies to. `s3/src/minio/compatibility.rs` has its effects.
 //!
 //! Unless the configuration decides, a migration from MinIO turns it on for its own buckets and for those that are created
 //! afterwards. Earlier buckets keep their behavior.
