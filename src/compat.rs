@@ -14,10 +14,10 @@ pub mod certificate {
 }
 
 pub mod config {
-    pub use isthmus_config::{
-        Inspection, Kubernetes, Problem, Replicator, Role, Site, Store, inspect, node_again, replicator, site,
-        site_text, store, store_again, store_text,
+    pub use isthmus_config::compat::{
+        Inspection, Replicator, Site, Store, inspect, replicator, site, site_text, store, store_text,
     };
+    pub use isthmus_config::{Kubernetes, Problem, Role, node_again, store_again};
     pub mod address {
         pub use isthmus_config::address::listen;
     }

@@ -1,5 +1,5 @@
 //! The configuration file of each role: drives, ports, paths, and a store's buckets and users. Sites, peers and rules
-//! are resources instead (`rule.rs`).
+//! are resources instead (`isthmus_rule`).
 //!
 //! This module reads a file into plain values and reports all errors at once, before a drive is opened or a port is
 //! bound. Each role's keys are defined in a submodule, whose doc comments become `docs/reference/configuration.md`.
@@ -8,6 +8,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod address;
+pub mod compat;
 pub mod edit;
 pub mod install;
 mod journal;
@@ -104,31 +105,20 @@ pub fn replicator(path: Option<&Path>, kubeconfig: Option<PathBuf>) -> Result<Re
     }
 }
 
-/// Reads a value from a validated file. The released settings have only public fields, so a new one would break their users.
-fn value_of(path: &Path, pointer: &str) -> anyhow::Result<serde_json::Value> {
-    let text = read(path).map_err(|problems| anyhow!(listed(&problems)))?;
-    let nodes = document::parse(&text).map_err(|error| anyhow!("{}: {}", path.display(), error.message))?;
-    Ok(nodes.first().and_then(|root| root.to_json().pointer(pointer).cloned()).unwrap_or_default())
-}
-
-pub fn has_compact_metrics(path: &Path) -> anyhow::Result<bool> {
-    Ok(value_of(path, "/compact_metrics")? == true)
-}
-
-pub fn minio_compatibility(path: &Path) -> Option<bool> {
-    value_of(path, "/store/minio_compatibility").ok()?.as_bool()
-}
-
-pub fn keeps_journal_in_store(path: &Path) -> bool {
-    value_of(path, "/journal_in_store").is_ok_and(|value| value == true)
-}
-
-/// Returns the settings and `compact_metrics` of a node that lacks the file `path`, from the `text` of another node's file.
-pub fn inherited_replicator(path: &Path, text: &str) -> anyhow::Result<(Replicator, bool)> {
+/// Returns the settings of a node that lacks the file `path`, from the `text` of another node's file.
+pub fn inherited_replicator(path: &Path, text: &str) -> anyhow::Result<Replicator> {
     let parse = |text| parse::<replicator::File>(path, text).map_err(|problems| anyhow!(listed(&problems)));
-    let (root, Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, .. }) = parse(text)?;
-    let settings = Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, ..parse("{}")?.1 };
-    Ok((settings, root.to_json()["compact_metrics"] == true))
+    let (_, Replicator { site_name, peer_listen, admin_listen, page_token_file, proof_pause, compact_metrics, .. }) =
+        parse(text)?;
+    Ok(Replicator {
+        site_name,
+        peer_listen,
+        admin_listen,
+        page_token_file,
+        proof_pause,
+        compact_metrics,
+        ..parse("{}")?.1
+    })
 }
 
 /// Returns a function that reloads the `store` section of a running process's configuration file, to pick up changed

@@ -21,6 +21,8 @@ pub struct Settings {
     pub refs_dir: PathBuf,
     /// The SQLite file or PostgreSQL database of the journal.
     pub journal: isthmus_journal::Settings,
+    /// Whether the SQLite file is only a working copy of a journal that the store keeps.
+    pub journal_in_store: bool,
     /// The Unix socket that administrative commands connect to.
     pub admin_socket: PathBuf,
     /// The file that holds a join token from `isthmus peer invite`. This site uses the token to join the site that issued it.
@@ -33,6 +35,7 @@ pub struct Settings {
     pub page_token_file: Option<PathBuf>,
     /// The minimum pause between two background comparisons of a link's bucket with the peer.
     pub proof_pause: Duration,
+    pub compact_metrics: bool,
     /// The file that the listeners' actual addresses are written to, as JSON.
     pub ports_file: Option<PathBuf>,
 }
@@ -83,7 +86,6 @@ pub struct File {
     /// Combines the metrics of idle links and small buckets, so that the number of series does not grow with them. Use it
     /// above a few hundred links. Default: false.
     #[serde(default)]
-    #[allow(dead_code, reason = "`config::has_compact_metrics` reads the key")]
     pub(super) compact_metrics: bool,
     /// Minimum pause between two passes of a link's background verification, in seconds (1 to 86400). Default: 5.
     #[serde(default = "proof_pause_seconds")]
@@ -108,6 +110,8 @@ impl File {
             refs_dir: base.join(self.refs_dir),
             admin_socket: journal::admin_socket(self.admin_socket, &journal, base),
             journal,
+            journal_in_store: self.journal_in_store,
+            compact_metrics: self.compact_metrics,
             join_token_file: self.join_token_file.map(|file| base.join(file)),
             peer_listen: problems.address("peer_listen", &self.peer_listen),
             admin_listen: problems.address("admin_listen", &self.admin_listen),

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub store: storage_services::config::Settings,
+    /// Whether to accept requests as MinIO does, or `None` to decide for each bucket.
+    pub minio_compatibility: Option<bool>,
     pub replicator: replicator::Settings,
 }
 
@@ -72,6 +74,7 @@ impl super::File for File {
     type Settings = Settings;
 
     fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> Settings {
+        let minio_compatibility = self.store.minio_compatibility;
         let store = self.store.resolve(base, problems);
         let file = replicator::File {
             site_name: self.site_name,
@@ -97,7 +100,7 @@ impl super::File for File {
         ];
         listeners.extend(store.console.as_ref().map(|console| ("store.console.listen", console.listen)));
         problems.distinct(&listeners);
-        Settings { store, replicator }
+        Settings { store, minio_compatibility, replicator }
     }
 
     fn missing(settings: &Settings) -> Vec<(&'static str, String)> {

@@ -25,6 +25,8 @@ pub struct Settings {
     pub origin: String,
     /// The settings of the storage engine.
     pub store: engine::Settings,
+    /// Whether to accept requests as MinIO does, or `None` to decide for each bucket.
+    pub minio_compatibility: Option<bool>,
     /// The settings of the private API, which the replicator uses.
     pub api: api::ApiSettings,
     /// The store's nodes, or `None` if it runs on one machine.
@@ -133,9 +135,8 @@ pub struct StoreFile {
     cors_allowed_origins: Vec<String>,
     /// Accepts requests as MinIO does: any signing region, keys with a leading slash, canned ACLs, and UTF-8 in metadata.
     /// Default: on for the buckets that are migrated from MinIO, and for those that are created afterwards.
-    #[allow(dead_code, reason = "`config::minio_compatibility` reads the key")]
     #[serde(default)]
-    minio_compatibility: Option<bool>,
+    pub(super) minio_compatibility: Option<bool>,
     /// Serves MinIO's metrics URLs at the S3 port without a bearer token. They show the names and sizes of all buckets.
     /// Default: false.
     #[serde(default)]
@@ -357,9 +358,11 @@ impl super::File for File {
         // On several nodes, the parity is checked against the drives of all of them instead of this node's.
         let parity = self.store.parity;
         self.store.parity = parity.filter(|_| self.cluster.is_none());
+        let minio_compatibility = self.store.minio_compatibility;
         let store = engine::Settings { parity, ..self.store.resolve(base, problems) };
         let settings = Settings {
             origin: self.origin,
+            minio_compatibility,
             cluster: self.cluster.map(|cluster| cluster.resolve(&store, problems)),
             store,
             api: api::ApiSettings {

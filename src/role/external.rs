@@ -26,7 +26,7 @@ pub async fn run_on(file: &Path, reserved: Vec<TcpListener>, listening: &(dyn Fn
     let served = async {
         let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
         let private_files = PrivateFiles::prepare(None, Some(&settings));
-        let Some(opened) = stop.run_until_cancelled(Replication::open(settings, Some(file))).await else {
+        let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else {
             return Ok(());
         };
         Box::pin(serve(opened?, private_files, reserved, listening, stop)).await
@@ -45,7 +45,7 @@ pub(super) async fn serve(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let store = replication.external_store(clock.clone()).await.map_err(Configuration)?;
     let site = replication.site.site_id.clone();
-    let ports_file = replication.settings.ports_file.clone();
+    let ports_file = replication.config.ports_file.clone();
 
     let replication = replication.bind_reserved(reserved).await.map_err(Configuration)?;
     private_files.restrict();

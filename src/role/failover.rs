@@ -19,7 +19,6 @@ use isthmus_replicator::state::accepted_documents;
 use isthmus_store::bundled::network::NetworkStore;
 use isthmus_store::{self as store, Completeness, Store};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::entropy;
@@ -41,17 +40,15 @@ struct Waiting(&'static str);
 
 pub(super) async fn serve(
     mut settings: config::Replicator,
-    file: &Path,
     private_files: PrivateFiles,
     stop: CancellationToken,
 ) -> Result<(), Failed> {
     let journal::Settings::Sqlite(path) = settings.journal.clone() else {
         return Err(Configuration(anyhow!("journal_in_store needs a SQLite journal")));
     };
-    let compact_metrics = config::has_compact_metrics(file).map_err(Configuration)?;
     let mut private_files = Some(private_files);
     loop {
-        let open = |journal| Replication::with_journal(settings.clone(), journal, compact_metrics);
+        let open = |journal| Replication::with_journal(settings.clone(), journal);
         // The working copy may have the last valid version of a Site that is invalid now.
         let local = SqliteJournal::open(&path).await.ok().map(Arc::new);
         let earlier: Arc<dyn Journal> = match &local {

@@ -112,10 +112,10 @@ fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Re
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Applies the keys of a configuration file that the store's settings have no field for.
-async fn apply_file(node: &StoreNode, file: &std::path::Path) {
+/// Makes a store follow the rate limits in its configuration file, and applies `store.minio_compatibility`.
+async fn apply_file(node: &StoreNode, file: &std::path::Path, minio_compatibility: Option<bool>) {
     node.limit_rates(isthmus_config::rate_limits_in(file)).await;
-    if let Some(is_on) = isthmus_config::minio_compatibility(file) {
+    if let Some(is_on) = minio_compatibility {
         node.objects().set_minio_compatibility(is_on);
     }
 }

@@ -40,7 +40,6 @@ use isthmus_store::{Administration, Cursor, Provisioning, Store};
 use isthmus_telemetry::exported_spans::SpanMetrics;
 use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
-use std::path::Path;
 use std::sync::Arc;
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::identity::Identity;
@@ -52,7 +51,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// A replicator whose resources, certificates and journal are loaded, but whose ports are not bound yet.
 pub struct Replication {
-    pub settings: config::Replicator,
+    /// A copy of the settings in their released form.
+    pub settings: config::compat::Replicator,
     /// The Site resource that this process serves, as loaded at startup.
     pub site: SiteDoc,
     refs: Refs,
@@ -61,7 +61,7 @@ pub struct Replication {
     pub(super) journal: Arc<dyn Journal>,
     /// The registry of the replicator's background workers.
     pub(super) workers: Workers,
-    compact_metrics: bool,
+    pub(super) config: config::Replicator,
 }
 
 /// Where the documents come from.
@@ -86,27 +86,21 @@ pub struct Bound {
 }
 
 impl Replication {
-    /// Loads the resources and certificates, and opens the journal. `file` is where the settings came from.
+    /// Loads the resources and certificates, and opens the journal.
     ///
     /// # Errors
     /// Returns an error that names the invalid setting or file.
-    pub(super) async fn open(settings: config::Replicator, file: Option<&Path>) -> Result<Self, Failed> {
-        let compact_metrics =
-            file.map_or(Ok(false), config::has_compact_metrics).map_err(|why| Configuration(anyhow!(why)))?;
+    pub(super) async fn open(settings: config::Replicator) -> Result<Self, Failed> {
         let journal = journal::open(&settings.journal).await.map_err(|e| {
             // A database that is away is no mistake in the configuration.
             let kind = if e.is_retryable() { Internal } else { Configuration };
             kind(anyhow::Error::from(e).context("cannot open the journal"))
         })?;
-        Replication::with_journal(settings, journal, compact_metrics).await
+        Replication::with_journal(settings, journal).await
     }
 
     /// Loads the resources and certificates for a journal that is already open.
-    pub(super) async fn with_journal(
-        settings: config::Replicator,
-        journal: Arc<dyn Journal>,
-        compact_metrics: bool,
-    ) -> Result<Self, Failed> {
+    pub(super) async fn with_journal(settings: config::Replicator, journal: Arc<dyn Journal>) -> Result<Self, Failed> {
         let refs = Refs::new(&settings.refs_dir);
         let workers = Workers::new(Arc::new(SystemClock));
         let restored =
@@ -115,14 +109,14 @@ impl Replication {
             let watching = workers.scope(Watching::begin(server, &settings.journal, restored, refs.clone())).await?;
             let (site, identity) = watching.own_site(&settings, &refs).await;
             return Ok(Replication {
-                settings,
+                settings: settings.clone().into(),
                 site,
                 refs,
                 source: Source::Kubernetes(watching),
                 identity,
                 journal,
                 workers,
-                compact_metrics,
+                config: settings,
             });
         }
         let restored = LoadedFolder::restore(restored).moved_to(&settings.rules_dir);
@@ -131,21 +125,21 @@ impl Replication {
         let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
         let identity = identity.map_err(Configuration)?;
         Ok(Replication {
-            settings,
+            settings: settings.clone().into(),
             site,
             refs,
             source: Source::Folder(Box::new(loaded)),
             identity,
             journal,
             workers,
-            compact_metrics,
+            config: settings,
         })
     }
 
     /// Returns the current resources.
     pub(super) fn snapshot(&self) -> Snapshot {
         match &self.source {
-            Source::Folder(loaded) => watch_directory::read(&self.settings.rules_dir, Some(loaded)).snapshot,
+            Source::Folder(loaded) => watch_directory::read(&self.config.rules_dir, Some(loaded)).snapshot,
             Source::Kubernetes(watching) => watching.tell.borrow().clone(),
         }
     }
@@ -206,7 +200,7 @@ impl Replication {
     /// Binds the peer and admin listeners and the local socket. An already bound socket in `reserved` is reused if it matches
     /// a configured address.
     pub(super) async fn bind_reserved(self, reserved: Vec<std::net::TcpListener>) -> anyhow::Result<Bound> {
-        let listeners = Listeners::bind(&self.settings, reserved).await?;
+        let listeners = Listeners::bind(&self.config, reserved).await?;
         Ok(self.listening(listeners, NodeHooks::default()))
     }
 
@@ -230,7 +224,7 @@ impl Bound {
     pub fn addresses(&self) -> serde_json::Value {
         serde_json::json!({
             "peer": self.listeners.peers.address(), "admin": self.listeners.admin.address(),
-            "socket": self.opened.settings.admin_socket,
+            "socket": self.opened.config.admin_socket,
         })
     }
 
@@ -295,8 +289,8 @@ impl Bound {
         let Bound { opened, other_certificates, store_end, accounts, provisioning, commands, listeners, node } = self;
         let Listeners { peers, admin: public, socket: local } = listeners;
         let owns_socket = matches!(local, Listener::Socket(_));
-        let Replication { settings, site, refs, source, identity, journal, workers, compact_metrics } = opened;
-        metrics.keep_link_records(compact_metrics, clock.clone());
+        let Replication { config: settings, settings: _, site, refs, source, identity, journal, workers } = opened;
+        metrics.keep_link_records(settings.compact_metrics, clock.clone());
         metrics.collect(isthmus_telemetry::crashes::CrashMetrics);
         let counters = Arc::new(Counters::default());
         metrics.collect(isthmus_telemetry::peer_listener::PeerListenerMetrics(counters.clone()));

@@ -29,28 +29,25 @@ const NO_CERTIFICATE: &str = "cannot read the client certificate for the store";
 /// Runs the `replicator` role until it receives a shutdown signal, and returns the exit code.
 pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
     match config::replicator(file, kubeconfig) {
-        Ok(settings) => exit_code(serve_boxed(settings, file).await),
+        Ok(settings) => exit_code(serve_boxed(settings).await),
         Err(problems) => print_problems(&problems),
     }
 }
 
 /// Returns a boxed future, so that this crate compiles it instead of each crate that awaits it.
-fn serve_boxed(
-    settings: config::Replicator,
-    file: Option<&Path>,
-) -> futures::future::BoxFuture<'_, Result<(), Failed>> {
-    Box::pin(serve(settings, file))
+fn serve_boxed(settings: config::Replicator) -> futures::future::BoxFuture<'static, Result<(), Failed>> {
+    Box::pin(serve(settings))
 }
 
-async fn serve(settings: config::Replicator, file: Option<&Path>) -> Result<(), Failed> {
+async fn serve(settings: config::Replicator) -> Result<(), Failed> {
     let stop = shutdown::on_signal().context("cannot install the signal handlers").map_err(Internal)?;
     let private_files = PrivateFiles::prepare(None, Some(&settings));
-    if let Some(file) = file.filter(|file| config::keeps_journal_in_store(file)) {
-        return Box::pin(super::failover::serve(settings, file, private_files, stop)).await;
+    if settings.journal_in_store {
+        return Box::pin(super::failover::serve(settings, private_files, stop)).await;
     }
     let ports_file = settings.ports_file.clone();
     // This may wait for an API server that is away.
-    let Some(opened) = stop.run_until_cancelled(Replication::open(settings, file)).await else { return Ok(()) };
+    let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
     let replication = opened?;
     if replication.site.external.is_some() {
         return Box::pin(super::external::serve(replication, private_files, Vec::new(), &|_| (), stop)).await;
@@ -125,7 +122,7 @@ impl RemoteStore {
     }
 
     /// Runs the replicator until `stop` is cancelled and its links have drained.
-    pub fn replicate(&self, replication: Bound, stop: CancellationToken) -> BoxFuture<'_, ()> {
+    pub fn replicate(&self, replication: Bound, stop: CancellationToken) -> BoxFuture<'static, ()> {
         let (site, store, identity) = (&self.target.origin, self.store.clone(), self.identity.clone());
         trace::at_site(site);
         let replication = replication.also_showing(Arc::new(move || {

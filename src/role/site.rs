@@ -55,7 +55,7 @@ async fn serve(
     let ports_file = settings.replicator.ports_file.clone();
     let private_files = PrivateFiles::prepare(Some(&settings.store), Some(&settings.replicator));
     // This may wait for an API server that is away.
-    let Some(opened) = stop.run_until_cancelled(Replication::open(settings.replicator, Some(file))).await else {
+    let Some(opened) = stop.run_until_cancelled(Replication::open(settings.replicator)).await else {
         return Ok(());
     };
     let replication = opened?;
@@ -68,7 +68,7 @@ async fn serve(
     let node = StoreNode::open(&settings.store, clock.clone(), origin).await;
     let node = node.context("cannot open the store").map_err(Configuration)?;
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
-    super::apply_file(&node, file).await;
+    super::apply_file(&node, file, settings.minio_compatibility).await;
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
     replication.restore_roles(&BundledStore(node.objects())).await;
 

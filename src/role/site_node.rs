@@ -80,9 +80,8 @@ async fn serve(
     let is_configured = replicator.is_some();
     let settings = match replicator {
         Some(settings) => settings,
-        None => config::inherited_replicator(replicator_file, "{}").map_err(Configuration)?.0,
+        None => config::inherited_replicator(replicator_file, "{}").map_err(Configuration)?,
     };
-    let compact_metrics = is_configured && config::has_compact_metrics(replicator_file).map_err(Configuration)?;
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     let stop_node = CancellationToken::new();
     // Empty drives do not say whether the site is a standby.
@@ -108,7 +107,7 @@ async fn serve(
     let endpoint = bound["api"].as_str().context("the private API is not bound").map_err(Internal)?.to_owned();
     let host = Arc::new(Host::new(handle, (endpoint, files), replicator_file, settings));
     if is_configured {
-        host.settings.send_replace(Some((host.local.clone(), compact_metrics)));
+        host.settings.send_replace(Some(host.local.clone()));
     }
     let _routing = AbortOnDropHandle::new(tokio::spawn(routing::serve(host.clone(), ports, socket, from_nodes)));
     let (stored, replicated) = tokio::join!(
@@ -132,7 +131,7 @@ async fn replicate(host: &Arc<Host>, stop: &CancellationToken) -> Result<Option<
     let Some(journal) = host.journal_path() else {
         host.handle.update_replicator(|state| state.is_independent = true);
         let opening = async {
-            let replication = Replication::open(host.local.clone(), Some(&host.file)).await?;
+            let replication = Replication::open(host.local.clone()).await?;
             host.handle.joined().await;
             Ok(replication)
         };
@@ -170,8 +169,8 @@ async fn replicate_until_upgraded(host: &Arc<Host>, journal: &Path, stop: &Cance
     handle.update_replicator(|state| state.is_independent = true);
     let journal =
         Arc::new(SqliteJournal::open(journal).await.context("cannot open the journal").map_err(Configuration)?);
-    let (settings, compact_metrics) = host.known_settings().await;
-    let replication = Replication::with_journal(settings, journal.clone(), compact_metrics).await?;
+    let settings = host.known_settings().await;
+    let replication = Replication::with_journal(settings, journal.clone()).await?;
     let ending = stop.child_token();
     let upgraded = async {
         loop {

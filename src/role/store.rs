@@ -71,7 +71,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     marker.write(options);
     private_files.restrict();
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Store)));
-    super::apply_file(&node, file).await;
+    super::apply_file(&node, file, settings.minio_compatibility).await;
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
     node.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
 

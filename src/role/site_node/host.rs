@@ -54,8 +54,8 @@ pub struct Host {
     pub file: PathBuf,
     /// That configuration, or the defaults. Its paths always apply.
     pub local: config::Replicator,
-    /// The complete settings and `compact_metrics`. Without a file, they come with the site's files.
-    pub settings: watch::Sender<Option<(config::Replicator, bool)>>,
+    /// The complete settings. Without a file, they come with the site's files.
+    pub settings: watch::Sender<Option<config::Replicator>>,
     pub stored: watch::Sender<Stored>,
     pub queues: watch::Sender<Option<Queues>>,
     /// Held while the journal's file is in use.
@@ -94,7 +94,7 @@ impl Host {
         read.is_ok_and(|found| !found.rules.sites.is_empty() || (!found.accepted.is_empty() && !found.is_complete()))
     }
 
-    pub async fn known_settings(&self) -> (config::Replicator, bool) {
+    pub async fn known_settings(&self) -> config::Replicator {
         let known = self.settings.subscribe().wait_for(Option::is_some).await.ok().and_then(|known| known.clone());
         known.expect("this value has the sender")
     }

@@ -139,13 +139,13 @@ async fn serve_files(host: &Host, journal: &Arc<SqliteJournal>, seed: Option<Fil
 }
 
 async fn replicate(host: &Host, files: &Arc<ActiveFiles>, ended: CancellationToken) -> Result<(), Failed> {
-    let Some((mut settings, compact_metrics)) = ended.run_until_cancelled(host.known_settings()).await else {
+    let Some(mut settings) = ended.run_until_cancelled(host.known_settings()).await else {
         return Ok(());
     };
     // The replicator keeps invitations and the reports of drills beside its socket.
     [settings.rules_dir, settings.refs_dir, settings.admin_socket] =
         ["rules", "refs", "admin.sock"].map(|name| files.dir.join(name));
-    let replication = Replication::with_journal(settings, files.journal.clone(), compact_metrics).await?;
+    let replication = Replication::with_journal(settings, files.journal.clone()).await?;
     host.report(REPLICATOR_PROBLEM, None);
     storage_core::info!("This node runs the replicator.");
     host.replicate(replication, Some(files.clone()), ended).await

@@ -70,7 +70,7 @@ pub async fn serve(
 
 /// Binds the ports that the site's replicator had on its first node, or free ones if several nodes share this machine.
 async fn bind_inherited(host: &Host) -> (Listener, Listener) {
-    let (mut settings, _) = host.known_settings().await;
+    let mut settings = host.known_settings().await;
     let is_shared = host.handle.replicator_nodes().iter().any(|node| !node.is_own && members::is_here(&node.member));
     let is_foreign = |address: &std::net::SocketAddr| std::net::UdpSocket::bind((address.ip(), 0)).is_err();
     if is_foreign(&settings.peer_listen) {

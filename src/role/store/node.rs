@@ -51,7 +51,7 @@ pub(crate) async fn start(
     let store = store.context("cannot start the node").map_err(Configuration)?;
     let node_file = config::NodeFile::new(file, cluster.clone());
     let mut store = store.reading_again(file, Arc::new(node_file.reloader()));
-    crate::apply_file(&store, file).await;
+    crate::apply_file(&store, file, settings.minio_compatibility).await;
     attach_services(&mut store, &settings.store).await.map_err(Configuration)?;
     store.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
     if let Some(listener) = take_reserved(reserved, settings.store.s3_listen) {
