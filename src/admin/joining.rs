@@ -26,6 +26,7 @@ pub mod message;
 pub mod migrate;
 mod offer;
 pub mod readiness;
+mod reception;
 mod relay;
 mod replicate;
 pub mod requests;
@@ -39,14 +40,13 @@ pub mod token;
 mod users;
 pub mod verdict;
 
-use async_trait::async_trait;
 pub use cluster::Objects;
 pub use documents::{Documents, Mode, RuleChange};
 use error::Error;
 pub use folder::Folder;
 pub(crate) use folder::managers;
 use isthmus_config::setup::documents::trust_domain;
-use isthmus_peer::visit::{self, Channel, Host, Reception, Visitor};
+use isthmus_peer::visit::{self, Channel, Host};
 use isthmus_report::SiteReport;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_directory::Snapshot;
@@ -237,74 +237,6 @@ impl Joining {
                 "the resources were written but did not become active; run `isthmus status` to see why".into(),
             )),
         }
-    }
-}
-
-#[async_trait]
-impl Reception for Joining {
-    async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
-        if let Some(answer) = self.answer_about_users(&visitor, &question).await {
-            return answer;
-        }
-        if let Some(peer) = &visitor.peer
-            && let Some(answer) = self.answer_about_buckets(&peer.peer, &question).await
-        {
-            return answer;
-        }
-        if let Some(peer) = &visitor.peer
-            && let Some(answer) = self.answer_about_relays(&peer.peer, &question).await
-        {
-            return answer;
-        }
-        if let Some(peer) = &visitor.peer
-            && let Some(answer) = self.answer_about_endpoint(&peer.peer, &question).await
-        {
-            return answer;
-        }
-        if let Some(peer) = &visitor.peer
-            && let Some(answer) = self.answer_about_ca(&peer.peer, &question).await
-        {
-            return answer;
-        }
-        let request = question;
-        let question = serde_json::from_slice(&request);
-        let line = question.as_ref().ok().and_then(|question| audit::begin(self, &visitor, question));
-        let answer = match (question, &visitor.peer) {
-            (Ok(Question::Join { proof, me, clock_millis }), None) => {
-                self.welcome(&visitor, &proof, me, clock_millis).await
-            }
-            (Ok(Question::Ring { proof }), None) => self.here(&visitor.channel, &proof),
-            (Ok(Question::Offer { bucket, object_lock, proposal }), Some(peer)) => {
-                self.take(&peer.peer, &bucket, object_lock, proposal).await
-            }
-            (Ok(Question::SendBack { bucket, proposal }), Some(peer)) => {
-                self.send_back(&peer.peer, &bucket, proposal).await
-            }
-            (Ok(Question::Describe { bucket }), Some(peer)) => self.describe(&peer.peer, &bucket).await,
-            (Ok(Question::Compare { salt, fingerprints }), Some(peer)) => {
-                self.compare(&peer.peer, &salt, &fingerprints).await
-            }
-            (Ok(Question::Manager { bucket, terms }), Some(peer)) => {
-                self.name_manager(&peer.peer, &bucket, &terms).await
-            }
-            (Ok(Question::Users), Some(peer)) => self.give_users(&peer.peer).await,
-            (Ok(Question::Leave), Some(peer)) => self.let_go(&peer.peer).await,
-            _ => Err(Error::Unsupported(UNKNOWN_QUESTION.into())),
-        };
-        let mut answer = answer.unwrap_or_else(|error| {
-            let why = error.to_string();
-            storage_core::info!(from = %visitor.from, why, "Refused a request from another site.");
-            Answer::Refused(why)
-        });
-        if let Answer::Done { files } = &mut answer
-            && !files.is_empty()
-        {
-            self.finish_for_peer(&request, files).await;
-        }
-        if let Some(line) = line {
-            audit::finish(line, &answer);
-        }
-        serde_json::to_vec(&answer).expect("an answer has plain fields")
     }
 }
 

@@ -1,7 +1,6 @@
 //! Exchanges the settings of many buckets in one request, for the failover readiness check.
 use super::decide::with_texts;
 use super::error::Error;
-use super::message::Answer;
 use super::side::{Remote, Side};
 use super::{Joining, is_unknown_question, read};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -20,8 +19,8 @@ const REQUESTS_AT_ONCE: usize = 4;
 
 /// The request. Its response has one [`Remote`] per bucket, with nothing but the bucket's settings.
 #[derive(Serialize, Deserialize)]
-struct Request {
-    describe_buckets: Vec<String>,
+pub(super) struct Request {
+    pub(super) describe_buckets: Vec<String>,
 }
 
 impl Joining {
@@ -44,17 +43,8 @@ impl Joining {
         sides.ok_or_else(|| read(&answer, &peer.name).err().unwrap_or_else(|| Error::unexpected_response(&peer.name)))
     }
 
-    /// Answers a peer's request for the settings of many buckets. Returns `None` for any other request.
-    pub(super) async fn answer_about_buckets(&self, peer: &str, question: &[u8]) -> Option<Vec<u8>> {
-        let request: Request = serde_json::from_slice(question).ok()?;
-        match self.describe_buckets(peer, request.describe_buckets).await {
-            Ok(sides) => serde_json::to_vec(&sides).ok(),
-            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
-        }
-    }
-
     /// Describes those of `buckets` that the peer may write to or that a rule sends to it.
-    async fn describe_buckets(&self, peer: &str, buckets: Vec<String>) -> Result<Vec<Remote>, Error> {
+    pub(super) async fn describe_buckets(&self, peer: &str, buckets: Vec<String>) -> Result<Vec<Remote>, Error> {
         if buckets.len() > BUCKETS_MAX {
             return Err(Error::Invalid(format!("a request may name at most {BUCKETS_MAX} buckets")));
         }

@@ -2,7 +2,6 @@
 //!
 //! The asking site sends its own settings, and the peer answers only with those that it does not match.
 use super::error::Error;
-use super::message::Answer;
 use super::readiness::{Gap, GapKind};
 use super::verdict::Difference;
 use super::{Joining, is_unknown_question, read};
@@ -16,8 +15,8 @@ const DEFAULT_REGION: &str = "us-east-1";
 const GAPS_MAX: usize = 1_000;
 
 #[derive(Serialize, Deserialize)]
-struct Request {
-    compare_endpoint: EndpointSettings,
+pub(super) struct Request {
+    pub(super) compare_endpoint: EndpointSettings,
 }
 
 impl Joining {
@@ -33,16 +32,7 @@ impl Joining {
         gaps.ok_or_else(|| read(&answer, &peer.name).err().unwrap_or_else(|| Error::unexpected_response(&peer.name)))
     }
 
-    /// Answers a peer's request to compare endpoints. Returns `None` for any other request.
-    pub(super) async fn answer_about_endpoint(&self, peer: &str, question: &[u8]) -> Option<Vec<u8>> {
-        let request: Request = serde_json::from_slice(question).ok()?;
-        match self.compare_endpoint(peer, &request.compare_endpoint).await {
-            Ok(gaps) => serde_json::to_vec(&gaps).ok(),
-            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
-        }
-    }
-
-    async fn compare_endpoint(&self, peer: &str, wanted: &EndpointSettings) -> Result<Vec<Gap>, Error> {
+    pub(super) async fn compare_endpoint(&self, peer: &str, wanted: &EndpointSettings) -> Result<Vec<Gap>, Error> {
         self.may_compare(peer)?;
         let offered = self.endpoint_settings().await?;
         Ok(gaps((&self.peer(peer)?.site_id, wanted), (&self.own()?.site_id, &offered)))

@@ -3,7 +3,7 @@
 //! After `isthmus replicate` has changed a bucket's rules or grants, the site asks each destination whether it receives from
 //! the bucket's other writers. If not, the destination widens its grant, and only then does the rule get `forward: All`.
 use super::error::Error;
-use super::message::{Answer, is_site};
+use super::message::is_site;
 use super::stored::RULE;
 use super::{Joining, is_unknown_question, read};
 use isthmus_report::Kind;
@@ -24,7 +24,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// An offer to relay. The response is `Some` with the changed files if the destination needs and accepts it.
 #[derive(Serialize, Deserialize)]
-struct Offer {
+pub(super) struct Offer {
     relay_bucket: String,
     /// The other sites that write the bucket at the offering site.
     writers: BTreeSet<String>,
@@ -144,19 +144,14 @@ impl Joining {
         }
     }
 
-    /// Answers a peer's offer to relay. Returns `None` for any other request.
-    pub(super) async fn answer_about_relays(&self, peer: &str, question: &[u8]) -> Option<Vec<u8>> {
-        let offer: Offer = serde_json::from_slice(question).ok()?;
-        match self.accept_relay(peer, &offer).await {
-            Ok(files) => {
-                // The next site of a chain must accept the new origins too.
-                if files.as_ref().is_some_and(|files| !files.is_empty()) && self.is_relaying(&offer.relay_bucket) {
-                    self.complete_relays(&offer.relay_bucket).await;
-                }
-                serde_json::to_vec(&files).ok()
-            }
-            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
+    /// Answers a peer's offer to relay.
+    pub(super) async fn answer_relay_offer(&self, peer: &str, offer: &Offer) -> Result<Option<Vec<String>>, Error> {
+        let files = self.accept_relay(peer, offer).await?;
+        // The next site of a chain must accept the new origins too.
+        if files.as_ref().is_some_and(|files| !files.is_empty()) && self.is_relaying(&offer.relay_bucket) {
+            self.complete_relays(&offer.relay_bucket).await;
         }
+        Ok(files)
     }
 
     fn is_relaying(&self, bucket: &str) -> bool {

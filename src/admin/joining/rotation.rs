@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Serialize, Deserialize)]
-struct Announcement {
+pub(super) struct Announcement {
     replace_ca: String,
 }
 
@@ -146,14 +146,10 @@ impl Rotation {
 }
 
 impl Joining {
-    /// Answers a peer's announcement of its CA. Returns `None` for any other request.
-    pub(super) async fn answer_about_ca(&self, peer: &str, question: &[u8]) -> Option<Vec<u8>> {
-        let Announcement { replace_ca } = serde_json::from_slice(question).ok()?;
-        let answer = match self.replace_ca(peer, &certificates_in(&replace_ca)).await {
-            Ok(()) => Answer::Done { files: Vec::new() },
-            Err(error) => Answer::Refused(error.to_string()),
-        };
-        serde_json::to_vec(&answer).ok()
+    /// Answers a peer's announcement of its CA.
+    pub(super) async fn answer_announcement(&self, peer: &str, announcement: &Announcement) -> Result<Answer, Error> {
+        self.replace_ca(peer, &certificates_in(&announcement.replace_ca)).await?;
+        Ok(Answer::Done { files: Vec::new() })
     }
 
     async fn replace_ca(&self, name: &str, ca: &str) -> Result<(), Error> {

@@ -12,7 +12,6 @@ use super::message::{Answer, Question};
 use super::{Joining, is_unknown_question, read};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use isthmus_peer::visit::Visitor;
 use isthmus_rule::PeerDoc;
 use isthmus_store::{AccountRequest, Administration};
 use serde::{Deserialize, Serialize};
@@ -30,7 +29,7 @@ const ROUNDS_MAX: u32 = 32;
 /// The messages between two sites. An earlier release refuses them as an unknown [`Question`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Message {
+pub(super) enum Message {
     AccountPoll(Poll),
     AccountUpdate(Update),
     CompareUsers(namesakes::Comparison),
@@ -80,19 +79,14 @@ impl Joining {
         }
     }
 
-    /// Answers a peer's [`Message`]. Returns `None` for any other request, and if the local store is too old for polls.
-    pub(super) async fn answer_about_users(&self, visitor: &Visitor, question: &[u8]) -> Option<Vec<u8>> {
-        let peer = &visitor.peer.as_ref()?.peer;
-        let message: Message = serde_json::from_slice(question).ok()?;
+    /// Answers a peer's [`Message`]. A poll counts as unknown if the local store is too old for it.
+    pub(super) async fn answer_about_users(&self, peer: &str, message: Message) -> Result<Message, Error> {
         let answer = match message {
-            Message::AccountPoll(poll) => self.answer_poll(peer, poll).await.transpose()?.map(Message::AccountUpdate),
-            Message::CompareUsers(asked) => self.answer_comparison(peer, asked).await.map(Message::UsersCompared),
-            Message::AccountUpdate(_) | Message::UsersCompared(_) => return None,
+            Message::AccountPoll(poll) => self.answer_poll(peer, poll).await?.map(Message::AccountUpdate),
+            Message::CompareUsers(asked) => Some(Message::UsersCompared(self.answer_comparison(peer, asked).await?)),
+            Message::AccountUpdate(_) | Message::UsersCompared(_) => None,
         };
-        match answer {
-            Ok(message) => Some(message.to_bytes()),
-            Err(error) => serde_json::to_vec(&Answer::Refused(error.to_string())).ok(),
-        }
+        answer.ok_or_else(super::reception::unknown_request)
     }
 
     fn peers_where(&self, selects: impl Fn(&PeerDoc) -> bool) -> Vec<PeerDoc> {

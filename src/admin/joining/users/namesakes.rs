@@ -12,7 +12,7 @@ use storage_services::account::sharing::{Namesakes, Request, Response, UserDiges
 
 /// Asks a peer which of these users have namesakes there.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Comparison {
+pub struct Comparison {
     bucket: String,
     users: UserDigests,
     /// Whether the peer should apply the result to the object ACLs that it receives.
@@ -21,7 +21,7 @@ pub(super) struct Comparison {
 
 /// The response to a [`Comparison`].
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Compared {
+pub struct Compared {
     namesakes: Namesakes,
     /// Whether an offer would create the bucket at the peer.
     would_create: bool,
