@@ -1,5 +1,5 @@
 //! [`NodeFile`]: the configuration file of a running node, whose pools commands can change.
-use super::{Role, edit, listed, reloader, store_text, value_of};
+use super::{Role, edit, listed, reloader, store_text};
 use anyhow::{Context, anyhow, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -9,9 +9,6 @@ use storage_cluster::admin::PoolCommand;
 use storage_cluster::{ClusterSettings, Topology};
 use storage_object::pools::SetId;
 use storage_services::config::Settings;
-
-/// Names the node's zone if its file does not, as in pods that share one file.
-const ZONE_VARIABLE: &str = "ISTHMUS_ZONE";
 
 pub struct NodeFile {
     path: PathBuf,
@@ -27,11 +24,6 @@ impl NodeFile {
     /// Returns a function like that of [`super::store_again`].
     pub fn reloader(&self) -> impl Fn() -> Result<Settings, String> + use<> {
         reloader(&self.path, Role::Store, self.running.clone())
-    }
-
-    pub fn zone(&self) -> Option<String> {
-        let configured = value_of(&self.path, "/cluster/zone").ok().and_then(|zone| zone.as_str().map(String::from));
-        configured.or_else(|| std::env::var(ZONE_VARIABLE).ok()).filter(|zone| !zone.is_empty())
     }
 
     /// Writes the change that a command asks for, and returns the file's pools.

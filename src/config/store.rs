@@ -18,6 +18,9 @@ use storage_core::access::Ownership;
 use storage_core::identity::{IdentityFiles, ServerCertificate};
 use storage_services::config as engine;
 
+/// Names the node's zone if its file does not, as in pods that share one file.
+const ZONE_VARIABLE: &str = "ISTHMUS_ZONE";
+
 /// Settings of a store. Every path is absolute, or relative to the working directory.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -31,6 +34,8 @@ pub struct Settings {
     pub api: api::ApiSettings,
     /// The store's nodes, or `None` if it runs on one machine.
     pub cluster: Option<storage_cluster::ClusterSettings>,
+    /// The zone or rack of this node.
+    pub zone: Option<String>,
     /// The listen address of the health probes and metrics.
     pub admin_listen: SocketAddr,
     /// The file that the listeners' actual addresses are written to, as JSON.
@@ -360,8 +365,10 @@ impl super::File for File {
         self.store.parity = parity.filter(|_| self.cluster.is_none());
         let minio_compatibility = self.store.minio_compatibility;
         let store = engine::Settings { parity, ..self.store.resolve(base, problems) };
+        let zone = self.cluster.as_ref().and_then(|cluster| cluster.zone.clone());
         let settings = Settings {
             origin: self.origin,
+            zone: zone.or_else(|| std::env::var(ZONE_VARIABLE).ok()).filter(|zone| !zone.is_empty()),
             minio_compatibility,
             cluster: self.cluster.map(|cluster| cluster.resolve(&store, problems)),
             store,

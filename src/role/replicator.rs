@@ -35,7 +35,7 @@ pub async fn run(file: Option<&Path>, kubeconfig: Option<PathBuf>) -> u8 {
 }
 
 /// Returns a boxed future, so that this crate compiles it instead of each crate that awaits it.
-fn serve_boxed(settings: config::Replicator) -> futures::future::BoxFuture<'static, Result<(), Failed>> {
+fn serve_boxed(settings: config::Replicator) -> BoxFuture<'static, Result<(), Failed>> {
     Box::pin(serve(settings))
 }
 
@@ -122,7 +122,7 @@ impl RemoteStore {
     }
 
     /// Runs the replicator until `stop` is cancelled and its links have drained.
-    pub fn replicate(&self, replication: Bound, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    pub fn replicate(&self, replication: Bound, stop: CancellationToken) -> BoxFuture<'_, ()> {
         let (site, store, identity) = (&self.target.origin, self.store.clone(), self.identity.clone());
         trace::at_site(site);
         let replication = replication.also_showing(Arc::new(move || {

@@ -11,7 +11,7 @@ use isthmus_admin::site_files::copies::record_in;
 use isthmus_config::setup::node::token::{NodeToken, PREFIX};
 use isthmus_config::setup::node::{self, STORE, members};
 use isthmus_config::setup::{self, Found};
-use isthmus_config::{self as config, NodeFile, Problem};
+use isthmus_config::{self as config, Problem};
 use isthmus_support::document;
 use serde_json::Value as Json;
 use std::io::{self, Read};
@@ -138,10 +138,7 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
     for (option, differs) in [
         ("--name", args.name.as_ref().is_some_and(|name| *name != settings.origin)),
         ("--node", args.cluster.node.as_ref().is_some_and(|name| *name != cluster.node)),
-        (
-            "--zone",
-            args.cluster.zone.is_some() && args.cluster.zone != NodeFile::new(&dir.join(STORE), cluster.clone()).zone(),
-        ),
+        ("--zone", args.cluster.zone.is_some() && args.cluster.zone != settings.zone),
         ("--parity", args.cluster.parity.is_some_and(|parity| Some(parity) != settings.store.parity)),
         ("--nodes", !nodes.is_empty() && members::parse(nodes).context("--nodes")? != cluster.members),
     ] {

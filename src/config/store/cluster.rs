@@ -13,9 +13,8 @@ pub(super) struct ClusterFile {
     node: Option<String>,
     /// Name of this node's zone or rack, for reports on whether the store survives the loss of one. Default: the environment
     /// variable `ISTHMUS_ZONE`, or none.
-    #[allow(dead_code, reason = "`NodeFile::zone` reads the key")]
     #[schemars(length(min = 1, max = 63))]
-    zone: Option<String>,
+    pub(super) zone: Option<String>,
     /// IP address and port on which the other nodes connect, over mutual TLS with the certificate in `api.tls_dir`.
     /// Default: `0.0.0.0:9002`.
     #[serde(default = "listen")]

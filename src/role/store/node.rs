@@ -69,7 +69,7 @@ pub(crate) async fn start(
     let metrics = StoreMetrics::of(&store);
     let standby = Standby::new(store, settings.store, options);
     let node = ClusterNode::bind(standby, &settings.api, &cluster).await.map_err(|e| Configuration(e.into()))?;
-    node.set_zone(node_file.zone());
+    node.set_zone(settings.zone);
     node.edit_pools_with(move |command| node_file.edit_pools(command).map_err(|error| format!("{error:#}")));
     let admin = match take_reserved(reserved, settings.admin_listen) {
         Some(listener) => listener,
