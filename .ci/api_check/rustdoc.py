@@ -155,4 +155,6 @@ def run_rustdoc(package: Json, build: Json, dependencies: dict[str, list[Json]])
 
 
 def library(build: Json) -> Path:
-    return Path(build["filenames"][-1])
+    """Return the file that rustc reads. Some crates also build libraries for C, and a macro has only a shared one."""
+    files = {file.suffix: file for file in map(Path, build["filenames"])}
+    return files.get(".rmeta") or files.get(".rlib") or Path(build["filenames"][0])
