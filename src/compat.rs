@@ -1,5 +1,7 @@
 //! Re-exports the supported items of the internal crates at their released paths. Each item is listed by name, so that
 //! making one public in an internal crate does not add it to the API.
+#![allow(deprecated, reason = "the former names of renamed items are part of the API")]
+
 pub mod cli;
 pub mod joining;
 pub mod peer;
