@@ -22,6 +22,7 @@ use storage_object::coordination::{Reply, Request};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::Locations;
 use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
+use storage_object::recovery;
 use storage_object::site_roles;
 use storage_object::{Objects, Versioning};
 use storage_s3::provision::Provisioner;
@@ -190,6 +191,9 @@ impl Store for BundledStore {
     }
     async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
         self.0.forwarding(request).await.map(Some)
+    }
+    async fn recovery(&self, request: recovery::Request) -> Result<Option<recovery::Response>, Error> {
+        self.0.recovery(request).await.map(Some)
     }
     async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
         self.0.holds(request).await.map(Some)

@@ -14,6 +14,7 @@ pub mod external;
 pub mod fixture;
 pub mod forward;
 pub mod migration;
+pub mod recovery;
 pub mod s3;
 pub mod source;
 
@@ -215,6 +216,11 @@ pub trait Store: Send + Sync + 'static {
     }
     /// Reads or changes the store's copy of suspensions and engaged brakes. Returns `None` if the store keeps no such copy.
     async fn holds(&self, _request: holds::Request) -> Result<Option<Holds>, Error> {
+        Ok(None)
+    }
+    /// Executes a request about recoverable data. Returns `None` if the store does not know such requests.
+    #[doc(hidden)]
+    async fn recovery(&self, _request: recovery::Request) -> Result<Option<recovery::Response>, Error> {
         Ok(None)
     }
     /// Executes a request about the roles in failover groups. Returns `None` if the store does not know such requests.

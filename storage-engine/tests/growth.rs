@@ -1,5 +1,5 @@
 //! Tests of a store that has several pools. `random` is a seeded simulation, and `cases` has particular situations.
 mod cases;
-mod delayed;
+pub mod delayed;
 mod random;
-mod rig;
+pub mod rig;

@@ -15,6 +15,7 @@ mod identity;
 mod malformed;
 mod model;
 mod read_only;
+mod recovery;
 mod s3_conformance;
 mod simulator;
 mod space;

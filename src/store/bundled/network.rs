@@ -49,6 +49,7 @@ use storage_object::locations::{self, Locations};
 use storage_object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
+use storage_object::recovery;
 use storage_object::site_roles;
 use storage_s3::provision::endpoint::{self, EndpointSettings};
 use storage_s3::remote_upload;
@@ -573,6 +574,9 @@ impl Store for NetworkStore {
         self.ask_json(FORWARDING_OPERATION, request, BRIEF).await
     }
 
+    async fn recovery(&self, request: recovery::Request) -> Result<Option<recovery::Response>, Error> {
+        self.ask_json(recovery::OPERATION, request, BRIEF).await
+    }
     async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
         self.ask_json(holds::OPERATION, request, BRIEF).await
     }

@@ -481,6 +481,7 @@ impl Committer {
 /// for without them no space could ever be freed.
 fn grows(request: &DriveRequest) -> bool {
     match &request.op {
+        DriveOp::Insert { record, shards } if record.bucket.is_shadow() && !shards.is_empty() => true,
         DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } | DriveOp::Insert { record, .. } => {
             !record.may_use_reserve()
         }

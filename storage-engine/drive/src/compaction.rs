@@ -143,6 +143,36 @@ impl LocalDrive {
         Ok(true)
     }
 
+    /// Implements [`erase_from_log`](super::interface::DriveMaintenance::erase_from_log).
+    pub(super) async fn erase_segment(&self, prefix: &str, from: u64) -> Result<Option<u64>, Error> {
+        self.state().check_online()?;
+        let head = *self.head().borrow();
+        let Some((segment, records)) = self.usage().first_from(from) else { return Ok(None) };
+        let mut reader = SegmentReader::new(segment, records.start..records.end.min(head + 1));
+        while !reader.is_at_end()
+            && let Step::Restate(rest, versions) = self.read_part(reader).await?
+        {
+            reader = rest;
+            // Parts and transfer chunks are system objects, whose keys do not tell which object they became.
+            let meant = versions.iter().filter(|it| it.bucket == BucketId::SYSTEM || it.key.starts_with(prefix));
+            let blobs: Vec<_> = meant.flat_map(|version| &version.entries.shards).map(|(id, _)| *id).collect();
+            let index = self.index().clone();
+            let are_live = self.files().blocking(move |_| {
+                index.shards_in(segment, &blobs).map(|live| blobs.iter().all(|id| live.contains(id)))
+            });
+            if !are_live.await.map_err(|e| self.corrupt(&e))? {
+                let _turn = self.turn_to_copy(segment).await;
+                self.reclaim(|answer| ReclaimMessage::Restate(segment, Vec::new(), answer)).await?;
+                let mut next = Compaction::of(self, segment);
+                while let Some(compaction) = next {
+                    next = compaction.step().await?;
+                }
+                break;
+            }
+        }
+        Ok((records.end != Lsn::MAX).then_some(segment + 1))
+    }
+
     async fn read_part(&self, mut reader: SegmentReader) -> Result<Step, Error> {
         let incarnation = self.id();
         let read = self.files().blocking(move |files| {
@@ -195,6 +225,14 @@ fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
 impl Committer {
     pub(super) fn restate(&mut self, segment: u64, versions: Vec<RestatedVersion>) -> Result<(), Error> {
         self.state.check_online()?;
+        if self.log.usage().records(segment).is_some_and(|records| records.end == Lsn::MAX) {
+            self.flush();
+            self.state.check_online()?;
+            self.log.rotate().map_err(|error| match error {
+                log::Error::Full => Error::Full { slot: self.state.slot },
+                log::Error::Io(e) => self.state.go_offline(&format!("cannot start a log segment: {e}")),
+            })?;
+        }
         if !self.superblock.is_compacted {
             self.superblock.is_compacted = true;
             self.store_superblock()?;

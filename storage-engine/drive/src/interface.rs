@@ -222,6 +222,14 @@ pub trait DriveMaintenance: Send + Sync + 'static {
     /// Compacts the log segment with the most obsolete (dead) bytes, if at least the given fraction of that segment is
     /// obsolete. Returns `false` if no segment qualifies.
     async fn compact(&self, least_dead: f64) -> Result<bool, Error>;
+    /// Compacts the first log segment from number `segment` on, if it has freed inline shards of system objects or of keys
+    /// with this prefix. Returns the number to continue with, or `None` after the newest segment.
+    ///
+    /// # Errors
+    /// The default always fails, so that a drive which cannot do this never confirms an erasure.
+    async fn erase_from_log(&self, _prefix: &str, _segment: u64) -> Result<Option<u64>, Error> {
+        Err(Error::Offline { slot: 0, why: "this kind of drive cannot erase data from its log".into() })
+    }
     /// Returns up to `limit` blobs that a version stopped referencing within the given range of log sequence numbers,
     /// oldest first.
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error>;

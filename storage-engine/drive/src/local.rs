@@ -74,6 +74,8 @@ struct OpenDrive {
     cached: Index,
     usage: SegmentUsage,
     shared: SharedByDrives,
+    /// Held during a compaction, so that an erasure does not read a segment that is being deleted.
+    compacting: tokio::sync::Mutex<()>,
     /// How many drives its set has.
     drives_in_set: u8,
     buckets: BucketCounts,
@@ -143,6 +145,7 @@ impl LocalDrive {
             Arc::new(DriveState::new(slot, log.synced(), superblock.ceiling, superblock.gc_floor).in_directory(dir));
         let (queue, waiting) = queue();
         let drive = OpenDrive {
+            compacting: Default::default(),
             incarnation,
             epoch: superblock.epoch,
             standing: Mutex::new(superblock.standing.clone()),
@@ -192,7 +195,7 @@ impl LocalDrive {
         self.0.buckets.all()
     }
 
-    fn state(&self) -> &DriveState {
+    pub(super) fn state(&self) -> &DriveState {
         &self.0.files.state
     }
 
@@ -597,7 +600,12 @@ impl DriveMaintenance for LocalDrive {
         checked.map_err(|e| self.corrupt(&format!("the commit log ({e})")))
     }
     async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
+        let _alone = self.0.compacting.lock().await;
         self.compact_log(least_dead).await
+    }
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
+        let _alone = self.0.compacting.lock().await;
+        self.erase_segment(prefix, segment).await
     }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         self.wait_for_index(move |index| index.dropped(from, through, limit)).await

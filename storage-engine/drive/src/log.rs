@@ -129,7 +129,7 @@ impl CommitLog {
 
     /// Starts the next segment. The old one is complete and synced before the new one exists, so only the newest
     /// segment can have a torn end.
-    fn rotate(&mut self) -> Result<(), Error> {
+    pub(crate) fn rotate(&mut self) -> Result<(), Error> {
         self.sync()?;
         let (segment, reserved) = (self.segment + 1, RESERVE_STEP);
         create(&*self.disk, self.layout.incarnation, segment, self.next)?;

@@ -301,6 +301,9 @@ impl DriveMaintenance for MemoryDrive {
     async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
         self.online()?.compact(least_dead).await
     }
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
+        self.online()?.erase_from_log(prefix, segment).await
+    }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         self.online()?.dropped_blobs(from, through, limit).await
     }

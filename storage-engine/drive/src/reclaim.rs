@@ -19,6 +19,7 @@ pub enum ReclaimMessage {
     /// Drop this record's references to its blobs.
     Release(Box<Record>, oneshot::Sender<Result<(), Error>>),
     /// Copy these versions to the end of the log, so that the given segment, which has entries for them, can be freed.
+    /// If it is the newest segment, the next one is started first.
     Restate(u64, Vec<RestatedVersion>, oneshot::Sender<Result<(), Error>>),
     /// Mark this segment as freed, so that its file can be deleted.
     Free(u64, oneshot::Sender<Result<(), Error>>),

@@ -435,6 +435,9 @@ impl DriveMaintenance for DriveSlot {
     async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
         maintenance_of(&*self.writer()?)?.compact(least_dead).await
     }
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
+        maintenance_of(&*self.writer()?)?.erase_from_log(prefix, segment).await
+    }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         maintenance_of(&*self.writer()?)?.dropped_blobs(from, through, limit).await
     }

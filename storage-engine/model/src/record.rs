@@ -10,6 +10,7 @@ pub use recent::{Decoded, Recent};
 use crate::version::{Ballot, Encryption, Hlc, Version, VersionId};
 use crate::wire::{self, Borrowed, Fields};
 use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -22,8 +23,28 @@ pub struct BucketId(pub Uuid);
 impl BucketId {
     /// The internal bucket that stores system objects (buckets, uploads, parts, consumers) as null versions.
     pub const SYSTEM: BucketId = BucketId(Uuid::nil());
+
+    /// Returns the ID of the hidden bucket that keeps the removed versions of all buckets with this name.
+    #[doc(hidden)]
+    pub fn shadow_of(name: &str) -> BucketId {
+        let hash = Sha256::digest(name);
+        let mut bytes: [u8; 16] = std::array::from_fn(|at| hash[at]);
+        bytes[6..8].copy_from_slice(&SHADOW_MARK);
+        BucketId(Uuid::from_bytes(bytes))
+    }
+
+    /// Whether this ID comes from [`BucketId::shadow_of`].
+    #[doc(hidden)]
+    pub fn is_shadow(self) -> bool {
+        self.0.as_bytes()[6..8] == SHADOW_MARK
+    }
 }
 
+/// Bytes 6 and 7 of a shadow bucket's ID. They make it a UUID of version 8, which no other bucket has.
+const SHADOW_MARK: [u8; 2] = [0x80, 0x5d];
+/// The key prefix of the system objects that list shadow buckets and recoverable deleted buckets.
+#[doc(hidden)]
+pub const RECOVERABLE: &str = "recoverable/";
 /// The key prefix of the system objects that locate a version's data in a storage tier.
 pub const COLD_COPIES: &str = "cold/";
 /// The key prefix of the system objects that hold tombstone packs, which are archives of deleted versions.
@@ -216,7 +237,10 @@ impl Record {
         let version = &self.version;
         // Deleted data is only freed once it is replicated, and the replicator cannot work without its journal. A full pool
         // needs its spare copies as much as any other.
-        let is_vital = self.bucket == BucketId::SYSTEM && [JOURNAL, SPARES].iter().any(|it| self.key().starts_with(it));
+        let is_vital = self.bucket == BucketId::SYSTEM
+            && [JOURNAL, SPARES, RECOVERABLE].iter().any(|it| self.key().starts_with(it));
+        // A kept record adds no data, and precedes a delete.
+        let is_vital = is_vital || (self.bucket.is_shadow() && !self.is_moved());
         version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map() || is_vital
     }
 

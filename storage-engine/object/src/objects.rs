@@ -35,6 +35,7 @@ macro_rules! forward {
 }
 
 mod buckets;
+mod recovery;
 mod replication;
 mod site_roles;
 mod store;
@@ -46,6 +47,7 @@ use super::Fences;
 use super::background::forecast::Forecaster;
 use super::background::lifecycle::Lifecycles;
 use super::background::pools::PoolAdmin;
+use super::background::recovery::Windows;
 use super::metadata::audit::Auditor;
 use super::metadata::bucket::Buckets;
 use super::metadata::cluster::Cluster;
@@ -114,6 +116,7 @@ pub struct Store {
     pub(super) operations: Arc<Operations>,
     pub(super) migrations: Arc<Migrations>,
     pub(super) lifecycles: Arc<Lifecycles>,
+    pub(super) windows: Arc<Windows>,
     pub(super) pools: Arc<PoolAdmin>,
     pub(super) forecaster: Arc<Forecaster>,
     pub problems: Problems,
@@ -181,7 +184,7 @@ impl Objects {
         let damage = shared! { DamageList::new(system, buckets, is_new) };
         let redundancy = shared! { RedundancyMonitor::new(sets, damage) };
         let reader = shared! { Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin) };
-        let writer = shared! { VersionWriter::new(sets, feed, origin) };
+        let writer = shared! { VersionWriter::new(sets, buckets, feed, origin) };
         let direct = shared! { DirectTransfers { sets, encryptor, reader } };
         let bucket_admin = shared! { BucketAdmin { sets, system, buckets, fences, feed, encryptor } };
         let replicas =
@@ -191,6 +194,7 @@ impl Objects {
             shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
         let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };
+        let windows = shared! { Windows::new(sets, buckets, writer) };
         let pools = shared! { PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy) };
         let forecaster = shared! { Forecaster::new(pools) };
         Objects(Arc::new(Store {
@@ -224,6 +228,7 @@ impl Objects {
             operations,
             migrations,
             lifecycles,
+            windows,
             pools,
             forecaster,
         }))

@@ -10,7 +10,7 @@ use storage_core::shared_buckets;
 use storage_core::team_buckets;
 use storage_object::holds;
 use storage_object::migration::FORWARDING_OPERATION;
-use storage_object::{Error, journal, locations, site_roles};
+use storage_object::{Error, journal, locations, recovery, site_roles};
 use storage_s3::admin::relay::SEND_OPERATION;
 use storage_s3::provision::endpoint;
 use storage_s3::remote_upload;
@@ -25,6 +25,7 @@ pub(super) const OPERATIONS: &[&str] = &[
     endpoint::OPERATION,
     journal::OPERATION,
     holds::OPERATION,
+    recovery::OPERATION,
     site_roles::OPERATION,
     serving::OPERATION,
     remote_upload::OPERATION,
@@ -65,6 +66,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         },
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (recovery::OPERATION, _) => {
+            serde_json::to_vec(&server.objects.recovery(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (holds::OPERATION, _) => {
             serde_json::to_vec(&server.objects.holds(serde_json::from_slice(&message).map_err(invalid)?).await?)

@@ -256,6 +256,10 @@ impl DriveMaintenance for NodeDrive {
     async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
         expect!(self, self.change(ChangeOp::Compact(least_dead)), Reply::Flag(done) => done).map_err(as_offline)
     }
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
+        let op = ChangeOp::EraseFromLog { prefix: prefix.to_owned(), segment };
+        expect!(self, self.change(op), Reply::Position(next) => next).map_err(as_offline)
+    }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         expect!(self, self.change(ChangeOp::DroppedBlobs { from, through, limit }), Reply::Dropped(blobs) => blobs)
             .map_err(as_offline)

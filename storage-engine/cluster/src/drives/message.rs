@@ -193,6 +193,7 @@ pub(super) enum ChangeOp {
     DeadShardBytes(Uuid),
     UnnamedBlobs(u8),
     FreeBlobs(Vec<DroppedBlob>),
+    EraseFromLog { prefix: String, segment: u64 },
 }
 
 wire_enum!(ChangeOp {
@@ -209,6 +210,7 @@ wire_enum!(ChangeOp {
     10 DeadShardBytes(value),
     11 UnnamedBlobs(value),
     12 FreeBlobs(value),
+    13 EraseFromLog { prefix, segment },
 });
 
 /// A step in writing a shard file.

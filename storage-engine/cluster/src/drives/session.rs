@@ -240,6 +240,7 @@ async fn change(drive: &LocalDrive, op: ChangeOp) -> Result<Reply, RequestError>
         }
         ChangeOp::DeadShardBytes(blob) => Reply::Number(drive.dead_shard_bytes(blob).await?),
         ChangeOp::UnnamedBlobs(folder) => Reply::Blobs(drive.unnamed_blobs(folder).await?),
+        ChangeOp::EraseFromLog { prefix, segment } => Reply::Position(drive.erase_from_log(&prefix, segment).await?),
         ChangeOp::FreeBlobs(blobs) => drive.free_blobs(blobs).await.map(done)?,
     })
 }

@@ -187,6 +187,9 @@ impl DriveMaintenance for WatchedDrive {
     async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
         self.maintain(maintenance_of(&*self.drive)?.compact(least_dead)).await
     }
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
+        self.maintain(maintenance_of(&*self.drive)?.erase_from_log(prefix, segment)).await
+    }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         self.maintain(maintenance_of(&*self.drive)?.dropped_blobs(from, through, limit)).await
     }

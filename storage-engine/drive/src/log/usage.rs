@@ -52,6 +52,11 @@ impl SegmentUsage {
         self.0.lock().records.get(&segment).cloned()
     }
 
+    /// Returns the first segment with at least this number, and its range of LSNs.
+    pub(crate) fn first_from(&self, segment: u64) -> Option<(u64, Range<Lsn>)> {
+        self.0.lock().records.range(segment..).next().map(|(segment, records)| (*segment, records.clone()))
+    }
+
     /// Adds dead bytes to a segment.
     pub fn add(&self, segment: u64, bytes: u64) {
         let mut segments = self.0.lock();

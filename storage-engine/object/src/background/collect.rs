@@ -3,8 +3,8 @@
 //! Each drive records the blobs that a version has stopped referencing. After a grace period, [`Collector`] frees them
 //! unless another version references them or a read is in progress, and then triggers log compaction. It also cleans up
 //! after finished multipart uploads and chunked transfers. It frees no space on a drive that another process maintains.
-mod shards;
-mod uploads;
+pub(super) mod shards;
+pub(super) mod uploads;
 
 use super::lifecycle::clean_passes;
 use crate::Error;

@@ -20,6 +20,7 @@ pub use pass::LifecyclePass;
 pub(crate) use pass::clean_passes;
 pub use walk::Place;
 
+use super::recovery::Windows;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
 use crate::metadata::freshness::{Freshness, LastVerdict};
@@ -74,6 +75,7 @@ pub struct Expirer {
     writer: Arc<VersionWriter>,
     operations: Arc<Operations>,
     freshness: Arc<LastVerdict>,
+    windows: Windows,
     /// How far each bucket is, by name, as this process knows it. It alone writes that.
     passes: Mutex<BTreeMap<String, LifecyclePass>>,
 }
@@ -116,7 +118,8 @@ impl Expirer {
         operations: Arc<Operations>,
         freshness: Arc<LastVerdict>,
     ) -> Self {
-        Expirer { sets, system, buckets, feed, tiers, writer, operations, freshness, passes: Mutex::default() }
+        let windows = Windows::new(sets.clone(), buckets.clone(), writer.clone());
+        Expirer { sets, system, buckets, feed, tiers, writer, operations, freshness, windows, passes: Mutex::default() }
     }
 
     /// Applies lifecycle rules until `stop` is cancelled. The future may be dropped at any time.
@@ -180,7 +183,7 @@ impl Expirer {
                 ),
             }
         }
-        Ok(is_busy)
+        Ok(Box::pin(self.windows.expire(turn)).await? || is_busy)
     }
 
     /// Starts a scan of the bucket if one is due, or resumes the current one. Returns whether the scan is unfinished.

@@ -84,7 +84,7 @@ impl PoolAdmin {
         if !matches!(sets.state_of(id).await?, PoolState::Joining | PoolState::Active) {
             return Ok(());
         }
-        let buckets = self.buckets.list().await?;
+        let buckets = self.buckets.list_stored().await?;
         let ids = |with_tiered: bool| -> Vec<_> {
             buckets.iter().filter(|bucket| with_tiered || !bucket.uses_tiers).map(|bucket| bucket.id).collect()
         };

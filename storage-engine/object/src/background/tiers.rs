@@ -1,16 +1,16 @@
 //! [`TierKeeper`]: the background task that checks the health of the tiers, runs restores, and sweeps all tiered
 //! versions once a day.
 
-use crate::Error;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::system::document::SystemDocument;
 use crate::metadata::tier::{ColdCopy, ColdId, Restore, Tiers};
 use crate::pool::Sets;
 use crate::set::blob::BlobSet;
+use crate::{Bucket, Error};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::lifecycle::midnight_after;
@@ -127,10 +127,10 @@ impl TierKeeper {
         loop {
             let begun = Instant::now();
             let (documents, through) = self.system.documents_after(COLD_COPIES, after.as_deref()).await?;
-            let buckets = if documents.is_empty() { Vec::new() } else { self.buckets.list().await? };
-            let keep_purged = buckets.iter().filter(|bucket| bucket.keeps_purged()).map(|bucket| bucket.id).collect();
+            let buckets = if documents.is_empty() { Vec::new() } else { self.buckets.list_stored().await? };
+            let buckets = buckets.into_iter().map(|bucket| (bucket.id, bucket)).collect();
             for document in &documents {
-                if let Err(err) = self.tend(document, &keep_purged).await {
+                if let Err(err) = self.tend(document, &buckets).await {
                     worker::fail(
                         "Cannot check a tiered version; the next sweep will retry.",
                         format_args!("{}: {err}", document.key),
@@ -146,16 +146,16 @@ impl TierKeeper {
         }
     }
 
-    async fn tend(&self, document: &SystemDocument, keep_purged: &BTreeSet<BucketId>) -> Result<(), Error> {
+    async fn tend(&self, document: &SystemDocument, buckets: &BTreeMap<BucketId, Bucket>) -> Result<(), Error> {
         let now = self.sets.clock.now_millis();
         let mut copy = ColdCopy::from_document(document)?;
         if copy.restore_until.is_some_and(|until| until <= now) {
             copy = self.tiers.swap_copy(ColdCopy { restore_until: None, restored: BlobSet::default(), ..copy }).await?;
         }
-        let record = self.sets.read_one(copy.bucket, &copy.key, copy.version).await?.map(|(record, _)| record);
-        let is_same = record.as_deref().and_then(ColdId::of) == Some(copy.id);
-        let is_overwritten = copy.version.is_null() && !is_same;
-        let needed = record.filter(|r| !is_overwritten && (r.version.is_live() || keep_purged.contains(&r.bucket)));
+        let bucket = buckets.get(&copy.bucket);
+        let needed =
+            self.tiers.holder(&copy, bucket.map(|it| &*it.name), bucket.is_some_and(Bucket::keeps_purged)).await?;
+        let is_same = needed.as_ref().and_then(ColdId::of) == Some(copy.id);
         match (needed, copy.deleted_at) {
             (None, None) => drop(self.tiers.swap_copy(ColdCopy { deleted_at: Some(now), ..copy }).await?),
             (None, Some(at)) if now >= at + GRACE_MILLIS => {

@@ -10,11 +10,13 @@ mod cache;
 mod configured;
 pub mod document;
 pub(crate) mod fence;
+pub(crate) mod kept;
 mod lifecycles;
 pub mod lock;
 pub(crate) mod migration;
 pub mod name;
 pub mod quota;
+mod shadow;
 pub mod sharing;
 pub mod state;
 pub mod team;
@@ -47,12 +49,13 @@ pub struct Buckets {
     cache: BucketCache,
     unconfigured: Unconfigured,
     pub(crate) lifecycles: KnownLifecycles,
+    pub(crate) shadows: shadow::Shadows,
 }
 
 impl Buckets {
     pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
-        let (cache, unconfigured, lifecycles) = Default::default();
-        Buckets { system, cache, unconfigured, lifecycles }
+        let (cache, unconfigured, lifecycles, shadows) = Default::default();
+        Buckets { system, cache, unconfigured, lifecycles, shadows }
     }
 
     /// Creates a bucket.

@@ -57,6 +57,8 @@ struct Ledger {
 pub(crate) enum QuotaWrite<'a> {
     /// A new version of `key`.
     Object { key: &'a str, size_bytes: u64 },
+    /// A new version that restores an earlier one. The limit for recoverable data must not prevent the recovery.
+    Restore { key: &'a str, size_bytes: u64 },
     /// A part, stored as the system object `document`.
     Part { document: &'a str, size_bytes: u64 },
     /// The completion of an upload to `key`. Its bytes already count as parts.
@@ -67,7 +69,9 @@ impl QuotaWrite<'_> {
     /// What the write adds if it replaces nothing.
     fn adds(self) -> Usage {
         match self {
-            QuotaWrite::Object { size_bytes, .. } => Usage { objects: 1, bytes: size_bytes },
+            QuotaWrite::Object { size_bytes, .. } | QuotaWrite::Restore { size_bytes, .. } => {
+                Usage { objects: 1, bytes: size_bytes }
+            }
             QuotaWrite::Part { size_bytes, .. } => Usage { objects: 0, bytes: size_bytes },
             QuotaWrite::Completion { .. } => Usage { objects: 1, bytes: 0 },
         }
@@ -133,6 +137,17 @@ impl Quotas {
     }
 
     async fn admit(&self, bucket: &Bucket, write: QuotaWrite<'_>, charge: Usage) -> Result<QuotaPermit, Error> {
+        let kept = Usage::from(self.sets.count(BucketId::shadow_of(&bucket.name)));
+        if bucket.quota.for_recoverable().is_reached_by(kept)
+            && !matches!(write, QuotaWrite::Restore { .. })
+            && self.buckets.recovery_window(&bucket.name).await?.is_some()
+        {
+            return Err(Error::QuotaReached(format!(
+                "{0} keeps {1} bytes in {2} deleted versions for its recovery window, and the limit is twice its quota; \
+                 raise the quota, or have an administrator run `isthmus bucket free {0} --yes`",
+                bucket.name, kept.bytes, kept.objects
+            )));
+        }
         let ledger = self.of(bucket.id);
         let adds = write.adds();
         let shared = ledger.commits.clone().read_owned().await;
@@ -164,7 +179,7 @@ impl Quotas {
                 Ok(Usage { objects: 0, bytes })
             }
             _ if bucket.versioning == Versioning::Enabled => Ok(Usage::default()),
-            QuotaWrite::Object { key, .. } | QuotaWrite::Completion { key } => {
+            QuotaWrite::Object { key, .. } | QuotaWrite::Restore { key, .. } | QuotaWrite::Completion { key } => {
                 let null = self.sets.read_one(bucket.id, key, VersionId::NULL).await?;
                 let live = null.as_ref().map(|(record, _)| &record.version).filter(|version| version.is_live());
                 let birth = live.and_then(|version| version.birth.as_ref());

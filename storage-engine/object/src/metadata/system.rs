@@ -2,7 +2,7 @@
 pub mod document;
 pub mod secret;
 mod spares;
-mod turns;
+pub(super) mod turns;
 
 use crate::pool::Sets;
 use std::sync::Arc;

@@ -26,7 +26,7 @@ impl Sets {
     }
 
     /// Commits a record whose test requires that the record with the same data is unchanged. The data may therefore stay in a
-    /// pool that is draining: the drain has not come past it yet.
+    /// pool that is draining: the drain has not come past it yet. The same holds for a kept record.
     pub(crate) async fn rewrite(&self, mut draft: RecordDraft<'_>) -> Result<Record, Error> {
         draft.traceparent.take_if(|traceparent| traceparent == MOVED);
         Box::pin(self.write_to_pools(&*self.ready().await?, draft, true)).await

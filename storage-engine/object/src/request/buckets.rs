@@ -103,6 +103,7 @@ impl BucketAdmin {
             }
         }
         note_former(&self.system, held.bucket.id).await?;
+        Box::pin(self.buckets.keep_bucket(held)).await?;
         Box::pin(self.buckets.note_deletion(held)).await?;
         self.buckets.swap_bucket(name, Some(&mark), None).await.map(drop)
     }

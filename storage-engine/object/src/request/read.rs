@@ -2,6 +2,7 @@
 //!
 //! Metadata comes from a read quorum, and data from any k shards (`blob`). A version that has not been replicated here
 //! yet can be read from another site (`neighbour`).
+pub(crate) mod history;
 pub mod list;
 pub(crate) mod neighbour;
 
@@ -213,7 +214,10 @@ impl Reader {
         id: VersionId,
         range: Range<u64>,
     ) -> Result<Body, Error> {
-        let opened = self.read_version(bucket, key, id).await?;
+        let opened = match bucket.strip_suffix(history::WITH_KEPT) {
+            Some(name) => Box::pin(self.open_recoverable(name, key, id)).await?,
+            None => self.read_version(bucket, key, id).await?,
+        };
         let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
         if range.start > range.end || range.end > size {
             return Err(Error::Invalid(format!(

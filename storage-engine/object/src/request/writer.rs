@@ -1,4 +1,7 @@
 //! Writes versions, and changes to them, on behalf of clients, other sites and lifecycle rules.
+mod keep;
+
+use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
 use crate::pool::Sets;
 use crate::set::ErasureSet;
@@ -16,14 +19,15 @@ const LOG_TARGET: &str = "storage_engine::object::operation::writer";
 /// Commits new versions, and changes to existing ones, to an erasure set.
 pub struct VersionWriter {
     pub(crate) sets: Arc<Sets>,
+    buckets: Arc<Buckets>,
     /// Knows which states of a version the change feed's consumers have received.
     feed: Arc<Feed>,
     pub(crate) origin: Origin,
 }
 
 impl VersionWriter {
-    pub(crate) fn new(sets: Arc<Sets>, feed: Arc<Feed>, origin: Origin) -> Self {
-        VersionWriter { sets, feed, origin }
+    pub(crate) fn new(sets: Arc<Sets>, buckets: Arc<Buckets>, feed: Arc<Feed>, origin: Origin) -> Self {
+        VersionWriter { sets, buckets, feed, origin }
     }
 
     /// Creates a [`Stamp`], which records the time of a change and this store as its origin.
@@ -68,7 +72,9 @@ impl VersionWriter {
     /// Other sites may hold the overwritten null version under a derived version ID, so a tombstone for that ID is
     /// written too. It keeps the old content from coming back, and replicates like any permanent delete.
     pub(crate) async fn write_for_client(&self, bucket: &Bucket, draft: RecordDraft<'_>) -> Result<Record, Error> {
-        if !matches!(draft.id, NewId::Null) || !bucket.may_share_null_versions() {
+        if !matches!(draft.id, NewId::Null)
+            || !(bucket.may_share_null_versions() || self.buckets.recovery_window(&bucket.name).await?.is_some())
+        {
             return self.sets.write(draft).await;
         }
         // Boxed, so that this rare path does not enlarge the future of every write.
@@ -84,7 +90,7 @@ impl VersionWriter {
         by: Origin,
     ) -> Result<Record, Error> {
         let before = self.null_record(bucket, draft.key).await?;
-        let written = self.sets.write(draft).await?;
+        let written = self.write_null(bucket, draft, None).await?;
         let order = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.clone());
         let replaced = before.filter(|before| bucket.may_share_null_versions() && order(before) < order(&written));
         let stamp = Stamp::new(self.sets.clock.stamp(written.version.max_hlc()), by);

@@ -4,6 +4,7 @@ use super::ErasureSet;
 use super::ballot::Fanout;
 use super::blob::BlobSet;
 use super::hedge::ask_every;
+use super::misses::Lag;
 use crate::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -204,8 +205,10 @@ impl ErasureSet {
 
     /// Whether a drive must keep its shard of a blob that a record in `bucket` has stopped referencing (rule 44). The drive may
     /// have missed the version that has taken over the parts of an upload, and a write quorum of shards is not enough for that.
+    /// A drive that is behind may also have missed a kept record or another version that shares the blob.
     pub(crate) async fn is_needed_elsewhere(&self, drive: &dyn StoreDrive, bucket: BucketId, blob: Uuid) -> bool {
-        if !self.quorum.adapts_code() || bucket != BucketId::SYSTEM || planted::has(Planted::SharedShardsFreed) {
+        let is_part = self.quorum.adapts_code() && bucket == BucketId::SYSTEM;
+        if (!is_part && self.misses.lag(drive.slot()).lag == Lag::None) || planted::has(Planted::SharedShardsFreed) {
             return false;
         }
         if matches!(drive.needs_blob(blob).await, Ok(true)) {

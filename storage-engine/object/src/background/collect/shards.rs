@@ -20,7 +20,7 @@ use uuid::Uuid;
 /// How often the drives are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The grace period on a drive that is short of space.
-const SHORT_GRACE: Duration = Duration::from_secs(15);
+pub(crate) const SHORT_GRACE: Duration = Duration::from_secs(15);
 /// Blobs that a drive frees at a time; its writes wait meanwhile.
 const BLOBS_AT_ONCE: usize = 250;
 /// How often blobs that had to stay are looked at again.
@@ -111,9 +111,7 @@ impl ShardCollector {
             let found = local.dropped_blobs(from, through, BLOBS_AT_ONCE).await.map_err(unavailable)?;
             let (is_last, last) = (found.len() < BLOBS_AT_ONCE, found.last().map_or(through, |dropped| dropped.lsn));
             if locked.is_none() && !found.is_empty() {
-                let buckets = self.buckets.list().await?.into_iter();
-                locked =
-                    Some(buckets.filter(|bucket| bucket.lock.is_some()).map(|bucket| (bucket.id, bucket)).collect());
+                locked = Some(self.buckets.locked().await?);
             }
             let (mut free, mut staying) = (Vec::new(), Vec::new());
             for dropped in found {
@@ -194,6 +192,9 @@ impl ShardCollector {
 async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
     let mut kept = KeptBytes::default();
     for (dropped, is_locked) in staying {
+        if is_locked && dropped.bucket.is_shadow() {
+            continue; // The version itself has dropped the blob too.
+        }
         let sum = if is_locked { &mut kept.for_locks } else { &mut kept.for_readers };
         *sum += drive.dead_shard_bytes(dropped.blob).await.unwrap_or(0);
     }

@@ -76,6 +76,6 @@ impl UploadCleaner<'_> {
     }
 }
 
-fn bucket_of(upload: &SystemDocument) -> Option<BucketId> {
+pub(crate) fn bucket_of(upload: &SystemDocument) -> Option<BucketId> {
     Uuid::try_parse(upload.key.strip_prefix(PREFIX)?.get(..32)?).ok().map(BucketId)
 }

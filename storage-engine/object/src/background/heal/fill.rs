@@ -179,7 +179,7 @@ impl Healer {
         let own = standing.whole_through.and_then(|places| Some(places.get(drive.slot())?.0));
         let Some(filled) = standing.filled.filter(|_| own != drive.incarnation()) else { return Ok(()) };
         self.decide_unflagged(drive, BucketId::SYSTEM, filled.head).await?;
-        for bucket in self.store.buckets.list().await? {
+        for bucket in self.store.buckets.list_stored().await? {
             self.decide_unflagged(drive, bucket.id, filled.head).await?;
         }
         Ok(())
@@ -203,7 +203,7 @@ impl Healer {
             return Ok(());
         }
         self.set.misses.settle().await;
-        let buckets = self.store.buckets.list().await?;
+        let buckets = self.store.buckets.list_stored().await?;
         let keeps_purged = |id| buckets.iter().find(|bucket| bucket.id == id).is_none_or(Bucket::keeps_purged);
         for some in changed.chunks(VERSIONS_AT_ONCE) {
             let reads = some.iter().map(|(bucket, key, id)| self.set.read_stored_version(*bucket, key, *id));
@@ -242,7 +242,7 @@ impl Healer {
             let system =
                 BucketSpan { bucket: BucketId::SYSTEM, keeps_purged: true, from: &position, heads: &to, note: &|_| () };
             self.copy(targets, &system).await?;
-            let buckets = self.store.buckets.list().await?;
+            let buckets = self.store.buckets.list_stored().await?;
             let weights: Vec<f64> = buckets.iter().map(|b| self.set.count(b.id).versions.max(1) as f64).collect();
             let (total, mut done) = (weights.iter().sum::<f64>(), 0.0);
             for (bucket, weight) in buckets.iter().zip(weights) {

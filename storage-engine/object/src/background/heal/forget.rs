@@ -10,7 +10,7 @@ use crate::metadata::damage;
 use crate::request::buckets::FORMER;
 use crate::{Bucket, Error};
 use futures::future::{join_all, try_join_all};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use storage_core::worker;
@@ -19,7 +19,7 @@ use storage_drive::sync::Mutex;
 use storage_drive::{DriveSlot, Logged, Lsn};
 use storage_model::quorum::forget::{DeletedVersion, is_deleted};
 use storage_model::quorum::participant::KeyView;
-use storage_model::record::{BucketId, COLD_COPIES, JOURNAL, PACKS};
+use storage_model::record::{BucketId, COLD_COPIES, JOURNAL, PACKS, RECOVERABLE};
 use storage_model::version::{Ballot, Hlc, Version, VersionKind};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -33,8 +33,8 @@ const PAGE: usize = 256;
 /// Changes whose tombstones are sorted together before they are packed. With keys of usual length their names take 3 MB.
 const BATCH_CHANGES: usize = 32_768;
 /// The prefixes of the system objects that come and go in large numbers, and whose delete markers are dropped.
-const PREFIXES: [&str; 9] =
-    [COLD_COPIES, PACKS, JOURNAL, damage::PREFIX, "upload/", "part/", "piece/", "lifecycle/", FORMER];
+const PREFIXES: [&str; 10] =
+    [COLD_COPIES, PACKS, JOURNAL, damage::PREFIX, "upload/", "part/", "piece/", "lifecycle/", FORMER, RECOVERABLE];
 
 /// The progress of tombstone garbage collection.
 #[derive(Default)]
@@ -164,8 +164,12 @@ impl Healer {
     async fn forget_below(&self, floor: Ballot) -> Result<usize, Error> {
         let source = &self.slots[self.forgetting.state().source];
         let mut count = self.forget_from(source, BucketId::SYSTEM, floor, None).await?.0;
-        for bucket in self.store.buckets.list().await? {
-            let floor = match (bucket.keeps_purged(), self.forgetting.state().locked_for) {
+        let buckets = self.store.buckets.list().await?;
+        // By name, because dropping a tombstone in the shadow bucket would free the same data.
+        let keep_purged: BTreeSet<_> =
+            buckets.iter().filter(|it| it.keeps_purged()).map(|it| it.name.clone()).collect();
+        for bucket in [buckets, self.store.buckets.list_shadows().await?].concat() {
+            let floor = match (keep_purged.contains(&bucket.name), self.forgetting.state().locked_for) {
                 (false, _) => floor,
                 (true, Some(time)) => {
                     // By the clock as well: the floor may be ahead of it.
@@ -193,9 +197,14 @@ impl Healer {
         let mut count = 0;
         let documents = self.store.system.documents(FORMER).await?;
         let buckets = if documents.is_empty() { Vec::new() } else { self.store.buckets.list().await? };
+        // Other sites may still ask for the tombstones of a recoverable bucket.
+        let recoverable = self.store.buckets.deleted(None).await?;
         for document in documents {
             let id = document.key.strip_prefix(FORMER).and_then(|id| Uuid::try_parse(id).ok());
             let Some(id) = id.map(BucketId).filter(|_| document.order.hlc <= floor) else { continue };
+            if recoverable.iter().any(|deleted| deleted.held.bucket.id == id) {
+                continue;
+            }
             // The document was written before the bucket was deleted, which may have failed.
             let is_there = buckets.iter().any(|bucket| bucket.id == id);
             let mut is_done = true;

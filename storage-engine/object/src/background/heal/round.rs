@@ -221,7 +221,8 @@ impl Healer {
         if drives.is_empty() {
             return Ok(());
         }
-        let mut buckets: Vec<BucketId> = self.store.buckets.list().await?.iter().map(|bucket| bucket.id).collect();
+        let mut buckets: Vec<BucketId> =
+            self.store.buckets.list_stored().await?.iter().map(|bucket| bucket.id).collect();
         buckets.sort_by_cached_key(|bucket| Reverse(self.set.count(*bucket).bytes));
         buckets.truncate(SPOT_CHECKED_BUCKETS);
         join_all(drives.into_iter().map(|drive| self.repairer.spot_check(drive, &buckets))).await.into_iter().collect()

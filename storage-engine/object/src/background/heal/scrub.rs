@@ -72,7 +72,7 @@ impl Healer {
             Next::Begin(place) => place,
             Next::Read(through) => {
                 // If the buckets cannot be listed, the step itself reports that.
-                let buckets = self.store.buckets.list().await.map_or(0, |buckets| buckets.len());
+                let buckets = self.store.buckets.list_stored().await.map_or(0, |buckets| buckets.len());
                 let wanted = if buckets > FEW_BUCKETS { buckets as Lsn } else { 1 };
                 if std::mem::replace(step_min, wanted) < wanted {
                     return true;
@@ -126,7 +126,7 @@ impl Healer {
     }
 
     async fn read_again(&self, drive: &dyn StoreDrive, after: Lsn, through: Lsn) -> Result<(), Ended> {
-        let buckets = self.store.buckets.list().await.map_err(|error| Ended::Unreachable(error.to_string()))?;
+        let buckets = self.store.buckets.list_stored().await.map_err(|error| Ended::Unreachable(error.to_string()))?;
         // A purge under object lock may turn out to be void, so bytes of purged versions count there.
         let buckets = buckets.iter().map(|Bucket { id, lock, .. }| (*id, lock.is_some()));
         for (bucket, keeps_purged) in buckets.chain([(BucketId::SYSTEM, true)]) {

@@ -106,7 +106,7 @@ impl Remover<'_> {
             Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
             Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
             _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due).await,
-            _ => self.purge_due(bucket.id, rules, due).await,
+            _ => self.purge_due(bucket, rules, due).await,
         }
     }
 
@@ -199,14 +199,15 @@ impl Remover<'_> {
         Ok(Removed::from(due.fate))
     }
 
-    async fn purge_due(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+    async fn purge_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
         let (key, id) = (due.version.key.as_str(), due.version.id);
-        let Some((now, is_latest)) = self.sets.read_one(bucket, key, id).await? else { return Ok(Removed::Changed) };
+        let Some((now, is_latest)) = self.sets.read_one(bucket.id, key, id).await? else { return Ok(Removed::Changed) };
         if !now.version.is_live() || !is_still_due(rules, due, &now.version, is_latest) {
             return Ok(Removed::Changed);
         }
-        self.purge_by_lifecycle(bucket, &now.version, due.at).await?;
-        if due.fate == Fate::Purge { self.check_purge(bucket, rules, due).await } else { Ok(Removed::Marker) }
+        Box::pin(self.writer.keep(bucket, &now.version, &Stamp::new(due.at, Origin::lifecycle()))).await?;
+        self.purge_by_lifecycle(bucket.id, &now.version, due.at).await?;
+        if due.fate == Fate::Purge { self.check_purge(bucket.id, rules, due).await } else { Ok(Removed::Marker) }
     }
 
     /// After a permanent delete, checks that the lifecycle rules still called for deleting the version. Restores the

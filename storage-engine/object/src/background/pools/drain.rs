@@ -123,11 +123,19 @@ impl<'a> Pass<'a> {
             sets.quiesce().await;
         }
         let buckets = self.pools.buckets.list().await?;
-        self.pools.drains.begin(&self.pool, self.start, buckets.iter().map(|bucket| bucket.id).collect());
+        let stored = self.pools.buckets.list_stored().await?;
+        self.pools.drains.begin(&self.pool, self.start, stored.iter().map(|bucket| bucket.id).collect());
         // Open uploads go first, so that completing them need not copy their parts.
         for bucket in [None].into_iter().chain(buckets.iter().map(Some)).collect::<Vec<_>>() {
             for set in &self.pool.sets {
                 self.drain_bucket(set, bucket).await?;
+            }
+        }
+        // A kept record is written beside its version's data, so only now can no new one come to this pool.
+        self.pools.buckets.shadows.keys.wait_for_all().await;
+        for shadow in self.pools.buckets.list_shadows().await? {
+            for set in &self.pool.sets {
+                self.drain_bucket(set, Some(&shadow)).await?;
             }
         }
         Ok(self.obstacle.into_inner())
@@ -203,6 +211,7 @@ impl<'a> Pass<'a> {
         // A pass can take days, in which the bucket may begin to use tiers or to replicate.
         let bucket = match source.bucket {
             None => None,
+            Some(shadow) if shadow.id.is_shadow() => Some(shadow.clone()),
             Some(bucket) => match self.pools.buckets.bucket_to_read(&bucket.name).await {
                 Err(Error::NoSuchBucket(_)) => return Ok(None),
                 bucket => Some(bucket?),

@@ -240,7 +240,7 @@ impl Buckets {
     }
 
     /// Reads all configurations of a bucket in one scan.
-    pub(super) async fn stored_documents(
+    pub(crate) async fn stored_documents(
         &self,
         bucket: BucketId,
     ) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error> {

@@ -58,6 +58,16 @@ pub struct Exceeded {
 }
 
 impl Quota {
+    /// Returns the limit for a bucket's recoverable data. At twice the quota, a full bucket can be emptied and filled again.
+    pub(crate) fn for_recoverable(self) -> Quota {
+        let double = |limit: Option<u64>| limit.map(|limit| limit.saturating_mul(2).max(1));
+        Quota { bytes: double(self.bytes), objects: double(self.objects) }
+    }
+
+    pub(crate) fn is_reached_by(self, used: Usage) -> bool {
+        self.check(used, Usage { objects: 1, bytes: 1 }).is_err()
+    }
+
     /// Checks whether a bucket may grow. A limit refuses only growth, even if the bucket is already above it.
     pub(crate) fn check(self, used: Usage, growth: Usage) -> Result<(), Exceeded> {
         let check = |unit, advice, limit: Option<u64>, used: u64, growth: u64| match limit {

@@ -82,6 +82,8 @@ pub struct Sharing {
     pub is_selected: bool,
     pub window: Option<HistoryWindow>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryWindow>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<Team>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim: Option<StoredClaim>,
@@ -91,6 +93,14 @@ pub struct Sharing {
 }
 
 impl Sharing {
+    /// Sets the recovery window for what is removed from now on.
+    pub fn set_recovery(&mut self, days: Option<u32>, now: Hlc) {
+        if self.recovery.map(|window| window.days) != days {
+            let since_millis = self.recovery.map_or(now.millis(), |window| window.start_millis(now.millis()));
+            self.recovery = days.map(|days| RecoveryWindow { days, since_millis });
+        }
+    }
+
     /// Sets the history window. An unchanged one keeps its timestamp.
     pub fn set_window(&mut self, days: Option<u32>, now: Hlc) {
         if self.window.map(|window| window.days) != days {
@@ -115,6 +125,27 @@ impl Sharing {
 pub struct HistoryWindow {
     pub(crate) days: u32,
     pub(crate) hlc: u64,
+}
+
+pub(crate) const DAY_MILLIS: u64 = 86_400_000;
+
+/// How long this site keeps what is removed from a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RecoveryWindow {
+    pub days: u32,
+    /// Before this time there was no window, or a shorter one has freed what was removed then.
+    since_millis: u64,
+}
+
+impl RecoveryWindow {
+    pub(crate) fn millis(self) -> u64 {
+        u64::from(self.days) * DAY_MILLIS
+    }
+
+    /// Returns the earliest time that the window covers.
+    pub(crate) fn start_millis(self, now_millis: u64) -> u64 {
+        self.since_millis.max(now_millis.saturating_sub(self.millis()))
+    }
 }
 
 impl Bucket {

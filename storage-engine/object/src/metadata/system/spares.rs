@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_drive::sync::Mutex;
-use storage_model::record::{BucketId, SPARES};
+use storage_model::record::{BucketId, RECOVERABLE, SPARES};
 use storage_model::version::{Order, Version};
 
 /// The prefixes of the system objects that are copied. Each comes after those that it refers to.
-const ESSENTIAL: [&str; 9] = [
+const ESSENTIAL: [&str; 10] = [
     "master-key/",
     "account-pages/",
     "accounts",
@@ -25,6 +25,7 @@ const ESSENTIAL: [&str; 9] = [
     "minio-compatibility",
     "deleted-bucket/",
     "bucket-document/",
+    RECOVERABLE,
     "bucket/",
 ];
 const WRITES_AT_ONCE: usize = 32;

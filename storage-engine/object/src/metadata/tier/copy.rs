@@ -2,6 +2,7 @@
 use super::Tiers;
 use super::chunk::{Chunk, chunks};
 use crate::Error;
+use crate::metadata::bucket::kept::Kept;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::set::blob::BlobSet;
 use std::collections::BTreeMap;
@@ -19,8 +20,9 @@ impl ColdId {
     pub(crate) fn of(record: &Record) -> Option<ColdId> {
         let blobs =
             record.blobs.iter().map(|blob| blob.first_id().as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
+        let id = if record.bucket.is_shadow() { Kept::of(record).ok()?.entry.version.id } else { record.id() };
         // Rotated, because both ids begin with about the same time, which would cancel out.
-        Some(ColdId(blobs ^ u128::from_be_bytes(*record.id().as_bytes()).rotate_left(64)))
+        Some(ColdId(blobs ^ u128::from_be_bytes(*id.as_bytes()).rotate_left(64)))
     }
 
     pub(crate) fn document_key(self) -> String {
@@ -153,6 +155,21 @@ impl Tiers {
     /// [`Error::Unavailable`].
     pub(crate) async fn is_cold(&self, record: &Record) -> Result<bool, Error> {
         Ok(record.bucket != BucketId::SYSTEM && self.cold_copy(ColdId::of(record)).await?.is_some())
+    }
+
+    /// Returns the version or the kept record that needs a tiered copy. `name` is that of its bucket, if it is known.
+    pub(crate) async fn holder(
+        &self,
+        copy: &ColdCopy,
+        name: Option<&str>,
+        keeps_purged: bool,
+    ) -> Result<Option<Record>, Error> {
+        let is_same = |record: &Record| ColdId::of(record) == Some(copy.id);
+        let own = self.sets.read_one(copy.bucket, &copy.key, copy.version).await?.map(|(it, _)| it.into_record());
+        let own = own.filter(|it| (is_same(it) || !copy.version.is_null()) && (it.version.is_live() || keeps_purged));
+        let (None, Some(name)) = (&own, name) else { return Ok(own) };
+        let kept = self.sets.read_key(BucketId::shadow_of(name), &copy.key).await?;
+        Ok(kept.into_iter().find(|record| record.version.is_live() && is_same(record)))
     }
 
     /// Returns the system object of a tiered copy, even if the transition is incomplete.

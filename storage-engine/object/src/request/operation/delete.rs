@@ -121,6 +121,15 @@ fn is_absent(latest: Option<&Record>, base: Option<&Order>) -> bool {
 }
 
 impl VersionWriter {
+    /// Permanently deletes a version without waiting for other sites.
+    pub(crate) async fn purge_version(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<(), Error> {
+        let options = DeleteOptions { conditions: Conditions::default(), bypass: false, traceparent: None };
+        if id.is_null() {
+            return self.purge_null(bucket, key, &options, true).await.map(drop);
+        }
+        self.purge(bucket, key, id, &options).await.map(drop)
+    }
+
     /// Permanently deletes a version. Also returns the change, unless there was nothing left to delete.
     async fn purge(
         &self,
@@ -136,6 +145,7 @@ impl VersionWriter {
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
             let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.sets.clock.present())?;
             let stamp = self.stamp(self.sets.clock.stamp(found.version.max_hlc())).removing(&found.version);
+            Box::pin(self.keep(bucket, &found.version, &stamp)).await?;
             let is_guarded = !seen.is_empty();
             let purges = Purges::one(seen, stamp);
             let purge = Version { later_guards, purges, ..Version::blank(key, id) };

@@ -152,6 +152,9 @@ impl Replicas {
         }
         let mut after = held.clone();
         if merge::join(&mut after, &news).changed {
+            if let Some(purge) = after.purged().filter(|_| !superseded) {
+                Box::pin(self.writer.keep(bucket, &whole, purge)).await?;
+            }
             self.writer.join(bucket.id, news, &held, traceparent).await?;
             if after.has_void_purge() && !was_void {
                 self.writer.report_void_purge(&after);
@@ -191,10 +194,12 @@ impl Replicas {
     ) -> Result<(), Error> {
         let id = if version.id.is_null() { NewId::Null } else { NewId::Given(version.id) };
         let make = |_, _, _| version.clone();
-        self.sets
-            .write(RecordDraft { bucket: bucket.id, key: &version.key, id, make: &make, data, test, traceparent })
-            .await?;
-        Ok(())
+        let draft = RecordDraft { bucket: bucket.id, key: &version.key, id, make: &make, data, test, traceparent };
+        if version.id.is_null() {
+            let dated = version.birth.as_ref().map(|birth| birth.order.hlc);
+            return Box::pin(self.writer.write_null(bucket, draft, dated)).await.map(drop);
+        }
+        self.sets.write(draft).await.map(drop)
     }
 
     /// Stores and verifies the data of a new replica. Returns `None` if the version has data that was not sent.

@@ -106,8 +106,12 @@ impl VersionWriter {
         change: &Version,
         traceparent: Option<String>,
     ) -> Result<Option<Applied>, Error> {
-        if !merge::join(&mut held.version.clone(), change).changed {
+        let mut joined = held.version.clone();
+        if !merge::join(&mut joined, change).changed {
             return Ok(Some(Applied::AlreadyPresent));
+        }
+        if let Some(purge) = joined.purged() {
+            Box::pin(self.keep(bucket, &held.version, purge)).await?;
         }
         let join = |_, mine: &mut Version| _ = merge::join(mine, change);
         Ok(self.rewrite_null(bucket, held, &join, traceparent).await?.then_some(Applied::Applied))

@@ -292,7 +292,7 @@ pub(super) async fn gather_pieces(
     Ok(Some(data))
 }
 
-fn version_prefix(bucket: BucketId, version: VersionId) -> String {
+pub(crate) fn version_prefix(bucket: BucketId, version: VersionId) -> String {
     format!("{PREFIX}{}/{version}/", bucket.0.as_simple())
 }
 fn piece_key(bucket: BucketId, version: VersionId, number: u32) -> String {

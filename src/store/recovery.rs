@@ -1,0 +1,66 @@
+//! [`Recovery`]: typed calls for the history of a bucket name, and for freeing and erasing recoverable data.
+use crate::{Body, Error, Store};
+use std::ops::Range;
+use storage_model::version::VersionId;
+pub use storage_object::recovery::*;
+
+/// The recoverable data of a store. Versions are named by their [`source_id`].
+#[derive(Clone, Copy)]
+pub struct Recovery<'a>(pub &'a dyn Store);
+
+/// Sends a request, and unpacks the response of the same name.
+macro_rules! ask {
+    ($store:expr, $name:ident $arguments:tt) => {
+        match $store.recovery(Request::$name $arguments).await? {
+            Some(Response::$name(response)) => Ok(response),
+            _ => Err(unsupported()),
+        }
+    };
+}
+
+fn unsupported() -> Error {
+    Error::Invalid("this store keeps no recoverable data, because it is external or runs an earlier release".into())
+}
+
+impl Recovery<'_> {
+    /// Returns one page of the live and kept versions of a bucket name.
+    pub async fn history(&self, query: HistoryQuery) -> Result<HistoryPage, Error> {
+        ask!(self.0, History(query))
+    }
+
+    /// Looks up a live or kept version.
+    pub async fn entry(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Entry>, Error> {
+        ask!(self.0, Entry { bucket: bucket.into(), key: key.into(), id: *id.as_bytes() })
+    }
+
+    /// Streams a byte range of a live or kept version. SSE-C data stays encrypted.
+    pub async fn read(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
+        self.0.pieces().ok_or_else(unsupported)?.read_range(&format!("{bucket}{WITH_KEPT}"), key, id, range).await
+    }
+
+    /// Lists the buckets that have had a name, oldest first.
+    pub async fn incarnations(&self, bucket: &str) -> Result<Vec<Incarnation>, Error> {
+        ask!(self.0, Incarnations { bucket: bucket.into() })
+    }
+
+    /// Describes every bucket name that has a recovery window or recoverable data.
+    pub async fn usage(&self) -> Result<Vec<Recoverable>, Error> {
+        let Some(Response::Usage(all)) = self.0.recovery(Request::Usage).await? else { return Ok(Vec::new()) };
+        Ok(all)
+    }
+
+    /// Creates an empty bucket with the settings of a deleted one, or fails with [`Error::BucketExists`].
+    pub async fn revive(&self, bucket: &str, incarnation: &str) -> Result<(), Error> {
+        ask!(self.0, Revive { bucket: bucket.into(), incarnation: incarnation.into() })
+    }
+
+    /// Frees one page of kept versions before their time.
+    pub async fn free(&self, request: Free) -> Result<Freed, Error> {
+        ask!(self.0, Free(request))
+    }
+
+    /// Runs one step of an erasure.
+    pub async fn erase(&self, request: Erase) -> Result<Erased, Error> {
+        ask!(self.0, Erase(request))
+    }
+}

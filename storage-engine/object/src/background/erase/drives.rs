@@ -1,0 +1,146 @@
+//! The steps of an erasure that run on every drive. A drive that fails is reported, and does not stop the others.
+use crate::background::collect::shards::SHORT_GRACE;
+use crate::pool::{PoolState, SetId, Sets};
+use crate::set::ErasureSet;
+use crate::set::misses::Lag;
+use anyhow::{Context as _, Result, bail, ensure};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_drive::interface::{DriveMaintenance, RequestError, StoreDrive};
+use storage_drive::{DroppedBlob, Error};
+use storage_model::record::BucketId;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+/// The dropped blobs that are read at a time. One version drops at most 10,000, so each page gets further.
+const PAGE: usize = 16_384;
+/// How long a drive gets to catch up with the others, and how often it is checked meanwhile.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+const CATCH_UP_POLL: Duration = Duration::from_millis(100);
+
+/// A drive with its erasure set.
+struct Member {
+    set: Arc<ErasureSet>,
+    drive: Arc<dyn StoreDrive>,
+}
+
+/// Frees the shards of erased versions at once, and checks that they are gone.
+pub(super) async fn free_blobs(sets: &Sets, blobs: &[Uuid], remaining: &mut Vec<String>) {
+    on_each(sets, remaining, |member| member.free_blobs(blobs).boxed()).await;
+}
+
+/// Frees the shards that no record names any more, such as those of an overwritten null version, except in the buckets
+/// `spared`. Returns the drives whose logs can be rewritten next.
+pub(super) async fn free_dropped(
+    sets: &Sets,
+    spared: &BTreeSet<BucketId>,
+    remaining: &mut Vec<String>,
+) -> Vec<(usize, u64)> {
+    for (id, _) in sets.view().entries().filter(|(_, pool)| pool.state == PoolState::Drained) {
+        remaining.push(format!("The drained pool {id} may still have the data: remove the pool, and wipe its drives."));
+    }
+    on_each(sets, remaining, |member| member.free_dropped(spared).boxed()).await
+}
+
+/// Removes freed inline shards from the next log segment of each drive in `places`, and returns the places after that.
+pub(super) async fn rewrite_logs(
+    sets: &Sets,
+    prefix: &str,
+    places: &[(usize, u64)],
+    remaining: &mut Vec<String>,
+) -> Vec<(usize, u64)> {
+    let rewrite = async |member: Member| {
+        let Some((_, segment)) = places.iter().find(|(number, _)| *number == member.number()) else { return Ok(None) };
+        Ok(member.maintenance()?.erase_from_log(prefix, *segment).await?)
+    };
+    on_each(sets, remaining, |member| rewrite(member).boxed()).await
+}
+
+/// Runs `work` on all drives at once, and returns the log segment that each of them names.
+async fn on_each<'a>(
+    sets: &Sets,
+    remaining: &mut Vec<String>,
+    work: impl Fn(Member) -> BoxFuture<'a, Result<Option<u64>>>,
+) -> Vec<(usize, u64)> {
+    let (mut numbers, mut running, mut places) = (Vec::new(), Vec::new(), Vec::new());
+    for set in sets.in_use() {
+        for drive in &set.drives {
+            let member = Member { set: set.clone(), drive: drive.clone() };
+            numbers.push(member.number());
+            running.push(work(member));
+        }
+    }
+    for (number, result) in numbers.into_iter().zip(join_all(running).await) {
+        match result {
+            Ok(segment) => places.extend(segment.map(|segment| (number, segment))),
+            Err(error) => remaining.push(format!("Drive {number} may still have the data: {error}.")),
+        }
+    }
+    places
+}
+
+impl Member {
+    fn number(&self) -> usize {
+        self.set.drive_number(self.drive.slot())
+    }
+
+    fn maintenance(&self) -> Result<&dyn DriveMaintenance> {
+        ensure!(self.drive.health().offline.is_none(), "it is offline");
+        self.drive.maintenance().context("another process maintains it")
+    }
+
+    /// Waits until the drive has every write so far. Only then does it know which shards are needed.
+    async fn caught_up(&self) -> Result<&dyn DriveMaintenance> {
+        let local = self.maintenance()?;
+        let begun = self.set.misses.settle().await;
+        loop {
+            match self.set.misses.lag(self.drive.slot()).lag {
+                Lag::None => return Ok(local),
+                Lag::Since(since) if since > begun => return Ok(local),
+                _ => ensure!(begun.elapsed() < CATCH_UP_MAX, "it is being healed"),
+            }
+            sleep(CATCH_UP_POLL).await;
+        }
+    }
+
+    async fn free_blobs(self, blobs: &[Uuid]) -> Result<Option<u64>> {
+        let blobs: Vec<_> = blobs.iter().copied().filter(|blob| SetId::of_blob(*blob) == self.set.id).collect();
+        // A writer that shares a blob pins it until it has committed, and the wait then gives the drive that record.
+        let unpinned = blobs.iter().filter(|blob| !self.set.pins.has(**blob));
+        let unpinned = unpinned.map(|blob| DroppedBlob { lsn: 0, blob: *blob, bucket: BucketId::SYSTEM }).collect();
+        self.caught_up().await?.free_blobs(unpinned).await?;
+        for blob in blobs {
+            match self.drive.shard_bytes(blob).await {
+                Err(RequestError::Failed(Error::NoShard { .. })) => {}
+                Err(error) => return Err(error.into()),
+                Ok(_) => bail!("it is being read, or a version that stays shares it"),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn free_dropped(self, spared: &BTreeSet<BucketId>) -> Result<Option<u64>> {
+        let local = self.caught_up().await?;
+        let through = *self.drive.head().borrow();
+        let grace_ends = Instant::now() + SHORT_GRACE;
+        let mut from = Some(0);
+        while let Some(lsn) = from {
+            let page = local.dropped_blobs(lsn, through, PAGE).await?;
+            from = page.get(PAGE - 1).map(|last| last.lsn.max(lsn + 1));
+            for dropped in page {
+                if spared.contains(&dropped.bucket) || local.dead_shard_bytes(dropped.blob).await? == 0 {
+                    continue;
+                }
+                // The blob may belong to another key, whose readers need their time to begin.
+                tokio::time::sleep_until(grace_ends).await;
+                let is_shared = self.set.is_needed_elsewhere(&*self.drive, dropped.bucket, dropped.blob).await;
+                ensure!(!is_shared && !self.set.pins.has(dropped.blob), "deleted data is still being read or healed");
+                local.free_blobs(vec![dropped]).await?;
+            }
+        }
+        Ok(Some(0))
+    }
+}

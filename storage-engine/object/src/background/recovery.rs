@@ -1,0 +1,219 @@
+//! Reports and frees what recovery windows keep, and brings deleted buckets back. See `docs/design/recovery.md`.
+mod message;
+
+pub use crate::metadata::bucket::kept::{Entry, source_id};
+pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, WITH_KEPT};
+pub(crate) use message::Stage;
+pub use message::{Erase, EraseStep, Erased, Free, Freed, Incarnation, OPERATION, Recoverable, Request, Response};
+
+use crate::metadata::bucket::Buckets;
+use crate::metadata::bucket::kept::Kept;
+use crate::metadata::bucket::quota::Usage;
+use crate::metadata::bucket::state::{DAY_MILLIS, Sharing, StoredBucket};
+use crate::metadata::system::document::is_race;
+use crate::pool::Sets;
+use crate::request::read::history::{PAGE_MAX, live_records};
+use crate::request::writer::VersionWriter;
+use crate::set::scan::Depth;
+use crate::{Bucket, Error};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker;
+use storage_drive::sync::Mutex;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::VersionKind;
+use tokio::time::Instant;
+
+/// The kept records that are freed at the same time, so that they share the syncs of the drives.
+const AT_ONCE: usize = 64;
+/// The time from the start of one pass over a shadow bucket to the next.
+const PASS_EVERY_MILLIS: u64 = DAY_MILLIS / 4;
+
+/// Administers the shadow buckets and deleted buckets of a store.
+pub(crate) struct Windows {
+    sets: Arc<Sets>,
+    buckets: Arc<Buckets>,
+    writer: Arc<VersionWriter>,
+    passes: Mutex<BTreeMap<String, Pass>>,
+}
+
+/// One search for the expired records of a shadow bucket.
+#[derive(Default)]
+struct Pass {
+    begun_millis: u64,
+    /// Where to continue, or `None` if the pass has ended.
+    next: Option<Position>,
+    /// The buckets of the records that stay.
+    needed: BTreeSet<BucketId>,
+}
+
+impl Windows {
+    pub(crate) fn new(sets: Arc<Sets>, buckets: Arc<Buckets>, writer: Arc<VersionWriter>) -> Self {
+        Windows { sets, buckets, writer, passes: Mutex::default() }
+    }
+
+    /// Describes every name that has a window or recoverable data, sorted by name.
+    pub(crate) async fn usage(&self) -> Result<Vec<Recoverable>, Error> {
+        let deleted = self.buckets.deleted(None).await?.into_iter();
+        let mut latest: BTreeMap<_, _> = deleted.map(|it| (it.held.bucket.name.clone(), (it.held, true))).collect();
+        for bucket in self.buckets.list().await? {
+            latest.extend(self.buckets.current(&bucket.name).await?.map(|held| (bucket.name, (held, false))));
+        }
+        let describe = |(bucket, (held, is_deleted)): (String, (StoredBucket, bool))| {
+            let used = Usage::from(self.sets.count(BucketId::shadow_of(&bucket)));
+            let days = held.recovery_window().map(|window| window.days);
+            let limit =
+                if is_deleted || days.is_none() { Default::default() } else { held.bucket.quota.for_recoverable() };
+            (days.is_some() || used.objects > 0).then_some(Recoverable {
+                bucket,
+                is_deleted,
+                days,
+                versions: used.objects,
+                bytes: used.bytes,
+                limit_bytes: limit.bytes,
+                limit_versions: limit.objects,
+                is_at_limit: limit.is_reached_by(used),
+            })
+        };
+        Ok(latest.into_iter().filter_map(describe).collect())
+    }
+
+    /// Lists the buckets that have had a name, oldest first.
+    pub(crate) async fn incarnations(&self, name: &str) -> Result<Vec<Incarnation>, Error> {
+        let current = self.buckets.current(name).await?;
+        let deleted = self.buckets.deleted(Some(name)).await?;
+        let current = current.filter(|held| deleted.iter().all(|it| it.held.bucket.id != held.bucket.id));
+        let freed_millis = self.buckets.freed_millis(name).await?.unwrap_or(0);
+        let now = self.sets.clock.now_millis();
+        let describe = |held: &StoredBucket, deleted_millis| Incarnation {
+            id: held.bucket.id.0.to_string(),
+            created_millis: held.bucket.created_millis,
+            deleted_millis,
+            complete_since_millis: held.recovery_window().map(|window| window.start_millis(now).max(freed_millis)),
+            object_lock: held.bucket.lock.is_some(),
+        };
+        let deleted = deleted.iter().map(|it| describe(&it.held, Some(it.deleted_millis)));
+        Ok(deleted.chain(current.map(|held| describe(&held, None))).collect())
+    }
+
+    /// Creates an empty bucket with the settings of a deleted one. To other sites it is a new bucket.
+    pub(crate) async fn revive(&self, name: &str, incarnation: &str) -> Result<(), Error> {
+        if self.buckets.current(name).await?.is_some() {
+            return Err(Error::BucketExists);
+        }
+        let mut deleted = self.buckets.deleted(Some(name)).await?.into_iter().map(|it| it.held);
+        let old =
+            deleted.find(|it| it.bucket.id.0.to_string() == incarnation).ok_or(Error::NoSuchBucket(name.into()))?;
+        let Bucket { id, versioning, lock, quota, is_quota_managed, encryption, owner, .. } = old.bucket;
+        let bucket =
+            Bucket { lock, quota, is_quota_managed, encryption, owner, ..self.buckets.new_bucket(name, versioning) };
+        for stored in self.buckets.stored_documents(id).await?.into_values() {
+            self.buckets.swap_shared_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
+        }
+        let Sharing { stamps, owner, window, recovery, team, .. } =
+            Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
+        let ids = [(bucket.id.0.as_simple().to_string(), 0)].into();
+        let sharing = Sharing { ids, stamps, owner, window, recovery, team, ..Sharing::default() };
+        let created = self.buckets.swap_shared_bucket(&bucket, &sharing, None).await;
+        created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
+    }
+
+    /// Frees one page of kept records before their time.
+    pub(crate) async fn free(&self, request: Free) -> Result<Freed, Error> {
+        let Free { bucket, before_millis, dry_run, after } = request;
+        if self.buckets.freed_millis(&bucket).await?.is_none() {
+            return self.buckets.bucket_by_name(&bucket).await.map(|_| Freed::default());
+        }
+        let before_millis = before_millis.min(self.sets.clock.present().millis());
+        let (records, next) = self.select(&bucket, after, |kept| kept.since_millis <= before_millis).await?;
+        if !dry_run && !records.is_empty() {
+            // This comes first, so that the history never counts as complete when it is not.
+            self.buckets.note_shadow(&bucket, before_millis).await?;
+            self.free_all(&records).await?;
+            self.sets.settle_bucket(BucketId::shadow_of(&bucket)).await;
+        }
+        let births = records.iter().filter_map(|record| record.version.birth.as_ref());
+        let sizes: Vec<_> =
+            births.filter(|birth| birth.kind == VersionKind::Object).map(|birth| birth.size_bytes).collect();
+        Ok(Freed { versions: sizes.len() as u64, bytes: sizes.iter().sum(), next })
+    }
+
+    /// Frees what has outlived its window, for about `turn` in each shadow bucket. Returns whether work is left.
+    pub(crate) async fn expire(&self, turn: Duration) -> Result<bool, Error> {
+        let mut earlier = std::mem::take(&mut *self.passes.lock());
+        for Bucket { name, .. } in self.buckets.list_shadows().await? {
+            match self.continue_pass(&name, earlier.remove(&name).unwrap_or_default(), turn).await {
+                Ok(pass) => drop(self.passes.lock().insert(name, pass)),
+                Err(error) => worker::fail(
+                    "Cannot free the data that has left a recovery window; it will be retried.",
+                    format_args!("bucket {name}: {error}"),
+                ),
+            }
+        }
+        Ok(self.passes.lock().values().any(|pass| pass.next.is_some()))
+    }
+
+    async fn continue_pass(&self, name: &str, mut pass: Pass, turn: Duration) -> Result<Pass, Error> {
+        let (now, begun) = (self.sets.clock.now_millis(), Instant::now());
+        if pass.next.is_none() {
+            if now.abs_diff(pass.begun_millis) < PASS_EVERY_MILLIS {
+                return Ok(pass);
+            }
+            pass = Pass { begun_millis: now, ..Pass::default() };
+        }
+        loop {
+            let is_due = |kept: &Kept| {
+                pass.needed.extend((kept.until_millis > now).then(|| kept.bucket()));
+                kept.until_millis <= now
+            };
+            let (records, next) = self.select(name, pass.next.take(), is_due).await?;
+            self.free_all(&records).await?;
+            pass.next = next;
+            if pass.next.is_none() {
+                return self.forget_buckets(name, &pass).await.map(|()| pass);
+            } else if begun.elapsed() >= turn {
+                return Ok(pass);
+            }
+        }
+    }
+
+    /// Forgets the deleted buckets that a finished pass has found expired, and finally the shadow bucket.
+    async fn forget_buckets(&self, name: &str, pass: &Pass) -> Result<(), Error> {
+        for deleted in self.buckets.deleted(Some(name)).await? {
+            let until = deleted.deleted_millis + deleted.held.recovery_window().map_or(0, |window| window.millis());
+            if until < pass.begun_millis && !pass.needed.contains(&deleted.held.bucket.id) {
+                self.buckets.forget_deleted(&deleted.held.bucket).await?;
+            }
+        }
+        // Tombstones count, because they are only collected while the bucket is listed.
+        if self.sets.scan(BucketId::shadow_of(name), "", None, 1, Depth::Latest).await?.keys.is_empty() {
+            self.buckets.forget_shadow(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the records in one page of a shadow bucket that `is_meant` selects, and where the next page starts.
+    async fn select(
+        &self,
+        name: &str,
+        after: Option<Position>,
+        mut is_meant: impl FnMut(&Kept) -> bool,
+    ) -> Result<(Vec<Record>, Option<Position>), Error> {
+        let (records, next) =
+            live_records(&self.sets, &[BucketId::shadow_of(name)], "", after.as_ref(), PAGE_MAX).await?;
+        let select = |record| Kept::of(&record).map(|kept| is_meant(&kept).then_some(record)).transpose();
+        Ok((records.into_iter().filter_map(select).collect::<Result<_, _>>()?, next))
+    }
+
+    async fn free_all(&self, records: &[Record]) -> Result<(), Error> {
+        for some in records.chunks(AT_ONCE) {
+            join_all(some.iter().map(|record| self.writer.free_kept(record)))
+                .await
+                .into_iter()
+                .try_for_each(|freed| freed)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! The requests of the private API about recoverable data, and their responses. Times are Unix milliseconds.
+use super::{Entry, HistoryPage, HistoryQuery, Position};
+use serde::{Deserialize, Serialize};
+
+/// The name of a [`Request`] in the private API.
+pub const OPERATION: &str = "recovery";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Request {
+    History(HistoryQuery),
+    Entry { bucket: String, key: String, id: [u8; 16] },
+    Incarnations { bucket: String },
+    Usage,
+    Revive { bucket: String, incarnation: String },
+    Free(Free),
+    Erase(Erase),
+}
+
+/// The response to the [`Request`] of the same name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Response {
+    History(HistoryPage),
+    Entry(Option<Entry>),
+    Incarnations(Vec<Incarnation>),
+    Usage(Vec<Recoverable>),
+    Revive(()),
+    Free(Freed),
+    Erase(Erased),
+}
+
+/// What is kept for a bucket name. Delete markers are not counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recoverable {
+    pub bucket: String,
+    pub is_deleted: bool,
+    /// The recovery window, or `None` if it was removed.
+    pub days: Option<u32>,
+    pub versions: u64,
+    pub bytes: u64,
+    pub limit_bytes: Option<u64>,
+    pub limit_versions: Option<u64>,
+    /// Whether writes are refused because of a limit.
+    pub is_at_limit: bool,
+}
+
+/// One of the buckets that have had a name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Incarnation {
+    pub id: String,
+    pub created_millis: u64,
+    pub deleted_millis: Option<u64>,
+    /// The earliest time whose state is fully kept, or `None` without a recovery window.
+    pub complete_since_millis: Option<u64>,
+    pub object_lock: bool,
+}
+
+/// Asks to free what this store removed up to a time. Repeat it with each [`Freed::next`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Free {
+    pub bucket: String,
+    pub before_millis: u64,
+    pub dry_run: bool,
+    pub after: Option<Position>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Freed {
+    pub versions: u64,
+    pub bytes: u64,
+    pub next: Option<Position>,
+}
+
+/// Asks to erase the live and kept versions of a key or prefix. Repeat it with each [`Erased::next`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Erase {
+    pub bucket: String,
+    pub key: String,
+    pub is_prefix: bool,
+    /// Versions with a later date stay.
+    pub through_millis: u64,
+    pub dry_run: bool,
+    pub step: Option<EraseStep>,
+}
+
+/// The result of one step. The data has left the drives if no step reports anything as `locked` or `remaining`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Erased {
+    pub versions: u64,
+    pub bytes: u64,
+    /// The versions that Object Lock protects.
+    pub locked: u64,
+    /// Sentences that say where data may be left.
+    pub remaining: Vec<String>,
+    pub next: Option<EraseStep>,
+}
+
+/// Where an erasure continues.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EraseStep(pub(crate) Stage);
+
+/// The stages of an erasure in their order, each with the last key that is finished.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    Uploads(Option<String>),
+    Versions(Option<String>),
+    Tiers(Option<String>),
+    Shards,
+    /// The number of each unfinished drive, and its next log segment.
+    Logs(Vec<(usize, u64)>),
+}

@@ -1,0 +1,103 @@
+//! The format of kept records, which hold removed versions for a recovery window. This module does no I/O.
+//!
+//! A kept record is a live record in the shadow bucket. It has the key, the date and the blobs of the removed version.
+//! Everything else is a [`Kept`] in the place of its ACL, where the last writer wins, so a repeated delete can renew it.
+use crate::Error;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{AccessList, Birth, Order, Stamp, Version, VersionId, VersionKind};
+use uuid::Uuid;
+
+/// How many IDs a version's kept record can have. The ID of a freed record is taken until its tombstone is collected.
+const IDS: u8 = 4;
+
+/// A live or removed version in the history of a bucket name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Entry {
+    /// An object or a delete marker, with its birth and without purges.
+    #[serde(with = "in_base64")]
+    pub version: Version,
+    /// When the version was permanently deleted or replaced, or `None` if it is live.
+    pub removed_millis: Option<u64>,
+    /// Whether this store has the data. It does not if another site deleted the version before it was replicated.
+    pub has_data: bool,
+}
+
+impl Entry {
+    pub(crate) fn live(version: Version) -> Entry {
+        Entry { version: Version { purges: Default::default(), ..version }, removed_millis: None, has_data: true }
+    }
+
+    /// Returns the ID by which requests name this version.
+    pub fn source_id(&self) -> VersionId {
+        source_id(&self.version)
+    }
+}
+
+/// Returns an ID that also tells the null versions of a key apart.
+pub fn source_id(version: &Version) -> VersionId {
+    version.displaced_id().unwrap_or(version.id)
+}
+
+/// What a kept record says about its version.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Kept {
+    pub(crate) entry: Entry,
+    /// The ID of the version's bucket, to which its data keys are bound.
+    pub(crate) bucket: u128,
+    /// When this store removed the version. Unlike the time in `entry`, no other site can influence it.
+    pub(crate) since_millis: u64,
+    pub(crate) until_millis: u64,
+}
+
+impl Kept {
+    pub(crate) fn of(record: &Record) -> Result<Kept, Error> {
+        let kept = record.version.access.as_ref().and_then(|access| serde_json::from_str(&access.text).ok());
+        kept.ok_or_else(|| Error::Corrupt(format!("cannot decode a recoverable version of key {:?}", record.key())))
+    }
+
+    pub(crate) fn bucket(&self) -> BucketId {
+        BucketId(Uuid::from_u128(self.bucket))
+    }
+
+    /// Returns the change that stores this state in the kept record `id`.
+    pub(crate) fn to_change(&self, id: VersionId, stamp: Stamp) -> Version {
+        let text = serde_json::to_string(self).expect("it consists of numbers and text");
+        Version { access: Some(AccessList::new(stamp, text)), ..Version::blank(&self.entry.version.key, id) }
+    }
+
+    /// Returns a new kept record of the version with this birth. The drives count it only if it has data.
+    pub(crate) fn to_version(&self, id: VersionId, birth: &Birth) -> Version {
+        let order = Order { version_id: id, ..birth.order.clone() };
+        let change = self.to_change(id, Stamp::new(order.hlc, order.origin.clone()));
+        let (kind, size_bytes) =
+            if self.entry.has_data { (birth.kind, birth.size_bytes) } else { (VersionKind::DeleteMarker, 0) };
+        Version { birth: Some(Birth { size_bytes, ..Birth::blank(order, kind) }), ..change }
+    }
+}
+
+/// Returns the IDs that the kept record of a version may have, in the order in which they are used.
+pub(crate) fn kept_ids(source: VersionId) -> impl Iterator<Item = VersionId> {
+    (0..IDS).map(move |number| {
+        let hash = Sha256::new().chain_update(source.as_bytes()).chain_update([number]).finalize();
+        VersionId::from_bytes(std::array::from_fn(|at| hash[at]))
+    })
+}
+
+mod in_base64 {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use serde::de::Error as _;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use storage_model::version::Version;
+
+    pub(super) fn serialize<S: Serializer>(version: &Version, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&STANDARD.encode(version.to_bytes()))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Version, D::Error> {
+        let bytes = STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)?;
+        Version::from_bytes(&bytes).map_err(D::Error::custom)
+    }
+}

@@ -1,0 +1,188 @@
+//! Lists the buckets that clients cannot see: shadow buckets, and the deleted buckets of a recovery window.
+//!
+//! All buckets that ever have one name share a shadow bucket, which holds their kept records. The system object
+//! `recoverable/NAME` is written before the first of them, so that healing finds them all. `recoverable/NAME/ID` has the settings
+//! of a deleted bucket. It is written before the deletion, and counts only once that bucket is gone.
+use super::state::{RecoveryWindow, StoredBucket};
+use super::{Buckets, document_key, from_document};
+use crate::metadata::system::document::{DocumentContent, SystemDocument};
+use crate::metadata::system::turns::Turns;
+use crate::{Bucket, Error, Versioning};
+use std::collections::{BTreeMap, BTreeSet};
+use storage_model::record::{BucketId, RECOVERABLE};
+use tokio::sync::{Mutex, MutexGuard};
+
+/// The field of a shadow bucket with the time up to which an administrator has freed it.
+const FREED: &str = "freed_millis";
+/// The field of a deleted bucket with the time of its deletion.
+const DELETED: &str = "deleted_millis";
+
+/// The system objects by their keys without the prefix, or `None` if they must be read again.
+type Cached = Option<BTreeMap<String, SystemDocument>>;
+
+#[derive(Default)]
+pub(crate) struct Shadows {
+    cached: Mutex<Cached>,
+    /// Held for a key from the read of a version until its kept record is written, and while such a record is freed.
+    pub(crate) keys: Turns<1_024>,
+}
+
+pub(crate) struct DeletedBucket {
+    pub(crate) held: StoredBucket,
+    pub(crate) deleted_millis: u64,
+}
+
+impl StoredBucket {
+    pub(crate) fn recovery_window(&self) -> Option<RecoveryWindow> {
+        self.sharing.as_ref()?.recovery
+    }
+}
+
+fn time(document: &SystemDocument, field: &str) -> u64 {
+    document.content.fields.get(field).and_then(|millis| millis.parse().ok()).unwrap_or(0)
+}
+
+fn deleted_key(bucket: &Bucket) -> String {
+    format!("{}/{}", bucket.name, bucket.id.0.as_simple())
+}
+
+fn below<'a>(cached: &'a Cached, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a SystemDocument)> {
+    cached
+        .iter()
+        .flat_map(move |all| all.range(prefix.to_owned()..))
+        .take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+impl Buckets {
+    /// Returns the bucket that has this name now.
+    pub(crate) async fn current(&self, name: &str) -> Result<Option<StoredBucket>, Error> {
+        match self.stored_bucket(name).await {
+            Err(Error::NoSuchBucket(_)) => Ok(None),
+            held => held.map(Some),
+        }
+    }
+
+    pub(crate) async fn recovery_window(&self, name: &str) -> Result<Option<RecoveryWindow>, Error> {
+        Ok(self.current(name).await?.and_then(|held| held.recovery_window()))
+    }
+
+    /// Lists every bucket whose records the drives must keep: those of clients, deleted ones, and shadow buckets.
+    pub(crate) async fn list_stored(&self) -> Result<Vec<Bucket>, Error> {
+        let mut all = self.list().await?;
+        let listed: BTreeSet<_> = all.iter().map(|bucket| bucket.id).collect();
+        let deleted = self.deleted(None).await?.into_iter().map(|it| Bucket { lock: None, ..it.held.bucket });
+        all.extend(deleted.filter(|bucket| !listed.contains(&bucket.id)));
+        all.extend(self.list_shadows().await?);
+        Ok(all)
+    }
+
+    /// Returns the buckets with Object Lock by their own IDs and those of their shadow buckets. A lock can still cancel a
+    /// delete after its kept record was freed, and the version then needs the same blobs.
+    pub(crate) async fn locked(&self) -> Result<BTreeMap<BucketId, Bucket>, Error> {
+        let locked = self.list().await?.into_iter().filter(|bucket| bucket.lock.is_some());
+        Ok(locked.flat_map(|it| [(BucketId::shadow_of(&it.name), it.clone()), (it.id, it)]).collect())
+    }
+
+    /// Describes the shadow bucket of a name, under that name.
+    pub(crate) fn shadow(&self, name: &str) -> Bucket {
+        Bucket { id: BucketId::shadow_of(name), uses_tiers: true, ..self.new_bucket(name, Versioning::Enabled) }
+    }
+
+    pub(crate) async fn list_shadows(&self) -> Result<Vec<Bucket>, Error> {
+        let cached = self.lock_shadows().await?;
+        Ok(cached
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .filter(|key| !key.contains('/'))
+            .map(|name| self.shadow(name))
+            .collect())
+    }
+
+    /// Lists the deleted buckets of one name or of all, oldest first.
+    pub(crate) async fn deleted(&self, name: Option<&str>) -> Result<Vec<DeletedBucket>, Error> {
+        let prefix = name.map_or_else(String::new, |name| format!("{name}/"));
+        let mut noted = Vec::new();
+        for (key, document) in below(&*self.lock_shadows().await?, &prefix) {
+            let Some((name, _)) = key.split_once('/') else { continue };
+            let held = from_document(&SystemDocument { key: document_key(name), ..document.clone() })?;
+            noted.push(DeletedBucket { held, deleted_millis: time(document, DELETED) });
+        }
+        let present: BTreeSet<_> = match name {
+            _ if noted.is_empty() => return Ok(noted),
+            Some(name) => self.current(name).await?.iter().map(|held| held.bucket.id).collect(),
+            None => self.list().await?.iter().map(|bucket| bucket.id).collect(),
+        };
+        noted.retain(|it| !present.contains(&it.held.bucket.id));
+        noted.sort_by_key(|it| (it.deleted_millis, it.held.order.hlc));
+        Ok(noted)
+    }
+
+    /// Returns up to when the shadow bucket of a name was freed early, or `None` if there is no such bucket.
+    pub(crate) async fn freed_millis(&self, name: &str) -> Result<Option<u64>, Error> {
+        Ok(self.lock_shadows().await?.as_ref().and_then(|all| all.get(name)).map(|it| time(it, FREED)))
+    }
+
+    /// Ensures that the shadow bucket of a name is listed, and counts as freed at least up to this time.
+    pub(crate) async fn note_shadow(&self, name: &str, freed_millis: u64) -> Result<(), Error> {
+        let mut cached = self.lock_shadows().await?;
+        if cached.as_ref().and_then(|all| all.get(name)).is_some_and(|it| time(it, FREED) >= freed_millis) {
+            return Ok(());
+        }
+        let fields = [(FREED.to_owned(), freed_millis.to_string())].into();
+        self.write_shadows(&mut cached, name, Some(DocumentContent { fields, ..Default::default() })).await
+    }
+
+    /// Saves the settings of a bucket that is about to be deleted, if it has a window or may have kept records.
+    pub(crate) async fn keep_bucket(&self, held: &StoredBucket) -> Result<(), Error> {
+        if held.recovery_window().is_none() && self.freed_millis(&held.bucket.name).await?.is_none() {
+            return Ok(());
+        }
+        self.note_shadow(&held.bucket.name, 0).await?;
+        let mut content = held.content(false);
+        content.fields.insert(DELETED.to_owned(), self.system.sets.clock.now_millis().to_string());
+        self.write_shadows(&mut *self.lock_shadows().await?, &deleted_key(&held.bucket), Some(content)).await
+    }
+
+    pub(crate) async fn forget_deleted(&self, bucket: &Bucket) -> Result<(), Error> {
+        self.write_shadows(&mut *self.lock_shadows().await?, &deleted_key(bucket), None).await
+    }
+
+    /// Removes a shadow bucket that was found empty, unless it may have been used since.
+    pub(crate) async fn forget_shadow(&self, name: &str) -> Result<(), Error> {
+        let mut cached = self.lock_shadows().await?;
+        let has_deleted = below(&cached, &format!("{name}/")).next().is_some();
+        if has_deleted || self.current(name).await?.is_some() {
+            return Ok(());
+        }
+        self.write_shadows(&mut cached, name, None).await
+    }
+
+    async fn lock_shadows(&self) -> Result<MutexGuard<'_, Cached>, Error> {
+        let mut cached = self.shadows.cached.lock().await;
+        if cached.is_none() {
+            let documents = Box::pin(self.system.documents(RECOVERABLE)).await?;
+            *cached = Some(documents.into_iter().map(|it| (it.key[RECOVERABLE.len()..].to_owned(), it)).collect());
+        }
+        Ok(cached)
+    }
+
+    async fn write_shadows(
+        &self,
+        cached: &mut Cached,
+        name: &str,
+        content: Option<DocumentContent>,
+    ) -> Result<(), Error> {
+        // A write that fails or is dropped has an unknown outcome, and leaves the cache empty.
+        let mut all = cached.take().unwrap_or_default();
+        let key = format!("{RECOVERABLE}{name}");
+        if let Some(content) = content {
+            let order = Box::pin(self.system.put_document(&key, &content)).await?;
+            all.insert(name.to_owned(), SystemDocument { key, order, content });
+        } else {
+            Box::pin(self.system.delete_key(&key)).await?;
+            all.remove(name);
+        }
+        *cached = Some(all);
+        Ok(())
+    }
+}

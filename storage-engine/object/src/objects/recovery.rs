@@ -1,0 +1,40 @@
+//! The methods of [`Objects`] for recoverable data.
+use super::Store;
+use crate::background::erase::Eraser;
+use crate::background::recovery::{Request, Response};
+use crate::metadata::bucket::state::StoredBucket;
+use crate::{Error, Objects};
+use futures::future::BoxFuture;
+use storage_model::version::VersionId;
+
+impl Objects {
+    /// Executes an administrator's request about recoverable data.
+    #[doc(hidden)]
+    pub fn recovery(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
+        let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, .. } = &*self.0;
+        Box::pin(async move {
+            Ok(match request {
+                Request::History(query) => Response::History(reader.history(&query).await?),
+                Request::Entry { bucket, key, id } => {
+                    Response::Entry(reader.history_entry(&bucket, &key, VersionId::from_bytes(id)).await?)
+                }
+                Request::Incarnations { bucket } => Response::Incarnations(windows.incarnations(&bucket).await?),
+                Request::Usage => Response::Usage(windows.usage().await?),
+                Request::Revive { bucket, incarnation } => {
+                    windows.revive(&bucket, &incarnation).await.map(Response::Revive)?
+                }
+                Request::Free(request) => Response::Free(windows.free(request).await?),
+                Request::Erase(request) => {
+                    let eraser = with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations });
+                    Response::Erase(Box::pin(eraser.erase(request)).await?)
+                }
+            })
+        })
+    }
+
+    /// Lists the deleted buckets of a name that are still recoverable, oldest first.
+    #[doc(hidden)]
+    pub async fn deleted_buckets(&self, name: &str) -> Result<Vec<StoredBucket>, Error> {
+        Ok(self.0.buckets.deleted(Some(name)).await?.into_iter().map(|deleted| deleted.held).collect())
+    }
+}

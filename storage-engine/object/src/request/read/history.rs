@@ -1,0 +1,186 @@
+//! Reads the history of a bucket name: its live versions together with the kept ones.
+//!
+//! A version is kept before it is removed, so every reader takes the live bucket first and the shadow bucket second.
+use super::Reader;
+use crate::metadata::bucket::kept::{Entry, Kept, kept_ids, source_id};
+use crate::pool::Sets;
+use crate::set::scan::{Depth, ScannedKey};
+use crate::{Error, OpenedVersion};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Hlc, VersionId};
+
+/// The most keys in a page.
+pub(crate) const PAGE_MAX: usize = 1_000;
+/// About the most versions of one key that a page takes from each bucket.
+const VERSIONS_MAX: usize = 128;
+/// A page ends with the key at which its versions reach this size.
+const PAGE_BYTES: usize = 1 << 20;
+/// Follows a bucket name in a request for a byte range, to ask for a live or kept version by its source ID.
+pub const WITH_KEPT: &str = "@recoverable";
+
+/// Asks for one page of a history.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HistoryQuery {
+    pub bucket: String,
+    pub prefix: String,
+    pub after: Option<Position>,
+    /// The most keys to return.
+    pub limit: usize,
+}
+
+/// The place at which a page ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub key: String,
+    /// The HLC of the newest versions of the key that are still to come, or `None` if the key is finished.
+    rest: Option<u64>,
+}
+
+impl Position {
+    /// Returns the position behind all versions of a key.
+    pub fn after(key: impl Into<String>) -> Position {
+        Position { key: key.into(), rest: None }
+    }
+}
+
+/// Versions by ascending key, each key's newest first. A page may be empty, or end inside a key.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HistoryPage {
+    pub entries: Vec<Entry>,
+    pub next: Option<Position>,
+}
+
+impl Reader {
+    pub(crate) async fn history(&self, query: &HistoryQuery) -> Result<HistoryPage, Error> {
+        let current = self.buckets.current(&query.bucket).await?.map(|held| held.bucket.id);
+        let buckets: Vec<_> = current.into_iter().chain([BucketId::shadow_of(&query.bucket)]).collect();
+        let (records, next) =
+            live_records(&self.sets, &buckets, &query.prefix, query.after.as_ref(), query.limit).await?;
+        let mut entries: Vec<_> = records.into_iter().map(entry_of).collect::<Result<_, _>>()?;
+        entries.sort_by_cached_key(|it| {
+            let date = it.version.birth.as_ref().map(|birth| (birth.order.hlc, birth.order.origin.clone()));
+            (
+                it.version.key.clone(),
+                Reverse((date, it.source_id(), it.has_data, it.removed_millis.unwrap_or(u64::MAX))),
+            )
+        });
+        entries.dedup_by(|a, b| a.version.key == b.version.key && a.source_id() == b.source_id());
+        Ok(HistoryPage { entries, next })
+    }
+
+    pub(crate) async fn history_entry(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Entry>, Error> {
+        self.find_recoverable(bucket, key, id).await?.map(entry_of).transpose()
+    }
+
+    /// Opens a live or kept version by its source ID. Its record has the IDs of the original bucket and version.
+    pub(crate) async fn open_recoverable(
+        self: &Arc<Self>,
+        bucket: &str,
+        key: &str,
+        id: VersionId,
+    ) -> Result<OpenedVersion, Error> {
+        let mut record = self.find_recoverable(bucket, key, id).await?.ok_or(Error::NoSuchVersion)?;
+        if record.bucket.is_shadow() {
+            let kept = Some(Kept::of(&record)?).filter(|kept| kept.entry.has_data).ok_or(Error::NoSuchVersion)?;
+            record = Record { bucket: kept.bucket(), version: kept.entry.version, ..record };
+        }
+        let current = self.buckets.current(bucket).await?.map(|held| held.bucket);
+        let bucket = current.filter(|it| it.id == record.bucket).unwrap_or_else(|| self.buckets.shadow(bucket));
+        self.opened(&bucket, record.into(), false).await
+    }
+
+    /// Returns the live record of a version, or else its kept record, preferably one with data.
+    async fn find_recoverable(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Record>, Error> {
+        if let Some(held) = self.buckets.current(bucket).await? {
+            for stored in [id, VersionId::NULL] {
+                let record = self.live_record(held.bucket.id, key, stored).await?;
+                if record.as_ref().is_some_and(|record| source_id(&record.version) == id) {
+                    return Ok(record);
+                }
+            }
+        }
+        let mut without_data = None;
+        for id in kept_ids(id) {
+            match self.live_record(BucketId::shadow_of(bucket), key, id).await? {
+                Some(record) if Kept::of(&record)?.entry.has_data => return Ok(Some(record)),
+                record => without_data = without_data.or(record),
+            }
+        }
+        Ok(without_data)
+    }
+
+    async fn live_record(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<Option<Record>, Error> {
+        let found = self.sets.read_one(bucket, key, id).await?;
+        Ok(found.filter(|(record, _)| record.version.is_live()).map(|(record, _)| record.into_record()))
+    }
+}
+
+fn entry_of(record: Record) -> Result<Entry, Error> {
+    Ok(if record.bucket.is_shadow() { Kept::of(&record)?.entry } else { Entry::live(record.version) })
+}
+
+/// Scans several buckets in turn as if they were one. Also returns the last key that is covered, unless the scan is complete.
+pub(crate) async fn scan_together(
+    sets: &Sets,
+    buckets: &[BucketId],
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<(BTreeMap<String, ScannedKey>, Option<String>), Error> {
+    let mut keys = BTreeMap::<String, ScannedKey>::new();
+    let mut ends = Vec::new();
+    for bucket in buckets {
+        let scan = sets.scan(*bucket, prefix, after, limit, Depth::Few).await?;
+        ends.extend(scan.through);
+        for found in scan.keys {
+            let merged = keys.entry(found.key).or_default();
+            merged.records.extend(found.records);
+            merged.has_more |= found.has_more;
+        }
+    }
+    let through = ends.into_iter().chain(keys.keys().nth(limit - 1).cloned()).min();
+    keys.retain(|key, _| through.as_ref().is_none_or(|through| key <= through));
+    Ok((keys, through))
+}
+
+/// Returns one page of the live records of several buckets, and where the next one starts.
+pub(crate) async fn live_records(
+    sets: &Sets,
+    buckets: &[BucketId],
+    prefix: &str,
+    after: Option<&Position>,
+    limit: usize,
+) -> Result<(Vec<Record>, Option<Position>), Error> {
+    let limit = limit.clamp(1, PAGE_MAX);
+    let from = after.and_then(|after| after.rest).map(Hlc::from_bits);
+    let (keys, through) = match after.map(|after| &after.key) {
+        Some(key) if from.is_some() => {
+            ([(key.clone(), ScannedKey { has_more: true, ..Default::default() })].into(), Some(key.clone()))
+        }
+        key => scan_together(sets, buckets, prefix, key.map(String::as_str), limit).await?,
+    };
+    let date = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.hlc);
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for (key, ScannedKey { mut records, has_more, .. }) in keys {
+        let mut rest = None;
+        if has_more {
+            records.clear();
+            for bucket in buckets {
+                let older = sets.older_versions(*bucket, &key, from, limit.min(VERSIONS_MAX)).await?;
+                rest = rest.max(older.next);
+                records.extend(older.records);
+            }
+        }
+        records.retain(|it| it.version.is_live() && date(it) > rest && (from.is_none() || date(it) <= from));
+        bytes += records.iter().map(|record| record.version.to_bytes().len()).sum::<usize>();
+        page.extend(records);
+        if rest.is_some() || bytes >= PAGE_BYTES {
+            return Ok((page, Some(Position { key, rest: rest.map(Hlc::bits) })));
+        }
+    }
+    Ok((page, through.map(Position::after)))
+}

@@ -1,0 +1,135 @@
+//! Writes the kept record of a version before the version is removed, and frees such records.
+//!
+//! A crash between the two steps leaves a kept record of a live version. Readers of the history ignore it, and it expires.
+use super::VersionWriter;
+use crate::metadata::bucket::kept::{Entry, Kept, kept_ids};
+use crate::metadata::bucket::state::RecoveryWindow;
+use crate::set::ballot::{NewId, RecordDraft};
+use crate::set::blob::BlobSet;
+use crate::set::union::order;
+use crate::{Bucket, Error};
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Hlc, Stamp, Version, VersionId};
+
+/// How many versions from just before the window are searched for one that hides an expiring version.
+const SUCCESSORS_MAX: usize = 4;
+
+impl VersionWriter {
+    /// Keeps a version that `purge` is about to delete, if the bucket has a recovery window.
+    pub(crate) async fn keep(&self, bucket: &Bucket, version: &Version, purge: &Stamp) -> Result<(), Error> {
+        let Some(window) = self.buckets.recovery_window(&bucket.name).await? else { return Ok(()) };
+        let _turn = self.buckets.shadows.keys.take(&version.key).await;
+        let held = self.sets.read_one(bucket.id, &version.key, version.id).await?.map(|(record, _)| record);
+        let start = window.start_millis(self.sets.clock.now_millis());
+        // A lifecycle rule dates its purge with the time at which it was due, but the version was visible until now.
+        let removed = Some(purge.hlc).filter(|_| !purge.origin.is_lifecycle());
+        match held.filter(|record| record.version.birth.is_some()) {
+            Some(record) if !record.version.is_live() => Ok(()),
+            Some(record) if removed.is_none() && self.is_hidden_throughout(&record, window).await? => Ok(()),
+            Some(record) => self.write_kept(bucket, window, &record.version, Some(&record), removed).await,
+            // The data never arrived. Without this record, a restore would take an older version for the current one.
+            None if purge.hlc.millis() >= start => self.write_kept(bucket, window, version, None, removed).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Commits a null version, and keeps the one that it replaces if the bucket has a recovery window. `dated` is the date of
+    /// a replica.
+    pub(crate) async fn write_null(
+        &self,
+        bucket: &Bucket,
+        draft: RecordDraft<'_>,
+        dated: Option<Hlc>,
+    ) -> Result<Record, Error> {
+        let Some(window) = self.buckets.recovery_window(&bucket.name).await? else {
+            return self.sets.write(draft).await;
+        };
+        // The lock covers the write too, or a concurrent one could be replaced without having been kept.
+        let _turn = self.buckets.shadows.keys.take(draft.key).await;
+        let Some(null) = self.null_record(bucket, draft.key).await?.filter(|null| null.version.is_live()) else {
+            return self.sets.write(draft).await;
+        };
+        if let Some(test) = draft.test {
+            test(&self.sets.read_key(bucket.id, draft.key).await?)?;
+        }
+        let keep = |removed| Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Some(removed)));
+        let expected = dated.unwrap_or_else(|| self.sets.clock.present());
+        keep(expected).await?;
+        let written = self.sets.write(draft).await?;
+        if let Some(order) = order(&written).filter(|order| order.hlc.millis() > expected.millis()) {
+            // Otherwise the key would seem absent in between. The write is committed, so it must not fail because of that.
+            drop(keep(order.hlc).await);
+        }
+        Ok(written)
+    }
+
+    /// Whether this store has had a newer version for the whole window. Such a version has been recoverable for long enough.
+    async fn is_hidden_throughout(&self, record: &Record, window: RecoveryWindow) -> Result<bool, Error> {
+        let start = Hlc::from_millis(self.sets.clock.now_millis().saturating_sub(window.millis()));
+        let page = self.sets.older_versions(record.bucket, record.key(), Some(start), SUCCESSORS_MAX).await?;
+        Ok(page.records.iter().any(|it| it.version.is_live() && it.ballot <= start && order(it) > order(record)))
+    }
+
+    /// Writes or renews the kept record of a version. `record` has its data. The caller holds the key's lock.
+    async fn write_kept(
+        &self,
+        bucket: &Bucket,
+        window: RecoveryWindow,
+        version: &Version,
+        record: Option<&Record>,
+        removed: Option<Hlc>,
+    ) -> Result<(), Error> {
+        let Some(birth) = &version.birth else { return Ok(()) };
+        self.buckets.note_shadow(&bucket.name, 0).await?;
+        let (shadow, key) = (BucketId::shadow_of(&bucket.name), version.key.as_str());
+        let now = self.sets.clock.present().millis();
+        let entry = Entry {
+            removed_millis: Some(removed.map_or(now, |removed| removed.millis().min(now))),
+            has_data: record.is_some() || birth.size_bytes == 0,
+            ..Entry::live(version.clone())
+        };
+        let mut kept =
+            Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis: now + window.millis() };
+        for id in kept_ids(kept.entry.source_id()) {
+            let Some((held, _)) = self.sets.read_one(shadow, key, id).await? else {
+                let make = |_, _, _| kept.to_version(id, birth);
+                let data = record.map(BlobSet::of).unwrap_or_default();
+                let draft = RecordDraft {
+                    bucket: shadow,
+                    key,
+                    id: NewId::Given(id),
+                    make: &make,
+                    data,
+                    test: None,
+                    traceparent: None,
+                };
+                return self.sets.rewrite(draft).await.map(drop);
+            };
+            let Some(earlier) = held.version.is_live().then(|| Kept::of(&held)).transpose()? else { continue };
+            if record.is_none() {
+                return Ok(());
+            }
+            if earlier.entry.has_data && earlier.entry.version.birth == version.birth {
+                kept.bucket = earlier.bucket;
+                kept.until_millis = kept.until_millis.max(earlier.until_millis);
+                return self.change_kept(&held, |id, stamp| kept.to_change(id, stamp)).await;
+            }
+        }
+        Err(Error::Unavailable("the version cannot be kept for the recovery window yet; retry the request".into()))
+    }
+
+    /// Frees a kept record, unless it was renewed or freed since it was read.
+    pub(crate) async fn free_kept(&self, seen: &Record) -> Result<(), Error> {
+        let _turn = self.buckets.shadows.keys.take(seen.key()).await;
+        let held = self.sets.read_one(seen.bucket, seen.key(), seen.id()).await?;
+        if held.is_none_or(|(held, _)| held.version != seen.version) {
+            return Ok(());
+        }
+        self.change_kept(seen, |id, stamp| Version { purges: stamp.into(), ..Version::blank(seen.key(), id) }).await
+    }
+
+    async fn change_kept(&self, held: &Record, change: impl FnOnce(VersionId, Stamp) -> Version) -> Result<(), Error> {
+        let stamp = self.stamp(self.sets.clock.stamp(held.version.max_hlc()));
+        self.join(held.bucket, change(held.id(), stamp), &held.version, None).await
+    }
+}

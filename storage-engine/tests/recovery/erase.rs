@@ -1,0 +1,86 @@
+//! Erasure, judged by searching the files of all drives.
+use super::*;
+use storage_object::{PartRef, Protection};
+
+async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, Vec<String>) {
+    let is_prefix = key.ends_with('/');
+    let mut request =
+        Erase { bucket: bucket.into(), key: key.into(), is_prefix, through_millis: u64::MAX, dry_run, step: None };
+    let mut total = (0, 0, Vec::new());
+    loop {
+        let done = ask!(rig, Erase(request.clone()));
+        total = (total.0 + done.versions, total.1 + done.locked, [total.2, done.remaining].concat());
+        let Some(next) = done.next else { return total };
+        request.step = Some(next);
+    }
+}
+
+#[test]
+fn live_and_kept_data_leaves_the_files_and_logs_and_other_keys_stay() {
+    block_on(async {
+        let mut rig = Rig::with_windows(2).await;
+        for (bucket, key, erased) in [(VERSIONED, "dir/", "dir/k"), (PLAIN, "di", "di")] {
+            rig.put(bucket, "dir", 3).await;
+            rig.purge(bucket, &rig.put(bucket, "dir2", 7).await).await;
+            for value in [INLINE, IN_FILES] {
+                rig.purge(bucket, &rig.put(bucket, erased, value).await).await;
+                rig.put(bucket, erased, value).await;
+            }
+            for dry_run in [true, false] {
+                assert_eq!(erase(&rig, bucket, key, dry_run).await, (4, 0, vec![]));
+                assert_eq!([INLINE, IN_FILES].map(|value| rig.has_bytes(value)), [dry_run; 2]);
+            }
+            rig.restart(Loss::All);
+            rig.heal().await;
+            assert_eq!((rig.history(bucket, 9).await.len(), rig.kept(bucket).await), (2, vec![7]));
+        }
+    });
+}
+
+#[test]
+fn parts_tiered_data_and_what_was_deleted_long_ago_are_erased_without_a_window() {
+    block_on(async {
+        let (rig, tier) = (Rig::new(format(1, 4)).await, Arc::<MemoryTier>::default());
+        tier.serve(&rig.objects);
+        rig.set_rules(VERSIONED, MOVE_ALL).await;
+        rig.put(VERSIONED, "k", IN_FILES).await;
+        rig.pass_days(2).await;
+        rig.purge(VERSIONED, &rig.put(VERSIONED, "k", INLINE).await).await;
+        rig.collect().await;
+        let objects = &rig.objects;
+        let upload = objects.create_upload(VERSIONED, "k", NewObject::default(), None).await.unwrap();
+        let part = objects.upload_part(VERSIONED, "k", &upload.id, 1, Default::default(), body(bytes_of(INLINE)));
+        let parts = vec![PartRef { number: 1, etag: part.await.unwrap().etag, checksums: Default::default() }];
+        objects
+            .complete_upload(VERSIONED, "k", &upload.id, parts, Default::default(), Default::default())
+            .await
+            .unwrap();
+        objects.create_upload(VERSIONED, "k", NewObject::default(), None).await.unwrap();
+        assert_eq!((tier.count(), rig.has_bytes(INLINE)), (1, true));
+        assert_eq!(erase(&rig, VERSIONED, "k", false).await, (2, 0, vec![]));
+        assert_eq!((tier.count(), rig.has_bytes(INLINE), rig.has_bytes(IN_FILES)), (0, false, false));
+        assert!(objects.uploads(VERSIONED, "").await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn a_locked_version_and_an_offline_drive_are_reported() {
+    block_on(async {
+        let mut rig = Rig::with_windows(1).await;
+        rig.objects.set_lock(VERSIONED, Default::default()).await.unwrap();
+        let protection = Protection { legal_hold: true, ..Default::default() };
+        let held = rig.put_with(VERSIONED, "k", 3, NewObject { protection, ..Default::default() }).await.unwrap();
+        rig.put(VERSIONED, "k", INLINE).await;
+        rig.delete(VERSIONED, "k", None).await.unwrap();
+        rig.objects.settle().await;
+        rig.set_failing(2, true);
+        let (versions, locked, remaining) = erase(&rig, VERSIONED, "k", false).await;
+        assert_eq!((versions, locked, remaining.is_empty()), (1, 1, false));
+        assert!(remaining.iter().all(|why| why.starts_with("Drive 2 ")), "{remaining:?}");
+        rig.restart(Loss::None);
+        rig.heal().await;
+        assert_eq!((erase(&rig, VERSIONED, "k", false).await, rig.has_bytes(INLINE)), ((0, 1, vec![]), false));
+        assert_eq!(rig.get(VERSIONED, "k", None).await.unwrap(), None);
+        assert_eq!(rig.get(VERSIONED, "k", Some(held.id)).await.unwrap(), Some(3));
+    });
+}
