@@ -69,6 +69,8 @@ pub const DATE_AHEAD_MAX_MILLIS: u64 = 100 * 365 * DAY_MILLIS;
 const OFF_MAX_MILLIS: u64 = 365 * DAY_MILLIS;
 /// How long such a store waits for a time service to set the clock.
 const SETTING_MILLIS: u64 = 600_000;
+/// How far the ceiling of a killed process can be above its last reading.
+const UNUSED_MILLIS_MAX: u64 = 3_000;
 const DAY_MILLIS: u64 = 86_400_000;
 
 /// A hybrid logical clock (HLC). Its readings always increase, even if the wall clock goes back, and they order the
@@ -82,6 +84,8 @@ pub struct HlcClock {
     last: Arc<AtomicU64>,
     /// The highest reading that earlier processes can have used; zero: there were none.
     past: Hlc,
+    /// Whether earlier processes followed a faster clock, within the tolerated skew. Dates then continue from their readings.
+    started_behind: bool,
     /// What the wall clock showed at the start.
     started_millis: u64,
     /// The lowest byte of every reading, if readings must differ from those of other primaries.
@@ -109,10 +113,12 @@ impl HlcClock {
     /// this start.
     pub fn new(clock: Arc<dyn Clock>, ceiling: Hlc) -> Self {
         let started_millis = clock.now_millis();
+        let behind_millis = ceiling.millis().saturating_sub(started_millis);
         HlcClock {
             clock,
             last: Arc::new(AtomicU64::new(ceiling.bits())),
             past: ceiling,
+            started_behind: (UNUSED_MILLIS_MAX + 1..=SKEW_MAX_MILLIS).contains(&behind_millis),
             started_millis,
             term_byte: None,
         }
@@ -165,7 +171,7 @@ impl HlcClock {
     pub fn is_ahead(&self, reading: Hlc) -> bool {
         let wall = self.now_millis();
         // Drives promise readings seconds ahead. A process that was killed leaves some behind that nobody used.
-        let skew = if reading.millis() <= self.past.millis() { 0 } else { SKEW_MAX_MILLIS };
+        let skew = if reading.millis() <= self.past.millis() && !self.started_behind { 0 } else { SKEW_MAX_MILLIS };
         wall >= SET_MILLIS && reading.millis() > wall.saturating_add(skew)
     }
     /// Returns the timestamp for a change that is written at the clock reading `reading`. That is normally `reading`

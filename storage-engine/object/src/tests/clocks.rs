@@ -121,6 +121,18 @@ async fn a_killed_process_leaves_no_dates_ahead_behind() {
 }
 
 #[tokio::test]
+async fn dates_keep_rising_across_keys_after_a_restart_with_a_slower_clock() {
+    for behind in [3_001, 30_000, 55_000] {
+        let set = Set::new();
+        let objects = start(&set.drives, NOW);
+        objects.create_bucket("bucket", Versioning::Enabled).await.expect("W");
+        let data = put_as(&objects, "data").await;
+        let commit = put_as(&restart(&set.drives, NOW - behind), "commit").await;
+        assert!(date(&commit) > date(&data), "{behind} ms behind");
+    }
+}
+
+#[tokio::test]
 async fn a_version_dated_ahead_is_retained_as_long_as_any_other() {
     let set = Set::new();
     let ahead = start(&set.drives, NOW + 400 * DAY);
