@@ -233,6 +233,15 @@ fn bandwidth_spaces_versions_out() {
 }
 
 #[test]
+fn data_that_was_not_sent_does_not_delay_the_next_version() {
+    let mut link = up(Settings { bandwidth: Some(356), ..settings() });
+    assert_eq!(pushes(&link.step(10_000, changed(1..=4))).len(), 1);
+    link.refund(178);
+    assert!(pushes(&link.step(10_300, Event::Tick)).is_empty());
+    assert_eq!(pushes(&link.step(10_500, Event::Tick)).len(), 1);
+}
+
+#[test]
 fn suspend_forgets_and_resume_reads_again() {
     let mut link = up(settings());
     link.step(0, changed(1..=3));

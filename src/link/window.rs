@@ -117,6 +117,12 @@ impl Pacer {
         self.free_at_micros.div_ceil(1000)
     }
 
+    /// Takes back the charge for bytes that were not sent after all.
+    pub(super) fn refund(&mut self, bytes: u64, bytes_per_second: u64) {
+        let micros = u128::from(bytes) * 1_000_000 / u128::from(bytes_per_second.max(1));
+        self.free_at_micros = self.free_at_micros.saturating_sub(u64::try_from(micros).unwrap_or(u64::MAX));
+    }
+
     /// Charges `bytes` against the limit `bytes_per_second`. A version larger than the burst allowance is still sent at
     /// once, and later versions wait longer.
     pub(super) fn spend(&mut self, now: Millis, bytes: u64, bytes_per_second: Option<u64>) {

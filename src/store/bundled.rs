@@ -19,6 +19,7 @@ use storage_core::worker::WorkerStatus;
 use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::audit::AuditEntry;
 use storage_object::coordination::{Reply, Request};
+use storage_object::copies::{ReplicaCopy, Restore, Restored};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::Locations;
 use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
@@ -205,6 +206,12 @@ impl Store for BundledStore {
     }
     async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
         self.0.restore_data(bucket, key, id, body).await
+    }
+    async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
+        self.0.0.copies.restore_version(restore, body).await
+    }
+    async fn copy_replica(&self, copy: ReplicaCopy) -> Result<Applied, Error> {
+        self.0.0.copies.copy_replica(copy).await
     }
     fn client(&self) -> Option<&dyn Client> {
         Some(self)

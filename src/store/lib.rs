@@ -34,6 +34,7 @@ use storage_core::worker::WorkerStatus;
 use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::audit::AuditEntry;
 use storage_object::coordination;
+use storage_object::copies::{ReplicaCopy, Restore, Restored};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::Locations;
 use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
@@ -234,6 +235,16 @@ pub trait Store: Send + Sync + 'static {
     /// Gives an existing version its data again, and changes nothing else. The store verifies `body` against its record.
     async fn restore_data(&self, _bucket: &str, _key: &str, _id: VersionId, _body: Body) -> Result<(), Error> {
         Err(Error::Invalid("this store cannot restore the data of a version".into()))
+    }
+    /// Returns one key to an earlier state by adding a version. `body` has the data of a supplied version.
+    #[doc(hidden)]
+    async fn restore_version(&self, _restore: Restore, _body: Option<Body>) -> Result<Restored, Error> {
+        Err(Error::Invalid("only the bundled store can restore earlier versions".into()))
+    }
+    /// Stores a replica, or one of its chunks, from the local versions that it refers to.
+    #[doc(hidden)]
+    async fn copy_replica(&self, _copy: ReplicaCopy) -> Result<Applied, Error> {
+        Ok(Applied::NeedsBody)
     }
     /// Records an operation in the store's audit log. For a store that cannot have one, it goes to the log of the process.
     fn audit(&self, entry: AuditEntry) {

@@ -3,3 +3,4 @@ mod cases;
 mod delayed;
 mod random;
 mod rig;
+mod shared;

@@ -33,6 +33,14 @@ impl Flight {
 }
 
 impl Link {
+    /// Returns bytes to the bandwidth limit, because the peer took them from its own data. It takes effect at the next step.
+    #[doc(hidden)]
+    pub fn refund(&mut self, bytes: u64) {
+        if let Some(rate) = self.settings.bandwidth {
+            self.pacer.refund(bytes, rate);
+        }
+    }
+
     /// Sends the retries that are due. They have priority over new changes, but use at most half of the send window.
     pub(super) fn push_rows(&mut self, now: Millis, out: &mut Vec<Action>) {
         let most = (self.settings.window_versions / 2).max(1).saturating_sub(self.in_flight_rows);

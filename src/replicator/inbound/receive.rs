@@ -6,6 +6,7 @@ mod bucket;
 mod changed_buckets;
 mod deciding;
 mod drill;
+mod references;
 mod shared_bucket;
 pub mod stale_pieces;
 
@@ -38,6 +39,7 @@ use storage_model::version::guard::GuardRefusal;
 use storage_model::version::{Birth, Guards, Stamp, Version, VersionId, VersionKind, merge};
 use storage_model::wire::Fields;
 use storage_object::coordination::Terms;
+use storage_object::copies::References;
 use storage_object::migration::{MigrationPhase, MigrationRequest};
 use tokio::sync::watch;
 use tracing::Instrument;
@@ -95,7 +97,7 @@ impl Receiver for SiteReceiver {
     }
 
     async fn lend(&self, peer: &str, read: ReadRequest) -> ReadAnswer {
-        match self.reader(peer, &read).await {
+        match self.reader(peer, &read.bucket, read.names_destination()).await {
             Ok(reader) => lend(&*self.store, reader, peer, read).await,
             Err(error) => ReadAnswer::Unavailable(error.to_string()),
         }
@@ -183,11 +185,11 @@ impl SiteReceiver {
     }
 
     /// Returns a peer's read permissions for the buckets that a request can refer to.
-    async fn reader(&self, peer: &str, read: &ReadRequest) -> Result<Option<PeerReader>, Error> {
+    async fn reader(&self, peer: &str, bucket: &str, names_destination: bool) -> Result<Option<PeerReader>, Error> {
         let (mut subset, buckets) = self.drills.grants.read(&self.rules, |set, index| {
-            let mut buckets = vec![read.bucket.clone()];
-            if read.names_destination() {
-                buckets.extend_from_slice(index.renamed_to(&read.bucket));
+            let mut buckets = vec![bucket.to_owned()];
+            if names_destination {
+                buckets.extend_from_slice(index.renamed_to(bucket));
             }
             let rules = buckets.iter().flat_map(|bucket| index.subset(set, bucket).rules).collect();
             (RuleSet { sites: set.sites.clone(), rules, ..RuleSet::default() }, buckets)
@@ -243,6 +245,12 @@ impl SiteReceiver {
             let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
+        }
+        if body.is_none() && References::of(&version).sources().next().is_some() {
+            let taking = self.take_referenced(&peer, (&bucket, target), &version, portion, traceparent.clone());
+            if let Some(ack) = Box::pin(taking).await {
+                return ack;
+            }
         }
         let applied = match portion {
             Portion::Whole => self.take_whole(&bucket, target, version, body, traceparent).await,
@@ -311,10 +319,7 @@ impl SiteReceiver {
 
     fn layout(&self, version: &Version, piece_bytes: u64) -> Result<(&dyn Pieces, PieceLayout), Error> {
         let size = version.birth.as_ref().map_or(0, |b| b.sent_bytes());
-        let is_encrypted = version.birth.as_ref().is_some_and(|birth| birth.is_sealed_by_store());
-        let layout = PieceLayout::new(size, piece_bytes).filter(|_| !version.id.is_null());
-        let layout = layout.map(|layout| layout.encrypted(is_encrypted).for_key(&version.key));
-        let layout = layout
+        let layout = PieceLayout::of_version(version, piece_bytes)
             .ok_or_else(|| Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")))?;
         let chunks = self
             .store

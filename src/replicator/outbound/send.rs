@@ -4,6 +4,7 @@
 pub(crate) mod any_node;
 pub mod attempts;
 pub mod claim;
+mod copy_order;
 pub mod endpoint;
 pub mod far_end;
 pub mod foreign;

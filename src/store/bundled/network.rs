@@ -44,6 +44,7 @@ use storage_core::worker::WorkerStatus;
 use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::audit::AuditEntry;
 use storage_object::coordination;
+use storage_object::copies::{self, ReplicaCopy, Restore, Restored};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::{self, Locations};
 use storage_object::migration::{
@@ -144,12 +145,14 @@ impl NetworkStore {
 
     /// Sends a request with a body. It is sent once, because the body cannot be read twice.
     async fn ask_with_body(&self, call: ApiCall, body: Body) -> Result<ApiAnswer, Error> {
+        Ok(self.ask_once(call.operation(), framed(&ApiRequest::from(call).to_bytes()), body).await?.0)
+    }
+
+    async fn ask_once(&self, operation: &str, head: Bytes, body: Body) -> Result<Answered, Error> {
         let (_, sender) = self.line_after(None, Instant::now() + CONNECT_TIMEOUT).await?;
-        let operation = call.operation();
-        let head = framed(&ApiRequest::from(call).to_bytes());
         let failed: Arc<OnceLock<String>> = Arc::default();
         match exchange(sender, operation, request_body(head, body, failed.clone())).await {
-            Ok(answered) => Ok(answered?.0),
+            Ok(answered) => answered,
             Err(ConnectionBroken(why)) => Err(match failed.get() {
                 Some(why) => Error::Body(std::io::Error::other(why.clone())),
                 None => Error::Unavailable(why),
@@ -612,6 +615,18 @@ impl Store for NetworkStore {
             ApiAnswer::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
+    }
+
+    async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
+        let invalid = |error: serde_json::Error| Error::Invalid(format!("{}: {error}", copies::RESTORE_OPERATION));
+        let head = framed(&serde_json::to_vec(&restore).map_err(invalid)?);
+        let (_, mut reader) =
+            self.ask_once(copies::RESTORE_OPERATION, head, stream::iter(body).flatten().boxed()).await?;
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map_err(invalid)
+    }
+
+    async fn copy_replica(&self, copy: ReplicaCopy) -> Result<Applied, Error> {
+        Ok(self.ask_json(copies::REPLICA_OPERATION, copy, CONNECT_TIMEOUT).await?.unwrap_or(Applied::NeedsBody))
     }
 
     fn audit(&self, entry: AuditEntry) {

@@ -118,6 +118,7 @@ impl MadeBy {
 const IS_CONDITIONAL: u32 = 14;
 /// The optional field of a [`Birth`] that marks a delete marker which hid no object. Earlier releases pass it on too.
 const HIDES_NOTHING: u32 = 15;
+// Field 16 names the sources of a copy. The object layer reads and writes it.
 
 impl Birth {
     /// Records that the version was created by a request with a precondition, such as `If-None-Match`.
@@ -130,7 +131,8 @@ impl Birth {
         self.has_flag(IS_CONDITIONAL)
     }
 
-    /// Records that this delete marker's key had no versions, or had already been deleted by a client.
+    /// Records that this delete marker's key had no versions, or had already been deleted by a client. The markers of a
+    /// restore have this flag too, because it exempts a marker from the mass-delete brake.
     pub fn set_hides_nothing(&mut self) {
         self.unknown.put(HIDES_NOTHING, &true);
     }

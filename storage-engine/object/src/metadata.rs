@@ -16,6 +16,7 @@ pub(crate) mod packed;
 pub(crate) mod problems;
 pub(crate) mod quotas;
 pub(crate) mod redundancy;
+pub(crate) mod references;
 #[doc(hidden)]
 pub mod site_roles;
 pub mod system;

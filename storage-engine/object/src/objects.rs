@@ -65,6 +65,7 @@ use super::metadata::tier::Tiers;
 use super::pool::{Pool, Sets};
 use super::request::buckets::BucketAdmin;
 use super::request::coordination::Coordinator;
+use super::request::copies::Copies;
 use super::request::direct::DirectTransfers;
 use super::request::migration::Migrations;
 use super::request::operation::Operations;
@@ -111,7 +112,8 @@ pub struct Store {
     pub(super) bucket_admin: Arc<BucketAdmin>,
     pub(super) replicas: Arc<Replicas>,
     pub(super) coordinator: Arc<Coordinator>,
-    pub(super) operations: Arc<Operations>,
+    pub operations: Arc<Operations>,
+    pub copies: Arc<Copies>,
     pub(super) migrations: Arc<Migrations>,
     pub(super) lifecycles: Arc<Lifecycles>,
     pub(super) pools: Arc<PoolAdmin>,
@@ -189,6 +191,7 @@ impl Objects {
         let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
         let operations =
             shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
+        let copies = shared! { Copies::new(fences, replicas, operations) };
         let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };
         let pools = shared! { PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy) };
@@ -222,6 +225,7 @@ impl Objects {
             replicas,
             coordinator,
             operations,
+            copies,
             migrations,
             lifecycles,
             pools,

@@ -1,6 +1,7 @@
 //! The fourth layer: the requests of clients and of other sites.
 pub(crate) mod buckets;
 pub mod coordination;
+pub mod copies;
 pub mod direct;
 pub mod long_poll;
 pub mod migration;

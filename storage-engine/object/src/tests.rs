@@ -2,6 +2,7 @@
 mod apply;
 mod clocks;
 mod conditions;
+mod copies;
 mod debt;
 mod delete;
 mod doubt;

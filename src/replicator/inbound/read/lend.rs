@@ -76,13 +76,13 @@ impl PeerReader {
     }
 
     /// Whether it may learn about any version of the key.
-    fn may_ask(&self, bucket: &str, key: &str) -> bool {
+    pub(crate) fn may_ask(&self, bucket: &str, key: &str) -> bool {
         let is_sent = |(of, settings): &(String, Settings)| of == bucket && key.starts_with(&settings.prefix);
         self.sent.iter().any(is_sent) || self.may_bring(bucket, key, &[])
     }
 
     /// The version as the peer may read it: without its tags if the rule that sends it keeps them here.
-    fn readable(&self, bucket: &str, mut version: Version) -> Option<Version> {
+    pub(crate) fn readable(&self, bucket: &str, mut version: Version) -> Option<Version> {
         let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
         let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
         let access = version.access.as_ref().map(|a| a.stamp.origin.as_str());

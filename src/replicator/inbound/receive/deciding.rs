@@ -44,7 +44,7 @@ impl SiteReceiver {
 
     /// Has the store decide a write that a peer forwards. It needs the same grant as a replicated version.
     pub(super) async fn decide_forwarded(&self, incoming: Incoming, terms: Terms) -> Ack {
-        let Incoming { site, peer, link, bucket, version, body, traceparent, .. } = incoming;
+        let Incoming { site, peer, link, bucket, version, mut body, traceparent, .. } = incoming;
         if let Err(ack) = self.check(&peer, &link, &bucket, &version, false).await {
             if let Ack::Refused(why) = &ack {
                 self.count_refused(&peer, &bucket, "grant", &why.message);
@@ -55,6 +55,9 @@ impl SiteReceiver {
             let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
+        }
+        if body.is_none() {
+            body = self.read_referenced(&peer, &bucket, &version).await;
         }
         let request = Request::Decide { bucket, site, version: Box::new(version), terms, traceparent };
         Ack::Decided(Box::new(match self.store.coordinate(request, body).await {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
 use storage_object::coordination::{Outcome, Proposal, Reply, Request};
+use storage_object::copies::References;
 use tokio::time::sleep;
 
 /// The writes that are forwarded at once. It is well below the number of versions that a peer receives at once, because a
@@ -52,17 +53,26 @@ impl Coordination {
         let link = link.with_context(|| format!("rule {rule} no longer replicates to site {site}"))?;
         ensure!(!link.view.settings().suspend, "replication to site {site} is suspended");
         let connection = self.connection(link).with_context(|| format!("site {site} is unreachable"))?;
-        let outgoing = Outgoing {
+        let outgoing = |body| Outgoing {
             link: self.owned_name(link).unwrap_or_default(),
             epoch: 0,
             may_send: Arc::new(|| true),
             bucket: link.view.destination.bucket.clone(),
-            body: data.filter(|_| !version.is_delete_marker()),
-            version: *version,
+            body,
+            version: (*version).clone(),
             portion: Portion::Whole,
-            traceparent,
+            traceparent: traceparent.clone(),
             relayed: false,
         };
+        // The deciding site may have the data of a copy. Otherwise the write is proposed again, which is idempotent.
+        let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+        if References::of(&version).covering(0..size).is_some()
+            && let Ok(Ack::Decided(outcome)) = connection.propose(outgoing(None), terms.clone()).await
+            && !matches!(*outcome, Outcome::Failed(_))
+        {
+            return Ok(*outcome);
+        }
+        let outgoing = outgoing(data.filter(|_| !version.is_delete_marker()));
         match connection.propose(outgoing, terms).await.map_err(|error| anyhow!("site {site}: {error}"))? {
             Ack::Decided(outcome) => Ok(*outcome),
             Ack::Refused(why) | Ack::Retry { why, .. } => Err(anyhow!("site {site} refused it: {}", why.message)),

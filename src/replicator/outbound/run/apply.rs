@@ -93,6 +93,7 @@ impl RunningLink<'_> {
     }
 
     fn push_landed(&mut self, Landed { id, pushed, brought }: Landed) -> Result<Event, Ended> {
+        self.link.refund(self.route.limits.copies.take_saved_bytes());
         match pushed {
             Pushed::Done(outcome) => {
                 self.brought = brought;

@@ -1,6 +1,7 @@
 //! Enforces the limits that links share: bandwidth per rule, per peer and per site, and the site's number of versions
 //! in flight. A body is charged in small chunks as it is read, so a large object does not block other transfers for
 //! long. `outbound/links.rs` sets the limits from the resources.
+use super::copy_order::CopyOrder;
 use super::open_reads::OpenReads;
 use crate::sharing::members::clearance::Clearance;
 use futures::StreamExt;
@@ -148,6 +149,7 @@ pub struct LinkLimits {
     /// Microseconds that versions of the link have waited, per limit in the order of [`LIMITS`].
     waited: Arc<[AtomicU64; 4]>,
     pub(super) open_reads: Arc<OpenReads>,
+    pub(crate) copies: Arc<CopyOrder>,
     /// Holds versions back until the peer has the settings of their bucket.
     pub(crate) clearance: Option<Arc<Clearance>>,
     /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
@@ -200,6 +202,7 @@ impl SiteLimits {
             flights: self.flights.clone(),
             waited: Arc::default(),
             open_reads: Arc::default(),
+            copies: Arc::default(),
             clearance: None,
             advance_turn: Arc::default(),
             transfer_turn: Arc::default(),

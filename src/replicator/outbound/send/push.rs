@@ -17,6 +17,7 @@ use isthmus_store::source::Source;
 use isthmus_store::{self as store, Cursor, FeedBatch, Store};
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_model::version::{Version, VersionId, VersionKind};
 use tokio::sync::{Notify, watch};
@@ -178,6 +179,7 @@ impl Route {
                 "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
             return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
         }
+        let turn = self.limits.copies.turn(&version).await;
         if let Some(clearance) = &self.limits.clearance
             && clearance.applies(&self.id, &self.bucket)
             && let Some(pushed) = Box::pin(self.offer(clearance, connection, settings, &version, priority)).await
@@ -186,10 +188,19 @@ impl Route {
         }
         let has_bytes = version.is_live()
             && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);
+        let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+        if turn.may_refer(0..size) {
+            let outgoing = self.outgoing(version.clone(), settings.forward_all);
+            let outgoing = Outgoing { traceparent: traceparent.clone(), ..outgoing };
+            if let Some(answered) = Box::pin(self.refer(connection, outgoing, size, priority)).await {
+                return answered.map_or_else(push_error, push_result);
+            }
+        }
         let mut body = None;
         if let Some(whole) = has_bytes.then(|| self.in_chunks(connection, &version, priority)).flatten() {
-            return whole.push(&version, traceparent, settings.forward_all).await;
+            return whole.push(&version, &turn, traceparent, settings.forward_all).await;
         }
+        turn.release_sources();
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
         if has_bytes && self.losses.may_have_returned(written_at) {
             // The peer probably has it, since it was there when this site had lost it.
@@ -202,7 +213,6 @@ impl Route {
         // This comes before the permit to read, as for chunked transfers, so that neither waits for the other.
         let _flight = self.limits.take_off().await;
         if has_bytes {
-            let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
             let permit = self.limits.open_reads.admit(size, priority).await;
             let _reading = connection.reading();
             match self.source.read_version(&self.bucket, &version.key, version.id).await {
@@ -229,6 +239,24 @@ impl Route {
         }
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
         connection.push_with(outgoing, priority).await.map_or_else(push_error, push_result)
+    }
+
+    /// Sends a copy, or one of its chunks, without its `bytes` of data. Returns `None` if the peer asks for the data, as an
+    /// earlier release always does.
+    async fn refer(
+        &self,
+        connection: &Connection,
+        outgoing: Outgoing,
+        bytes: u64,
+        priority: Priority,
+    ) -> Option<Result<Ack, Error>> {
+        self.limits.pass(HEAD_BYTES).await;
+        let answered = connection.push_with(outgoing, priority).await;
+        if matches!(answered, Ok(Ack::NeedsBody)) {
+            return None;
+        }
+        self.limits.copies.saved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Some(answered)
     }
 
     /// A version to send, without bytes.

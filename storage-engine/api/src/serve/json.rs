@@ -8,6 +8,7 @@ use std::time::Duration;
 use storage_core::feed::activity;
 use storage_core::shared_buckets;
 use storage_core::team_buckets;
+use storage_object::copies;
 use storage_object::holds;
 use storage_object::migration::FORWARDING_OPERATION;
 use storage_object::{Error, journal, locations, site_roles};
@@ -20,6 +21,8 @@ use storage_services::account::sharing;
 pub(super) const OPERATIONS: &[&str] = &[
     sharing::OPERATION,
     activity::OPERATION,
+    copies::RESTORE_OPERATION,
+    copies::REPLICA_OPERATION,
     shared_buckets::OPERATION,
     team_buckets::OPERATION,
     endpoint::OPERATION,
@@ -44,7 +47,8 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         return Err(Error::Unavailable("the store has no primary node".into()));
     }
     let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
-    let message = MessageReader::new(body).message().await?.unwrap_or_default();
+    let mut reader = MessageReader::new(body);
+    let message = reader.message().await?.unwrap_or_default();
     let response = match (operation, &server.accounts) {
         (activity::OPERATION, _) => {
             let (token, wait_millis): (String, u64) = serde_json::from_slice(&message).map_err(invalid)?;
@@ -63,6 +67,14 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
             Some(provisioner) => serde_json::to_vec(&provisioner.endpoint().await?),
             None => return Err(Error::Invalid(format!("{operation} {UNKNOWN_OPERATION}"))),
         },
+        (copies::RESTORE_OPERATION, _) => {
+            let restore = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&server.objects.0.copies.restore_version(restore, Some(reader.rest())).await?)
+        }
+        (copies::REPLICA_OPERATION, _) => {
+            let copy = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&server.objects.0.copies.copy_replica(copy).await?)
+        }
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }

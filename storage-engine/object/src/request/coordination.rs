@@ -21,6 +21,7 @@ mod role;
 mod roles;
 mod synchronous;
 
+pub(crate) use message::encoded;
 pub use message::{
     Barrier, LinkState, Outcome, Proposal, Receipt, Reply, Request, RoleStatus, RoleTerm, RoleView, Status,
     SynchronousStatus, Terms,

@@ -14,9 +14,9 @@ use storage_model::version::guard::{Retention, RetentionMode};
 use storage_model::version::{Birth, Encryption, Hlc, Order, Origin};
 
 /// With two data shards, an object of this size has shard files and three stripes.
-const LARGE: usize = 2_500_000;
+pub(super) const LARGE: usize = 2_500_000;
 
-fn bytes(size: usize) -> Vec<u8> {
+pub(super) fn bytes(size: usize) -> Vec<u8> {
     (0..size).map(|at| (at / 251 + at) as u8).collect()
 }
 
@@ -68,7 +68,7 @@ async fn lose_and_restore(set: &Set, objects: &Objects) {
     }
 }
 
-async fn upload(objects: &Objects, new: NewObject, parts: &[Vec<u8>]) {
+pub(super) async fn upload(objects: &Objects, new: NewObject, parts: &[Vec<u8>]) {
     let customer_key = new.expect.customer_key.clone();
     let upload = objects.create_upload("bucket", "k", new, None).await.expect("the bucket exists");
     let mut refs = Vec::new();
@@ -81,7 +81,7 @@ async fn upload(objects: &Objects, new: NewObject, parts: &[Vec<u8>]) {
     done.expect("all parts were uploaded");
 }
 
-fn plain_and_encrypted() -> [NewObject; 3] {
+pub(super) fn plain_and_encrypted() -> [NewObject; 3] {
     let expect = BodyClaims { customer_key: Some(CustomerKey::new([7; 32])), ..BodyClaims::default() };
     let sse_s3 = NewObject { encryption: Some(Encryption::by_store()), ..NewObject::default() };
     [NewObject::default(), sse_s3, NewObject { expect, ..NewObject::default() }]

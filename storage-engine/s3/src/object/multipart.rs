@@ -22,6 +22,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use storage_object::copies::References;
 use storage_object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart};
 
 /// Highest part number, as in S3.
@@ -110,8 +111,15 @@ pub async fn upload_part(
     let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
     let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
     let expect = with_key(expect, key.as_ref());
-    let part =
-        store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
+    let part = store_part(
+        handler,
+        &extensions,
+        [&input.bucket, &input.key, &input.upload_id],
+        number,
+        expect,
+        (body, References::default()),
+    )
+    .await?;
     let mut output = UploadPartOutput {
         e_tag: Some(ETag::Strong(part.etag)),
         server_side_encryption: encryption::shown(part.encryption.as_ref()),
@@ -152,7 +160,8 @@ pub async fn upload_part_copy(
     }
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
-    let body = bytes_of(&opened, range);
+    let copied = handler.objects.0.copies.references(bucket, &opened, range.clone(), &input.bucket).await;
+    let body = (bytes_of(&opened, range), copied);
     let part =
         store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
     let mut result = CopyPartResult {
@@ -179,14 +188,17 @@ async fn store_part(
     [bucket, key, id]: [&str; 3],
     number: u16,
     expect: BodyClaims,
-    body: Body,
+    (body, copied): (Body, References),
 ) -> S3Result<UploadedPart> {
     match extensions.get::<RemoteUpload>() {
         Some(remote) => {
             handler.objects.begin_transfer();
             remote.upload_part(number, expect, body).await
         }
-        None => handler.objects.upload_part(bucket, key, id, number, expect, body).await.map_err(|e| handler.fail(e)),
+        None => {
+            let storing = handler.objects.0.operations.copy_part(bucket, key, id, number, expect, (body, copied));
+            storing.await.map_err(|e| handler.fail(e))
+        }
     }
 }
 

@@ -169,7 +169,8 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
         None => from.checksums.keys().map(|name| (name.clone(), None)).collect(),
     };
     let body = bytes_of(&opened, 0..from.size_bytes);
-    let writing = handler.objects.put(&input.bucket, &input.key, put, body);
+    let copied = handler.objects.0.copies.references(bucket, &opened, 0..from.size_bytes, &input.bucket).await;
+    let writing = handler.objects.0.operations.put_copy(&input.bucket, &input.key, put, (body, copied));
     let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
     let made = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut result = CopyObjectResult {

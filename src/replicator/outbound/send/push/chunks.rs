@@ -2,6 +2,7 @@
 //! and the rest are sent in parallel. Each chunk is durable on its own, so an interruption loses only the chunks in
 //! flight.
 use super::{Pushed, Route, push_error, push_result};
+use crate::outbound::send::copy_order::Turn;
 use crate::outbound::send::open_reads::holding;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
@@ -55,7 +56,13 @@ impl Route {
 
 impl ChunkedPush<'_> {
     /// Asks the peer which chunks it has, sends the missing ones, and then asks it to assemble the version.
-    pub(crate) async fn push(&self, version: &Version, traceparent: Option<String>, relayed: bool) -> Pushed {
+    pub(crate) async fn push(
+        &self,
+        version: &Version,
+        turn: &Turn,
+        traceparent: Option<String>,
+        relayed: bool,
+    ) -> Pushed {
         let _flight = self.route.limits.take_off().await;
         let piece_bytes = self.layout.piece_bytes();
         let assemble = || Outgoing {
@@ -70,8 +77,9 @@ impl ChunkedPush<'_> {
         };
         let missing = (0..self.layout.count()).filter(|number| !present.contains(number));
         let at_once = if self.connection.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
-        let mut sent =
-            stream::iter(missing).map(|number| self.push_chunk(version, number, relayed)).buffer_unordered(at_once);
+        let mut sent = stream::iter(missing)
+            .map(|number| self.push_chunk(version, turn, number, relayed))
+            .buffer_unordered(at_once);
         while let Some(chunk) = sent.next().await {
             match chunk {
                 Ok(Ack::Applied) => {}
@@ -81,7 +89,7 @@ impl ChunkedPush<'_> {
         self.connection.push(assemble()).await.map_or_else(push_error, push_result)
     }
 
-    async fn push_chunk(&self, version: &Version, number: u32, relayed: bool) -> Result<Ack, Pushed> {
+    async fn push_chunk(&self, version: &Version, turn: &Turn, number: u32, relayed: bool) -> Result<Ack, Pushed> {
         let next = self.next_chunk.lock().await;
         let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.priority).await;
         drop(next);
@@ -94,6 +102,13 @@ impl ChunkedPush<'_> {
             birth.parts.clear();
         });
         let portion = Portion::Piece { piece_bytes: self.layout.piece_bytes(), number, crc64nvme };
+        if let Some(range) = self.layout.range(number).filter(|range| turn.may_refer(range.clone())) {
+            let outgoing = Outgoing { portion, ..self.route.outgoing(slim.clone(), relayed) };
+            match self.route.refer(self.connection, outgoing, range.end - range.start, self.priority).await {
+                Some(answered) => return answered.map_err(push_error),
+                None => turn.release_sources(),
+            }
+        }
         let body = Some(self.route.limits.pace(holding(body, (of_link, of_peer))));
         let outgoing = Outgoing { body, portion, ..self.route.outgoing(slim, relayed) };
         self.connection.push_with(outgoing, self.priority).await.map_err(push_error)

@@ -31,7 +31,7 @@ pub enum Owner<'a> {
 }
 
 impl<'a> Owner<'a> {
-    pub(super) fn of(record: &'a Record, is_of_version: bool) -> Owner<'a> {
+    pub(crate) fn of(record: &'a Record, is_of_version: bool) -> Owner<'a> {
         match is_of_version {
             true => Owner::Version(record.bucket, record.id()),
             false => Owner::Key(record.bucket, record.key()),

@@ -4,6 +4,7 @@
 //! Source: Amazon S3 API Reference, CompleteMultipartUpload; User Guide, "Checking object integrity"
 //! (a composite checksum is the checksum of the parts' checksums, with `-N`; the CRC of the whole follows from
 //! the CRCs and lengths of the parts, so that no byte is read again).
+use crate::metadata::references::References;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::{Conditions, Error, PartRef, UploadChecksum};
 use base64::Engine as _;
@@ -32,7 +33,7 @@ pub(crate) struct AssembledObject {
     pub(crate) conditions: Conditions,
     /// The retention and legal hold with which the version is created.
     pub(crate) guards: Guards,
-    /// The object's size, ETag, checksums, parts and blobs. Its `fields` map is unused.
+    /// The object's size, ETag, checksums, parts and blobs. Its `fields` only hold its references.
     pub(crate) content: DocumentContent,
 }
 
@@ -55,6 +56,7 @@ pub(crate) fn assemble(
         return Err(Error::InvalidPartOrder);
     }
     let mut whole = DocumentContent::default();
+    let mut copied = References::default();
     let mut md5s = fast_md5::Md5::new();
     for (at, part) in named.iter().enumerate() {
         let content = stored.get(&part.number).map(|d| &d.content).filter(|c| is_named(part, c));
@@ -75,6 +77,7 @@ pub(crate) fn assemble(
                 content.size_bytes,
             ),
         };
+        copied.append(References::from_document(&content.fields), whole.size_bytes);
         whole.size_bytes += content.size_bytes;
         whole.data.append(&content.data);
         whole.parts.push(Part {
@@ -90,6 +93,7 @@ pub(crate) fn assemble(
     if whole.size_bytes > OBJECT_BYTES_MAX {
         return Err(Error::Invalid("the object would exceed the maximum size of 5 TiB".into()));
     }
+    whole.fields.extend(copied.to_document());
     whole.etag = format!("{}-{}", hex::encode(md5s.finalize()), named.len());
     if let Some(UploadChecksum { algorithm, is_of_whole }) = checksum {
         let sum = if *is_of_whole { of_whole(algorithm, &whole)? } else { of_parts(algorithm, &whole)? };

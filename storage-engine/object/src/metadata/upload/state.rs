@@ -1,5 +1,6 @@
 //! The state of a multipart upload, and its encoding as a system object. This module does no I/O.
 use super::assemble::AssembledObject;
+use crate::metadata::references::References;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::set::blob::BlobSet;
 use crate::{Conditions, Error, Protection, Upload, UploadChecksum};
@@ -88,7 +89,7 @@ impl UploadDocument {
             guards: whole.guards.clone(),
             encryption: self.upload.encryption.clone(),
             made_by: MadeBy::UPLOAD,
-            unknown: Fields::default(),
+            unknown: References::from_document(&whole.content.fields).to_fields(),
         });
         if whole.conditions.are_set() {
             version.birth.iter_mut().for_each(Birth::set_conditional);
@@ -178,6 +179,7 @@ impl UploadDocument {
             fields.iter().filter_map(|(k, v)| Some((k.strip_prefix(prefix)?.to_owned(), v.clone()))).collect()
         };
         let whole = || -> Result<Box<AssembledObject>, Error> {
+            let copied = References::from_document(fields).to_document().into_iter().collect();
             Ok(Box::new(AssembledObject {
                 order: order(ORDER)?.ok_or_else(|| broken(ORDER))?,
                 base: order(BASE)?,
@@ -193,7 +195,7 @@ impl UploadDocument {
                         .map(|etag| if etag.is_empty() { "*" } else { etag }.into()),
                     ..Conditions::default()
                 },
-                content: DocumentContent { fields: BTreeMap::new(), encryption: None, ..content.clone() },
+                content: DocumentContent { fields: copied, encryption: None, ..content.clone() },
             }))
         };
         let retention = |mode: &str| -> Result<Retention, Error> {

@@ -228,13 +228,13 @@ pub struct SynchronousStatus {
 }
 
 /// Serde adapters that put the binary encoding of a value into a base64 string.
-mod encoded {
+pub(crate) mod encoded {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) mod version {
+    pub(crate) mod version {
         use super::*;
         use storage_model::version::Version;
 
@@ -248,7 +248,20 @@ mod encoded {
         }
     }
 
-    pub(super) mod order {
+    pub(crate) mod id {
+        use super::*;
+        use storage_model::version::VersionId;
+
+        pub fn serialize<S: Serializer>(id: &VersionId, to: S) -> Result<S::Ok, S::Error> {
+            to.collect_str(id)
+        }
+
+        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<VersionId, D::Error> {
+            String::deserialize(from)?.parse().map_err(Error::custom)
+        }
+    }
+
+    pub(crate) mod order {
         use super::*;
         use storage_model::version::Order;
         use storage_model::wire::Fields;

@@ -105,7 +105,8 @@ impl Operations {
             }
             version
         };
-        let new = NewVersion { key, make: &make, data: BlobSet::default(), conditions: &conditions, traceparent };
+        let new =
+            NewVersion { key, make: &make, data: BlobSet::default(), conditions: &conditions, test: None, traceparent };
         Ok(Deleted { version_id: Some(self.create_version(bucket, new, None).await?.id), delete_marker: true })
     }
 }

@@ -23,6 +23,7 @@ use crate::metadata::condition::conditions_hold;
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::quotas::QuotaWrite;
+use crate::metadata::references::References;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::metadata::upload::assemble::{self, AssembledObject};
@@ -117,15 +118,29 @@ impl Operations {
         Ok(document.upload)
     }
 
-    /// Stores a part of a multipart upload, replacing any earlier part with the same number.
-    pub async fn upload_part(
+    /// Stores a part whose data was not copied.
+    pub fn upload_part(
+        &self,
+        bucket: &str,
+        key: &str,
+        upload: &str,
+        number: u16,
+        expect: BodyClaims,
+        body: Body,
+    ) -> impl Future<Output = Result<UploadedPart, Error>> {
+        self.copy_part(bucket, key, upload, number, expect, (body, References::default()))
+    }
+
+    /// Stores a part of a multipart upload, replacing any earlier part with the same number. `copied` says where its
+    /// data was copied from.
+    pub async fn copy_part(
         &self,
         bucket: &str,
         key: &str,
         upload: &str,
         number: u16,
         mut expect: BodyClaims,
-        body: Body,
+        (body, copied): (Body, References),
     ) -> Result<UploadedPart, Error> {
         if !PARTS.contains(&number) {
             return Err(Error::Invalid("the part number must be between 1 and 10000".into()));
@@ -168,8 +183,10 @@ impl Operations {
             seal: Some(seal),
             unknown: Fields::default(),
         });
+        let mut fields = KeyHash::of(key).to_fields();
+        fields.extend(copied.to_document().filter(|_| customer.is_none()));
         let part = DocumentContent {
-            fields: KeyHash::of(key).to_fields(),
+            fields,
             size_bytes: stored.size_bytes,
             etag: stored.etag,
             crc64nvme: stored.crc64nvme,

@@ -6,6 +6,7 @@ use super::Operations;
 use crate::metadata::condition::conditions_hold;
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::quotas::QuotaWrite;
+use crate::metadata::references::References;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::request::coordination::{Admitted, Change, Expected};
 use crate::set::ballot::{Make, NewId, RecordDraft, Test};
@@ -40,12 +41,14 @@ pub struct NewObject {
 }
 
 /// An object or delete marker that is ready to be committed.
-pub(super) struct NewVersion<'a> {
-    pub(super) key: &'a str,
-    pub(super) make: Make<'a>,
-    pub(super) data: BlobSet,
-    pub(super) conditions: &'a Conditions,
-    pub(super) traceparent: Option<String>,
+pub(crate) struct NewVersion<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) make: Make<'a>,
+    pub(crate) data: BlobSet,
+    pub(crate) conditions: &'a Conditions,
+    /// Replaces `conditions`, unless the key has a deciding site.
+    pub(crate) test: Option<Test<'a>>,
+    pub(crate) traceparent: Option<String>,
 }
 
 /// The version that a PUT created.
@@ -64,7 +67,24 @@ impl Operations {
     ///
     /// # Source
     /// ETag and conditions: Amazon S3 API Reference, `PutObject`.
-    pub async fn put(&self, bucket: &str, key: &str, put: NewObject, body: Body) -> Result<WrittenVersion, Error> {
+    pub fn put(
+        &self,
+        bucket: &str,
+        key: &str,
+        put: NewObject,
+        body: Body,
+    ) -> impl Future<Output = Result<WrittenVersion, Error>> {
+        self.put_copy(bucket, key, put, (body, References::default()))
+    }
+
+    /// Writes an object like [`Self::put`], and records where its data was copied from.
+    pub async fn put_copy(
+        &self,
+        bucket: &str,
+        key: &str,
+        put: NewObject,
+        (body, copied): (Body, References),
+    ) -> Result<WrittenVersion, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         bucket.check_not_migrating()?;
         let NewObject {
@@ -129,7 +149,7 @@ impl Operations {
                 guards: bucket.guards_at_birth(&protection, &stamp, self.sets.clock.present()),
                 encryption: encryption.clone(),
                 made_by,
-                unknown: Fields::default(),
+                unknown: if customer.is_some() { Fields::default() } else { copied.to_fields() },
             });
             if conditions.are_set() {
                 version.birth.iter_mut().for_each(Birth::set_conditional);
@@ -138,24 +158,22 @@ impl Operations {
             version.tags = (!tags.is_empty()).then(|| Tags::new(stamp, tags.clone()));
             version
         };
-        let new = NewVersion { key, make: &make, data, conditions: &conditions, traceparent };
-        let version = self.create_version(&bucket, new, Some(size_bytes)).await?;
+        let new = NewVersion { key, make: &make, data, conditions: &conditions, test: None, traceparent };
+        let version = self.create_version(&bucket, new, Some(QuotaWrite::Object { key, size_bytes })).await?;
         Ok(WrittenVersion { version, versioned: bucket.versioning != Versioning::Unversioned })
     }
 
     /// Commits a client's object or delete marker, and waits for the other sites that the bucket's rules require.
-    /// `quota_bytes` is the size that counts against the bucket's quota.
-    pub(super) async fn create_version(
+    /// `quota` is what counts against the bucket's quota.
+    pub(crate) async fn create_version(
         &self,
         bucket: &Bucket,
         new: NewVersion<'_>,
-        quota_bytes: Option<u64>,
+        quota: Option<QuotaWrite<'_>>,
     ) -> Result<Version, Error> {
-        let NewVersion { key, make, data, conditions, traceparent } = new;
-        let quota_permit = async || match quota_bytes {
-            Some(size_bytes) => {
-                self.quotas.quota_permit(bucket, QuotaWrite::Object { key, size_bytes }).await.map(Some)
-            }
+        let NewVersion { key, make, data, conditions, test, traceparent } = new;
+        let quota_permit = async || match quota {
+            Some(write) => self.quotas.quota_permit(bucket, write).await.map(Some),
             None => Ok(None),
         };
         let mut admitted = None;
@@ -180,8 +198,8 @@ impl Operations {
             admitted = Box::pin(self.coordinator.admit_under(&policy, &proposed, change, None)).await?;
         }
         let permit = quota_permit().await?;
-        let test = |records: &[Record]| conditions_hold(records, conditions);
-        let test = conditions.are_set().then_some(&test as Test<'_>);
+        let hold = |records: &[Record]| conditions_hold(records, conditions);
+        let test = test.or(conditions.are_set().then_some(&hold as Test<'_>));
         let draft =
             RecordDraft { bucket: bucket.id, key, id: new_id(bucket.versioning), make, data, test, traceparent };
         let version = self.writer.write_for_client(bucket, draft).await?.version;

@@ -16,7 +16,7 @@ use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Version, 
 const LOG_TARGET: &str = "storage_engine::object::replica::apply";
 
 /// The outcome of applying a replica from another site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Applied {
     /// The replica contained new state, which was stored.
     Applied,
@@ -48,6 +48,16 @@ pub(crate) enum Protect {
     ByDefault,
     /// Leave the retention unchanged. Used when an existing version is only stored under a different ID.
     AsItIs,
+}
+
+/// Returns this store's default encryption if it takes the place of what the version requires.
+pub(crate) fn applicable_default(birth: &Birth, default: Option<Encryption>) -> Option<Encryption> {
+    // SSE-S3 leaves the key to this store, so it must not bypass the key that the bucket names.
+    default.filter(|default| {
+        birth.encryption.as_ref().is_none_or(|required| {
+            required.method == EncryptionMethod::Store && matches!(default.method, EncryptionMethod::Named(_))
+        })
+    })
 }
 
 impl Replicas {
@@ -212,12 +222,7 @@ impl Replicas {
             BytesSource::Copy(_, encryption) => encryption.clone(),
             _ => bucket.default_encryption(),
         };
-        // SSE-S3 leaves the key to this store, so it must not bypass the key that the bucket names.
-        let default = default.filter(|default| {
-            birth.encryption.as_ref().is_none_or(|required| {
-                required.method == EncryptionMethod::Store && matches!(default.method, EncryptionMethod::Named(_))
-            })
-        });
+        let default = applicable_default(birth, default);
         let encryption = default.as_ref().or(birth.encryption.as_ref());
         let data = match source {
             BytesSource::Stored(data) => return Ok(Some(data)),

@@ -1,6 +1,7 @@
 //! Computes how a large version is split into chunks for transfer.
 use crate::pool::KeyHash;
 use std::ops::Range;
+use storage_model::version::Version;
 
 /// The minimum size of a transfer chunk, except for the last one.
 pub const PIECE_BYTES_MIN: u64 = 1 << 20;
@@ -25,6 +26,13 @@ impl PieceLayout {
         let is_sound =
             piece_bytes >= PIECE_BYTES_MIN && size_bytes > 0 && size_bytes.div_ceil(piece_bytes) <= PIECES_MAX;
         is_sound.then_some(PieceLayout { size_bytes, piece_bytes, is_encrypted: false, key_hash: None })
+    }
+    /// Returns the layout in which a version from a peer is stored, or `None` if it cannot have chunks of this size.
+    #[doc(hidden)]
+    pub fn of_version(version: &Version, piece_bytes: u64) -> Option<PieceLayout> {
+        let birth = version.birth.as_ref().filter(|_| !version.id.is_null())?;
+        let layout = PieceLayout::new(birth.sent_bytes(), piece_bytes)?;
+        Some(layout.encrypted(birth.is_sealed_by_store()).for_key(&version.key))
     }
     /// Creates a layout with chunks of `piece_bytes`, or larger chunks if there would otherwise be too many.
     pub fn about(size_bytes: u64, piece_bytes: u64) -> Option<PieceLayout> {

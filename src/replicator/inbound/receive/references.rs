@@ -1,0 +1,64 @@
+//! Takes the data of a copied or restored version from this site's own copies of its sources.
+//!
+//! The sender must be allowed to read the sources here, because it could read them through the copy. Whatever goes wrong, it is
+//! only asked for the data, and so learns nothing about a source that it may not read.
+use super::SiteReceiver;
+use futures::{StreamExt, TryStreamExt, stream};
+use isthmus_peer::{Ack, Portion};
+use isthmus_store::recovery::Recovery;
+use isthmus_store::{Applied, Body, Error};
+use std::ops::Range;
+use storage_model::version::Version;
+use storage_object::copies::{Chunk, References, ReplicaCopy, Source};
+
+impl SiteReceiver {
+    /// Stores a version or a chunk that came without data. Returns `None` if its references do not supply the data.
+    pub(super) async fn take_referenced(
+        &self,
+        peer: &str,
+        (bucket, target): (&str, &str),
+        version: &Version,
+        portion: Portion,
+        traceparent: Option<String>,
+    ) -> Option<Ack> {
+        let chunk = match portion {
+            Portion::Whole => None,
+            Portion::Piece { piece_bytes, number, crc64nvme } => Some(Chunk { piece_bytes, number, crc64nvme }),
+            Portion::Assemble { .. } => return None,
+        };
+        let copy = ReplicaCopy { bucket: target.into(), version: Box::new(version.clone()), chunk, traceparent };
+        self.check_readable(peer, bucket, &copy.sources()?).await?;
+        match logged(self.store.copy_replica(copy).await)? {
+            Applied::NeedsBody => None,
+            _ if chunk.is_some() => Some(Ack::Applied),
+            applied => Some(self.ack_applied(bucket, version, applied).await),
+        }
+    }
+
+    /// Reads the data of a forwarded conditional write that came without it.
+    pub(super) async fn read_referenced(&self, peer: &str, bucket: &str, version: &Version) -> Option<Body> {
+        let sources = References::of(version).covering(0..version.birth.as_ref()?.sent_bytes())?;
+        self.check_readable(peer, bucket, &sources).await?;
+        let (store, own) = (self.store.clone(), bucket.to_owned());
+        let read = move |(Source { bucket, key, id }, range)| {
+            let (store, bucket) = (store.clone(), bucket.unwrap_or_else(|| own.clone()));
+            async move { Recovery(&*store).read(&bucket, &key, id, range).await.map_err(std::io::Error::other) }
+        };
+        Some(stream::iter(sources).then(read).try_flatten().boxed())
+    }
+
+    /// Returns `None` unless this site has all sources, and the peer may read them.
+    async fn check_readable(&self, peer: &str, own_bucket: &str, sources: &[(Source, Range<u64>)]) -> Option<()> {
+        for (Source { bucket, key, id }, _) in sources {
+            let bucket = bucket.as_deref().unwrap_or(own_bucket);
+            let reader = logged(self.reader(peer, bucket, false).await)?.filter(|it| it.may_ask(bucket, key))?;
+            let source = logged(Recovery(&*self.store).entry(bucket, key, *id).await)??;
+            reader.readable(bucket, source.version)?;
+        }
+        Some(())
+    }
+}
+
+fn logged<T>(result: Result<T, Error>) -> Option<T> {
+    result.map_err(|error| storage_core::debug!(%error, "Cannot copy a replica from local data.")).ok()
+}

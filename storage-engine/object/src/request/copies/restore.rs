@@ -1,0 +1,160 @@
+//! Returns one key to an earlier state, by adding a version or a delete marker. Unlike CopyObject, it keeps the ETag, the
+//! parts and the ACL, needs no customer-provided key, and has no size limit.
+use super::{Copies, References, sent_bytes};
+use crate::metadata::quotas::QuotaWrite;
+use crate::metadata::site_roles::FailoverRoles;
+use crate::request::coordination::encoded;
+use crate::request::operation::put::{NewVersion, marker};
+use crate::request::replica::apply::BytesSource;
+use crate::set::blob::BlobSet;
+use crate::set::resolve::newest;
+use crate::{Body, Bucket, Conditions, Error, Protection, Versioning};
+use serde::{Deserialize, Serialize};
+use storage_model::record::Record;
+use storage_model::version::{AccessList, Birth, MadeBy, Order, Tags, Version, VersionId, VersionKind};
+
+/// A request to restore one key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Restore {
+    pub bucket: String,
+    pub key: String,
+    /// The key's latest version or delete marker when the restore was planned.
+    #[serde(with = "encoded::order")]
+    pub expected: Option<Order>,
+    pub source: RestoreSource,
+}
+
+/// The state that a key returns to.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum RestoreSource {
+    /// The key is deleted. The mass-delete brake does not count this.
+    Marker,
+    /// A live or recoverable version of the same key. A null version is named by its [`Version::displaced_id`].
+    Stored {
+        bucket: String,
+        #[serde(with = "encoded::id")]
+        id: VersionId,
+    },
+    /// A version from a peer's `bucket`, whose data comes with the request.
+    Supplied {
+        bucket: String,
+        #[serde(with = "encoded::version")]
+        version: Box<Version>,
+    },
+}
+
+/// The outcome of a [`Restore`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restored {
+    Written,
+    /// The key's latest version is not the expected one. Nothing was written.
+    Changed,
+    /// The store no longer has the source. Nothing was written.
+    SourceGone,
+}
+
+impl Copies {
+    /// Restores one key, under the same quota, fences and replication rules as a client's write.
+    pub async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
+        match Box::pin(FailoverRoles::guard(self.write_restored(&restore, body))).await {
+            Ok(()) => Ok(Restored::Written),
+            Err(Error::PreconditionFailed(_) | Error::NoSuchKey) => Ok(Restored::Changed),
+            Err(Error::NoSuchVersion) => Ok(Restored::SourceGone),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn write_restored(&self, restore: &Restore, body: Option<Body>) -> Result<(), Error> {
+        let (bucket, key) = (self.buckets.bucket_by_name(&restore.bucket).await?, restore.key.as_str());
+        bucket.check_not_migrating()?;
+        let opened;
+        let (from, old, stored) = match &restore.source {
+            RestoreSource::Marker => return self.commit(&bucket, restore, None, BlobSet::default()).await,
+            RestoreSource::Supplied { bucket, version } => (bucket, &**version, None),
+            RestoreSource::Stored { bucket, id } => {
+                opened = self.reader.open_recoverable(bucket, key, *id).await?;
+                (bucket, opened.version(), Some(&opened))
+            }
+        };
+        let invalid = || Error::Invalid(format!("version {} is not an object with data at the key {key}", old.id));
+        let birth = old.birth.as_ref().filter(|it| it.kind == VersionKind::Object && old.key == key);
+        let birth = birth.ok_or_else(invalid)?;
+        self.operations.quotas.check_quota(&bucket, QuotaWrite::Restore { key, size_bytes: birth.size_bytes }).await?;
+        let all = 0..sent_bytes(old);
+        let unknown = References::to(from, old, all.clone(), &bucket.name).to_fields();
+        let model = Some((old, Birth { made_by: MadeBy::COPY, unknown, ..birth.clone() }));
+        if let Some(source) = stored.filter(|_| *from == bucket.name && bucket.versioning == Versioning::Enabled)
+            && let Some((data, _pin)) = self.share(&bucket, source, old).await
+        {
+            return self.commit(&bucket, restore, model, data).await;
+        }
+        let bytes = match stored {
+            Some(it) => BytesSource::Copy(it.read_sent(all), bucket.default_encryption().or(it.encryption().cloned())),
+            None => body.map_or(BytesSource::Nowhere, BytesSource::Stream),
+        };
+        let data = self.replicas.take_bytes(&bucket, old, birth, bytes).await?.ok_or_else(invalid)?;
+        self.commit(&bucket, restore, model, data).await
+    }
+
+    /// Commits a version with the tags and ACL of the model's version and the content of its birth, or else deletes the key.
+    async fn commit(
+        &self,
+        bucket: &Bucket,
+        Restore { key, expected, .. }: &Restore,
+        model: Option<(&Version, Birth)>,
+        data: BlobSet,
+    ) -> Result<(), Error> {
+        let operations = &self.operations;
+        let _writing = self.fences.write(&bucket.name);
+        if let Some(fence) = self.fences.check(&bucket.name, true) {
+            return Err(Error::Unavailable(format!("the bucket is fenced by failover drill {}", fence.drill)));
+        }
+        operations.coordinator.site_roles.admit(&bucket.name).await?;
+        let is_purge = model.is_none() && bucket.versioning == Versioning::Unversioned;
+        let policy = operations.coordinator.policy(&bucket.name).await?;
+        let mut conditions = Conditions::default();
+        // A deciding site and a permanent delete only know the conditions of S3.
+        if is_purge || policy.is_some_and(|policy| policy.scope_of(key).is_some()) {
+            let latest = operations.sets.read_latest(bucket.id, key).await?;
+            conditions = conditions_for(check_expected(latest.as_deref(), expected.as_ref())?);
+        }
+        if is_purge {
+            return Box::pin(operations.delete(&bucket.name, key, None, conditions, false)).await.map(drop);
+        }
+        let make = |hlc, version_id, base| {
+            let stamp = operations.writer.stamp(hlc);
+            let order = Order { hlc, origin: stamp.origin.clone(), version_id };
+            let Some((old, birth)) = &model else {
+                let mut version = marker(key, order, base);
+                version.birth.iter_mut().for_each(Birth::set_hides_nothing);
+                return version;
+            };
+            let guards = bucket.guards_at_birth(&Protection::default(), &stamp, operations.sets.clock.present());
+            Version {
+                birth: Some(Birth { order, base, guards, ..birth.clone() }),
+                tags: old.tags.as_ref().map(|tags| Tags::new(stamp.clone(), tags.set.clone())),
+                access: old.access.as_ref().map(|access| AccessList::new(stamp.clone(), access.text.clone())),
+                ..Version::blank(key, version_id)
+            }
+        };
+        let test = |records: &[Record]| check_expected(newest(records), expected.as_ref()).map(drop);
+        let new = NewVersion { key, make: &make, data, conditions: &conditions, test: Some(&test), traceparent: None };
+        let quota = model.as_ref().map(|(_, birth)| QuotaWrite::Restore { key, size_bytes: birth.size_bytes });
+        operations.create_version(bucket, new, quota).await.map(drop)
+    }
+}
+
+/// Checks that a key's latest version is the expected one, and returns its birth.
+fn check_expected<'a>(latest: Option<&'a Record>, expected: Option<&Order>) -> Result<Option<&'a Birth>, Error> {
+    let birth = latest.and_then(|record| record.version.birth.as_ref());
+    let is_expected = birth.map(|birth| &birth.order) == expected;
+    if is_expected { Ok(birth) } else { Err(Error::PreconditionFailed("the planned version")) }
+}
+
+/// Returns the strictest conditions of S3 that a key with this latest version meets.
+fn conditions_for(latest: Option<&Birth>) -> Conditions {
+    latest.filter(|birth| birth.kind == VersionKind::Object).map_or_else(Conditions::only_new, |birth| Conditions {
+        written_seconds: Some(birth.order.hlc.millis() / 1000),
+        ..Conditions::of_etag(&birth.etag)
+    })
+}
