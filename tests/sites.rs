@@ -8,6 +8,7 @@ mod membership;
 mod outages;
 mod receiving;
 mod recovery;
+mod recovery_window;
 mod relays;
 mod replication_calls;
 mod revocation;

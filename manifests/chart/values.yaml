@@ -2,6 +2,9 @@
 site: ""
 # The SPIFFE trust domain in the site's certificates. Default: SITE.isthmus.internal.
 trustDomain: ""
+# How long the site can undo any overwrite or delete in any bucket, such as 30d. It turns versioning on, and expires older
+# versions. `none` removes an earlier window, and an empty value leaves it as it is.
+recoveryWindow: ""
 
 image:
   # Required, such as registry.example.org/isthmus.

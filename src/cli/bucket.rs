@@ -41,8 +41,10 @@ pub(super) enum BucketCommand {
         #[command(flatten)]
         settings: settings::Settings,
     },
-    /// Remove an empty bucket. With site replication, peers remove their copies if those are empty too.
+    /// Remove an empty bucket. With site replication, peers remove their copies too, unless other versions remain there.
     Remove(OneBucket),
+    /// Free a bucket's recoverable versions at this site before their window ends.
+    Free(super::recoverable::FreeArgs),
     /// Resolve a bucket's conflict in site replication. No object is deleted.
     Resolve {
         #[command(flatten)]
@@ -171,6 +173,7 @@ impl BucketCommand {
                 bucket.write("", None).await?;
                 bucket.done("removed")
             }
+            Self::Free(args) => super::recoverable::free(&args).await?,
             Self::Resolve { bucket, keep, merge_with } => {
                 Bucket::at(bucket)?.resolve(merge_with.filter(|_| !keep)).await?
             }

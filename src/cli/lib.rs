@@ -74,6 +74,7 @@ mod peer;
 pub mod plan;
 pub mod pool;
 pub mod profile;
+mod recoverable;
 mod relay;
 pub mod release;
 mod released;

@@ -57,6 +57,8 @@ pub(super) enum ObjectCommand {
     Restore(OneVersion),
     /// Delete an object, or one of its versions permanently.
     Remove(OneVersion),
+    /// Remove every version of a key or prefix from the drives of all sites, beyond recovery.
+    Erase(super::recoverable::EraseArgs),
 }
 
 #[derive(clap::Args, Debug)]
@@ -142,6 +144,7 @@ use about;
 impl ObjectCommand {
     pub async fn run(self) -> Result<u8, Error> {
         let command: futures::future::LocalBoxFuture<'_, _> = match self {
+            Self::Erase(args) => Box::pin(super::recoverable::erase(args)),
             Self::List(args) => Box::pin(inspect::list(args)),
             Self::Show(object) => Box::pin(inspect::show(object)),
             Self::Upload(args) => Box::pin(transfer::upload(args)),

@@ -13,7 +13,8 @@ use super::output;
 use super::socket;
 use anyhow::anyhow;
 use clap::ArgGroup;
-use isthmus_admin::joining::finish::{BucketReach, history_change};
+use isthmus_admin::joining::finish::{BucketReach, history_change, recovery_change};
+use isthmus_admin::joining::group::SiteRequest;
 use isthmus_admin::joining::requests::Replicated;
 use isthmus_admin::joining::terms::{Copyable, Terms, copyable};
 use isthmus_admin::joining::verdict::{ReadBack, Verdict};
@@ -35,8 +36,8 @@ const NOT_AWAITED: &str = "the command did not wait for the result; to follow it
 
 /// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
-     both; the first run prints the command for the second.")]
+#[command(group = ArgGroup::new("direction").arg("recovery_window").required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
+     both; the first run prints the command for the second. Without a peer, --recovery-window sets only this site's window.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
@@ -81,6 +82,10 @@ impl Args {
         self.options.history_window.and_then(Window::days)
     }
 
+    fn recovery_days(&self) -> Option<u32> {
+        self.options.recovery_window.and_then(Window::days)
+    }
+
     /// Returns the peers. Those that write come first, because one of them may have to create the bucket here.
     fn peers(&self) -> Vec<SitePeer> {
         let lists =
@@ -93,13 +98,15 @@ impl Args {
 
     /// Returns why the options do not fit together, if they do not.
     fn objection(&self, peers: &[SitePeer]) -> Option<&'static str> {
-        let is_one_bucket = !self.options.all;
-        let has_one_rule = peers.len() == 1 && self.from.is_empty() && self.history_days().is_none();
+        let is_one_bucket = !self.options.all && !peers.is_empty();
+        let has_one_rule =
+            peers.len() == 1 && self.from.is_empty() && self.history_days().or(self.recovery_days()).is_none();
         let checks = [
             (
                 BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len(),
                 "name each peer only once; --with replicates in both directions",
             ),
+            (peers.is_empty() && self.copy_settings.is_some(), "--copy-settings needs a peer"),
             (self.stop && self.options.are_given(), "--stop takes only the names of peers"),
             (
                 is_one_bucket && !self.options.suit_one_bucket(),
@@ -107,15 +114,18 @@ impl Args {
             ),
             (
                 is_one_bucket && self.dry_run && !has_one_rule,
-                "for a bucket, --dry-run takes one --to or --with, and no --history-window",
+                "for a bucket, --dry-run takes one --to or --with, and no --history-window or --recovery-window",
             ),
         ];
         checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
     }
 
-    /// Adds the history window to the command for a peer.
+    /// Adds the windows to the command for a peer.
     fn with_window(&self, command: &str) -> String {
-        self.history_days().map_or_else(|| command.into(), |days| format!("{command} --history-window {days}d"))
+        let windows = [("history", self.history_days()), ("recovery", self.recovery_days())];
+        let options = windows.into_iter().filter_map(|(kind, days)| Some(format!(" --{kind}-window {}d", days?)));
+        let implied = if self.recovery_days().is_some() { " --version-deletes" } else { "" };
+        command.replace(implied, "") + &String::from_iter(options)
     }
 
     fn terms(&self, peer: &SitePeer) -> Terms {
@@ -127,7 +137,7 @@ impl Args {
         Terms {
             send: peer.direction != PeerDirection::Receive,
             receive: peer.direction != PeerDirection::Send,
-            version_deletes: self.options.version_deletes,
+            version_deletes: self.options.version_deletes || self.recovery_days().is_some(),
             copy: copy.iter().copied().collect(),
         }
     }
@@ -181,9 +191,10 @@ pub async fn run(args: &Args) -> u8 {
         Err(socket::Error::Refused(why.into()))
     } else if args.stop {
         all::stop(&args.request, &peers).await
-    } else if args.options.all {
+    } else if args.options.all || peers.is_empty() {
         let mut request = args.options.request(peers);
         request.dry_run = args.dry_run;
+        request.bucket.clone_from(&args.bucket);
         all::run(&args.request, &request, !args.no_wait, args.strict).await
     } else if args.dry_run {
         preview(args, &peers[0]).await
@@ -243,6 +254,13 @@ async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Erro
         ("copy_settings", copied.as_str()),
     ];
     query.extend(days.as_deref().map(|days| ("history_days", days)));
+    let recovery_days = args.recovery_days().map(|days| days.to_string());
+    if let Some(days) = &recovery_days {
+        // A process of an earlier version would ignore the window, and replicate permanent deletes. It refuses this request.
+        let check = SiteRequest { dry_run: true, ..SiteRequest::for_window(args.bucket.clone(), args.recovery_days()) };
+        all::submit(&args.request, &check).await?;
+        query.push(("recovery_days", days));
+    }
     let mut done = call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await?;
     done.run_at_peer = done.run_at_peer.map(|command| args.with_window(&command));
     Ok(done)
@@ -255,6 +273,13 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
     if reach.relayed_to.contains(peer) {
         notes.push(format!("This site relays to {peer} what other sites write to {bucket}."));
     }
+    if let Some(days) = args.recovery_days() {
+        notes.push(format!("This site can undo overwrites and deletes for {days}d."));
+        if !done.there.contains(&recovery_change(bucket)) {
+            let command = format!("isthmus replicate {bucket} --recovery-window {days}d");
+            notes.push(format!("{peer} needs a window of its own. Unless it has one, run there: {command}"));
+        }
+    }
     match args.history_days() {
         Some(days) if done.there.contains(&history_change(bucket)) => {
             notes.push(format!("Overwritten and deleted versions expire after {days}d, here and at {peer}."))
@@ -263,8 +288,8 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
             let command = args.with_window(&args.terms(target).mirrored().command(bucket, &reach.site));
             notes.push(format!("Overwritten and deleted versions expire after {days}d here. For the same at {peer}, run there: {command}"));
         }
-        None if reach.has_unbounded_history => notes.push(format!(
-            "WARNING  {bucket} is versioned, so overwrites and deletes free no space. Add --history-window 30d."
+        None if reach.has_unbounded_history && args.recovery_days().is_none() => notes.push(format!(
+            "WARNING  {bucket} is versioned, so overwrites and deletes free no space. Add --recovery-window 30d."
         )),
         None => {}
     }

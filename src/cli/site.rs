@@ -72,6 +72,10 @@ pub struct Args {
     /// Create a master key for the new site, so that its buckets and objects can be encrypted at rest.
     #[arg(long, conflicts_with_all = ["config", "convert", "store"])]
     encryption: bool,
+    /// Keep whatever is overwritten or deleted in any bucket recoverable for this many days, such as 30d.
+    #[arg(long, value_name = "DAYS", value_parser = crate::replicate::options::parse_days)]
+    #[arg(conflicts_with_all = ["config", "store", "token", "token_file"])]
+    recovery_window: Option<u32>,
     #[command(flatten)]
     cluster: node::NodeArgs,
     #[command(flatten)]
@@ -126,7 +130,11 @@ pub fn prepare(args: &Args) -> Result<Prepared, u8> {
         say!("{token}");
         return Err(exit::OK);
     }
-    find_or_make(args, &typed).map_err(refuse)
+    let site = find_or_make(args, &typed).map_err(refuse)?;
+    if let Some((dir, days)) = args.dir.as_ref().zip(args.recovery_window) {
+        again::ensure_window(dir, days, &typed).map_err(refuse)?;
+    }
+    Ok(site)
 }
 
 fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {

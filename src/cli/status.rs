@@ -21,6 +21,7 @@ use isthmus_report::health::node_reasons;
 use isthmus_report::locations::{shared_disks, zones};
 use isthmus_report::protection::{NOT_RELAYED, ProtectionReport};
 use isthmus_report::received::ReceivedReport;
+use isthmus_report::recoverable::RecoverableReport;
 use isthmus_report::requests::RequestRate;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::sites::SitesReport;
@@ -89,6 +90,7 @@ struct Status<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     detours: Vec<Detour>,
     protection: ProtectionReport,
+    recoverable: RecoverableReport,
     received: Option<ReceivedReport>,
     failover_groups: Vec<GroupReport>,
     locations: Locations,
@@ -118,7 +120,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     }
     let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
-        let SitesReport { protection, received, groups: failover_groups, .. } = view;
+        let SitesReport { protection, recoverable, received, groups: failover_groups, .. } = view;
         output::data(
             format,
             &Status {
@@ -128,6 +130,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
                 site_replication,
                 detours,
                 protection,
+                recoverable,
                 received,
                 failover_groups,
                 locations,

@@ -94,6 +94,10 @@ pub(super) struct Brake {
     state: Option<BrakeState>,
     /// If set, only the deletes made at this site count.
     pub(super) only_from: Option<Origin>,
+    /// Whether a mass delete is only noticed, and not held.
+    pub(super) only_alerts: bool,
+    /// Whether such a mass delete has yet to be reported.
+    pub(super) has_alert: bool,
     /// Deletes that the peer took.
     sent: Slots,
     waiting: Waiting,
@@ -191,6 +195,8 @@ impl Brake {
         Brake {
             state,
             only_from: None,
+            only_alerts: false,
+            has_alert: false,
             sent: Slots::default(),
             waiting: Waiting::default(),
             peak: (0, 0),
@@ -338,6 +344,10 @@ impl Brake {
             Some(total) if terms.is_mass(peak, &total) => {
                 if !terms.is_mass(total.count_asked_at, &total) {
                     return self.ask(true);
+                }
+                if self.only_alerts {
+                    (self.has_alert, self.peak) = (true, (0, 0));
+                    return Decision::Nothing;
                 }
                 self.state.get_or_insert_default().engaged_at = Some(now);
                 Decision::Engaged

@@ -71,6 +71,18 @@ impl Link {
         self.brake.only_from = Some(self.settings.own_origin.clone());
     }
 
+    /// Chooses whether mass deletes pass, because they can be undone. A brake that is engaged stays so.
+    #[doc(hidden)]
+    pub fn pass_mass_deletes(&mut self, passes: bool) {
+        self.brake.only_alerts = passes;
+    }
+
+    /// Whether a mass delete has passed since the last call.
+    #[doc(hidden)]
+    pub fn take_mass_delete(&mut self) -> bool {
+        std::mem::take(&mut self.brake.has_alert)
+    }
+
     /// Handles an event and returns the actions that the caller must perform, in order.
     ///
     /// Results of transfers started before a `PeerDown`, and of old journal writes, are ignored, so late or duplicate

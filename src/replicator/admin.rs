@@ -12,6 +12,7 @@ mod locks;
 mod methods;
 pub mod page;
 mod pools;
+mod recoverable;
 mod requests;
 pub mod sites;
 pub mod suspend;

@@ -29,6 +29,7 @@ pub mod migration;
 pub mod pools;
 pub mod protection;
 pub mod received;
+pub mod recoverable;
 pub mod redundancy;
 pub mod requests;
 pub mod resources;

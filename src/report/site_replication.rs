@@ -93,6 +93,9 @@ pub struct Allowed {
     pub accounts: bool,
     /// Whether permanent deletes are sent and accepted.
     pub version_deletes: bool,
+    /// The days of the recovery window.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_days: Option<u32>,
     /// Whether a BucketClass lists the peer. The other fields describe only the SiteReplication.
     pub classes: bool,
 }
@@ -137,6 +140,7 @@ impl MemberReport {
             settings: here.settings && there.settings,
             accounts: here.accounts && there.accounts,
             version_deletes: here.version_deletes && there.version_deletes,
+            recovery_days: here.recovery_days.min(there.recovery_days),
             classes: here.classes && there.classes,
         }
     }
@@ -172,6 +176,8 @@ impl MemberReport {
         } else if let Some(fields) = self.unanswered() {
             let message = format!("the SiteReplication at {peer} does not allow {fields}; make both resources agree");
             found.push(("MemberNotReady", message));
+        } else if let Some(message) = self.missing_window() {
+            found.push(("MemberNotReady", message));
         }
         if !self.conflicts.is_empty() {
             let buckets = count(self.conflicts.len(), "bucket");
@@ -193,6 +199,18 @@ impl MemberReport {
         found.into_iter().map(|(reason, message)| ProblemReport::condition(&resource, reason, message)).collect()
     }
 
+    /// Says what to do if this site has a recovery window, and a two-way peer does not follow its permanent deletes.
+    #[doc(hidden)]
+    pub fn missing_window(&self) -> Option<String> {
+        let (agreed, days, peer) = (self.agreed(), self.here.recovery_days?, &self.peer);
+        (agreed.sends && agreed.receives && !agreed.version_deletes).then(|| {
+            format!(
+                "{peer} has no recovery window, so it still serves what is permanently deleted here; upgrade it if it is \
+                 older, and run at {peer}: isthmus replicate --all --recovery-window {days}d"
+            )
+        })
+    }
+
     /// Names what this site wants to send and the peer does not accept.
     fn unanswered(&self) -> Option<String> {
         let agreed = self.agreed();
@@ -206,7 +224,10 @@ impl MemberReport {
             (!agreed.sends, "receiving"),
             (self.here.settings && !agreed.settings && !is_archive, "settings"),
             (self.here.accounts && !agreed.accounts && !is_archive, "accounts"),
-            (self.here.version_deletes && !agreed.version_deletes, "versionDeletes"),
+            (
+                self.here.version_deletes && !agreed.version_deletes && self.here.recovery_days.is_none(),
+                "versionDeletes",
+            ),
         ];
         let names = Vec::from_iter(all.into_iter().filter_map(|(is_missing, name)| is_missing.then_some(name)));
         (self.here.sends && !names.is_empty()).then(|| names.join(" or "))

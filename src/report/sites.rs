@@ -3,6 +3,7 @@ use super::contents::ContentsReport;
 use super::failover::GroupReport;
 use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
+use super::recoverable::RecoverableReport;
 use super::{LinkReport, SiteReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub struct SitesReport {
     pub flows: Vec<Flow>,
     /// What this site holds and does not send.
     pub protection: ProtectionReport,
+    /// What this site keeps for its recovery windows.
+    pub recoverable: RecoverableReport,
     /// How current this site's copies are; absent if the store has not answered.
     pub received: Option<ReceivedReport>,
     /// The failover groups of this site.

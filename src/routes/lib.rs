@@ -22,6 +22,7 @@ use isthmus_report::guarantee::MovedRole;
 use isthmus_report::lock::LockPage;
 use isthmus_report::lost::LostReport;
 use isthmus_report::migration::MigrationReport;
+use isthmus_report::recoverable::RemovalStep;
 use isthmus_report::requests::RequestRate;
 use isthmus_report::resources::{LagHistory, ResourceReport, RuleOutcome};
 use isthmus_report::site_replication::SiteReplicationReport;
@@ -95,6 +96,8 @@ operations! {
     GET_QUOTA: GET "/quota" => BucketQuota;
     SET_QUOTA: PUT "/quota" => BucketQuota;
     RESOLVE_BUCKET: POST "/buckets/resolve" => ResolvedBucket;
+    FREE_BUCKET: POST "/buckets/free" => RemovalStep;
+    ERASE_OBJECTS: POST "/objects/erase" => RemovalStep;
     ASSIGN_BUCKET: POST "/buckets/assign" => BucketTeam;
     UNASSIGN_BUCKET: POST "/buckets/unassign" => BucketTeam;
     LIST_POOLS: GET "/pools" => PoolList;

@@ -3,6 +3,7 @@ use super::RuleSet;
 use super::accept::{UnusableField, parse_bytes, parse_duration};
 use super::claims::ClaimId;
 use super::extension::{Extension, Metadata, Objection};
+use super::recovery::days;
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
@@ -55,7 +56,7 @@ impl Extension for Class {
             name: metadata.name,
             generation: metadata.generation,
             peers: spec.peers.iter().map(|peer| peer.name.clone()).collect(),
-            history_days: spec.history_window.as_ref().and_then(|window| window.strip_suffix('d')?.parse().ok()),
+            history_days: days(&spec.history_window).max(days(&spec.recovery_window)),
             rpo_millis: spec.rpo.as_ref().and_then(parse_duration),
             namespace_bytes,
             default_bytes,

@@ -3,7 +3,7 @@ use super::site_replication::Member;
 use super::{Rule, RuleSet};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_core::shared_buckets::Binding;
+use storage_core::shared_buckets::{Binding, Window};
 
 /// The beginning of a derived rule's UID, and so of its link's name, by which a peer recognizes it.
 const UID_PREFIX: &str = "site.";
@@ -30,8 +30,25 @@ pub struct Derivation {
     pub granted: BTreeSet<String>,
 }
 
+/// Where a member accepts permanent deletes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Acceptance {
+    /// Whether it does in all buckets of its SiteReplication.
+    pub is_general: bool,
+    pub windows: Vec<Window>,
+}
+
 /// Adds a rule and a grant for each bucket that the Site named `site` shares with `member`, unless they are written.
-pub fn add(set: &mut RuleSet, site: &str, member: &Member, shared: &[(&String, &Binding)]) -> Derivation {
+///
+/// A recovery window sends permanent deletes, unless the member is known not to accept them. No link sends before that is
+/// known, and the assumption spares the links a comparison after every restart.
+pub fn add(
+    set: &mut RuleSet,
+    site: &str,
+    member: &Member,
+    shared: &[(&String, &Binding)],
+    there: Option<&Acceptance>,
+) -> Derivation {
     // A rule that fills another bucket at the peer does not protect this one.
     let written = set.links_of(site).filter(|(rule, to)| to.peer == member.peer && to.bucket == rule.bucket);
     let written: BTreeSet<String> = written.map(|(rule, _)| rule.bucket.clone()).collect();
@@ -40,7 +57,14 @@ pub fn add(set: &mut RuleSet, site: &str, member: &Member, shared: &[(&String, &
         if written.contains(bucket) {
             derivation.overridden.insert(bucket.clone());
         } else if let Some(rule) = member.rule(bucket, binding.class.as_deref()) {
-            let rule = Rule { uid: uid(&rule.uid, binding), active_active: binding.receives, ..rule };
+            let mut rule = Rule { uid: uid(&rule.uid, binding), active_active: binding.receives, ..rule };
+            let class = binding.class.as_deref();
+            let is_accepted = there.is_none_or(|it| {
+                it.is_general && member.buckets.contains(bucket)
+                    || Window::days_of(&it.windows, bucket, class).is_some()
+            });
+            rule.replicate.version_deletes |=
+                rule.replicate.delete_markers && member.recovers(bucket, class) && is_accepted;
             set.rules.insert(rule.name.clone(), rule);
         }
     }

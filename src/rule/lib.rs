@@ -26,6 +26,7 @@ pub mod kms_key;
 pub mod migration;
 mod pattern;
 pub mod plan;
+pub mod recovery;
 pub mod refs;
 pub mod request;
 pub mod requested;

@@ -6,13 +6,14 @@ use super::resource::replication_rule::TransferClass;
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
 use super::validate::derive_uid;
 use super::watch_directory::Snapshot;
-use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
+use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc, recovery};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage_core::bucket_pattern;
-use storage_core::shared_buckets::{ClassScope, Scope};
+use storage_core::shared_buckets::stream::{Leftovers, PAGE_VERSIONS};
+use storage_core::shared_buckets::{ClassScope, Scope, Window};
 
 /// The beginning of the name of every generated rule. No resource can have a colon in its name.
 const RULE_PREFIX: &str = "site:";
@@ -101,6 +102,10 @@ impl Extension for SiteGroup {
 
     fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
+        if site.external.is_some() && self.spec.recovery_window.is_some() {
+            let message = "a recovery window needs the bundled store; remove the field".into();
+            return vec![Objection { field: "spec.recoveryWindow".into(), reason: "InvalidSpec", message }];
+        }
         let of_peer = |(position, name): (usize, &String)| {
             let (reason, message) = self.resolve(name, site, rules, earlier).err()?;
             Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
@@ -152,7 +157,7 @@ impl SiteGroup {
     }
 
     /// Returns the options of `isthmus replicate --all` with which a peer agrees to the same, each after a space.
-    /// Each site chooses its own history window, so this site's is only suggested to a new two-way member.
+    /// Each site chooses its own windows, so this site's are only suggested to a new two-way member.
     pub fn options_for_peer(&self, direction: PeerDirection, is_new: bool) -> String {
         let spec = &self.spec;
         let mut options = Vec::new();
@@ -163,8 +168,9 @@ impl SiteGroup {
             options.push(format!("exclude '{}'", spec.buckets.exclude.join(",")));
         }
         let is_both = direction == PeerDirection::Both;
-        let window = spec.history_window.as_ref().filter(|_| is_both && is_new);
-        options.extend(window.map(|window| format!("history-window {window}")));
+        for (kind, window) in [("history", &spec.history_window), ("recovery", &spec.recovery_window)] {
+            options.extend(window.iter().filter(|_| is_both && is_new).map(|window| format!("{kind}-window {window}")));
+        }
         let switches = [
             ("settings", is_on(&spec.settings), is_both),
             ("accounts", is_on(&spec.accounts), is_both),
@@ -223,6 +229,8 @@ pub struct Member {
     /// Whether the peer introduces other sites here, and is introduced to them.
     pub introductions: bool,
     pub history_days: Option<u32>,
+    /// All recovery windows of this site.
+    pub windows: Arc<[Window]>,
     pub version_deletes: bool,
     /// Whether the SiteReplication, the Peer or the Site is suspended.
     pub is_suspended: bool,
@@ -239,12 +247,13 @@ pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let rules = &snapshot.rules;
     let Some(own) = rules.sites.get(site) else { return Vec::new() };
     let groups = extension::accepted::<SiteGroup>(snapshot, site);
+    let windows = recovery::windows(snapshot, site).into();
     let mut members = Vec::new();
     for (position, group) in groups.iter().enumerate() {
         let shared = Arc::new(group.clone());
         for listed in &group.spec.peers {
             let peer = group.resolve(&listed.name, own, rules, &groups[..position]).ok();
-            members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer)));
+            members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer, &windows)));
         }
     }
     members
@@ -254,10 +263,11 @@ pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
 pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
     let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
+    let windows = recovery::windows(snapshot, site).into();
     for class in extension::accepted::<Class>(snapshot, site).into_iter().map(Arc::new) {
         for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
             if all.iter().all(|member| member.peer != peer.name) {
-                let member = Member::new(&defaults, PeerDirection::Both, own, peer);
+                let member = Member::new(&defaults, PeerDirection::Both, own, peer, &windows);
                 all.push(Member { sends: false, receives: false, buckets: Selection::default(), ..member });
             }
             for member in all.iter_mut().filter(|member| member.peer == peer.name) {
@@ -276,7 +286,13 @@ pub fn class_peers_of(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Stri
 }
 
 impl Member {
-    fn new(group: &Arc<SiteGroup>, direction: PeerDirection, own: &SiteDoc, peer: &PeerDoc) -> Member {
+    fn new(
+        group: &Arc<SiteGroup>,
+        direction: PeerDirection,
+        own: &SiteDoc,
+        peer: &PeerDoc,
+        windows: &Arc<[Window]>,
+    ) -> Member {
         let spec = &group.spec;
         Member {
             resource: group.name.clone(),
@@ -290,7 +306,8 @@ impl Member {
             settings: is_on(&spec.settings),
             accounts: is_on(&spec.accounts),
             introductions: is_on(&spec.introductions) && direction == PeerDirection::Both,
-            history_days: spec.history_window.as_ref().and_then(|window| window.strip_suffix('d')?.parse().ok()),
+            history_days: recovery::days(&spec.history_window),
+            windows: windows.clone(),
             version_deletes: group.rule.replicate.version_deletes,
             is_suspended: spec.suspend || peer.suspend || own.suspend,
             group: group.clone(),
@@ -314,6 +331,38 @@ impl Member {
     pub fn is_in_group_of(&self, other: &Member) -> bool {
         let is_related = self.resource == other.resource || self.accounts && other.accounts;
         self.peer != other.peer && is_related && self.shares_removals() && other.shares_removals()
+    }
+
+    /// Whether a bucket has a recovery window at this site.
+    pub fn recovers(&self, bucket: &str, class: Option<&str>) -> bool {
+        Window::days_of(&self.windows, bucket, class).is_some()
+    }
+
+    /// Whether a brake that the template asks for keeps the peer from emptying its copy of a deleted bucket.
+    pub fn holds(&self, leftovers: &Leftovers) -> bool {
+        let SiteGroup { rule, spec, .. } = &*self.group;
+        let is_mass = leftovers.versions.len() as u64 >= rule.brake.versions_min.min(PAGE_VERSIONS as u64);
+        is_mass && recovery::asks_for_brake(rule, spec.template.hold_recoverable_deletes)
+    }
+
+    /// Returns the days of the recovery window that all buckets of the SiteReplication have.
+    pub fn recovery_days(&self) -> Option<u32> {
+        let Selection { include, exclude } = &self.buckets;
+        let covers = |it: &&Window| {
+            (it.include == *include || it.include == ["*"]) && it.exclude.iter().all(|it| exclude.contains(it))
+        };
+        self.windows.iter().filter(covers).map(|it| it.days).max().filter(|_| !self.resource.is_empty())
+    }
+
+    /// Returns what the peer may know about the buckets in which this site accepts its permanent deletes.
+    pub fn disclosed_windows(&self) -> Vec<Window> {
+        let mut windows = self.windows.to_vec();
+        for window in &mut windows {
+            window.include.retain(|pattern| pattern.ends_with('*') || self.buckets.contains(pattern));
+            window.class.take_if(|class| self.class(Some(class)).is_none());
+        }
+        windows.retain(|window| !window.include.is_empty() || window.class.is_some());
+        windows
     }
 
     /// Whether the peer may send any bucket here.
@@ -378,7 +427,7 @@ impl Member {
             prefix: String::new(),
             origins: vec!["*".into()],
             deletes: true,
-            version_deletes: is_selected && self.version_deletes,
+            version_deletes: is_selected && self.version_deletes || self.recovers(bucket, class),
             documents: false,
         })
     }

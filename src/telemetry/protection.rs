@@ -10,6 +10,11 @@ pub fn register(all: &mut Registry, report: &ProtectionReport) {
     }
     let value = |number: u64| ConstGauge::new(number.cast_signed());
     all.register("unprotected_buckets", "Buckets that no rule replicates", value(report.unprotected.len() as u64));
+    all.register(
+        "mass_delete_buckets",
+        "Buckets with a recoverable mass delete in the last hour",
+        value(report.mass_deletes.len() as u64),
+    );
     if let Some(bytes) = report.unprotected.iter().map(|bucket| bucket.bytes).sum::<Option<u64>>() {
         all.register("unprotected_bytes", "Size of the versions in buckets that no rule replicates", value(bytes));
     }

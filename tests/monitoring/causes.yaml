@@ -196,6 +196,22 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusBrakeEngaged", alertstate="firing"}) or vector(0)'
         eval_time: 2m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusMassDelete fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_mass_delete_buckets', values: '0 1x3'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusMassDelete", alertstate="firing"}) or vector(0)'
+        eval_time: 2m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusMassDelete is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_mass_delete_buckets', values: '0x3'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusMassDelete", alertstate="firing"}) or vector(0)'
+        eval_time: 2m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusClockAhead fires
     interval: 1m
     input_series:

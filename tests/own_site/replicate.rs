@@ -27,7 +27,7 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
         assert!(!is_versioned(&fra, bucket).await && !is_versioned(&ams, bucket).await);
         assert_contains(&pair.output("fra", "status"), &["CONSENT", second]);
 
-        assert_contains(&pair.run("ams", second, 0), &[verdict, "not replicated; add --version-deletes"]);
+        assert_contains(&pair.run("ams", second, 0), &[verdict, "not replicated; add --recovery-window 30d"]);
         assert!(has(&ams, bucket, "of-fra").await, "it had arrived when the command ended");
         assert_eq!(has(&fra, bucket, "of-ams").await, flag == "--with");
         assert!(!pair.output("fra", "status").contains("CONSENT"), "a consent is used once");

@@ -225,7 +225,7 @@ async fn a_bucket_is_relayed_between_peers_that_are_not_connected() {
         ams.until_has("once", "from-waw").await;
     };
     let first_step = async |bucket: &str| {
-        assert_says(&fra.run(&format!("replicate {bucket} --with ams"), 0).await, &["WARNING", "--history-window"]);
+        assert_says(&fra.run(&format!("replicate {bucket} --with ams"), 0).await, &["WARNING", "--recovery-window"]);
         ams.put(bucket, "from-ams").await;
     };
     let with_two_commands = async |bucket: &str, option: &str| {

@@ -13,7 +13,7 @@ from harness.site import REPLICATOR_POD, Site
 
 GROUP = "sitereplication/sites"
 # The bucket of the other scenarios has a quota at only one site.
-OPTIONS = ("--all", "--exclude", BUCKET, "--history-window", "30d")
+OPTIONS = ("--all", "--exclude", BUCKET, "--recovery-window", "30d")
 
 
 def has_ready_peers(site: Site, count: int) -> bool:

@@ -39,6 +39,9 @@ def remove_bucket(world: World, site: Site, bucket: str) -> None:
     log(f"  {site}: rb --force {bucket}")
     _delete_entries(site, bucket, site.s3.entries(bucket))
     site.s3.writer.delete_bucket(Bucket=bucket)
+    if world.has_recovery_window:
+        del world.model[bucket]
+        return
     for history in world.model[bucket].keys.values():
         history.erase(site.name)
     # The printed remedies merge the peers' copies into a new bucket, which has no record of these deletes.
@@ -139,7 +142,10 @@ def delete_version(world: World, site: Site) -> None:
         _catch_up(world, site)
         log(f"  {site}: delete {bucket}/{key} {version.label} by its version ID")
         _delete_version(site, bucket, key, version)
-        history.purge(version, site.name)
+        if world.has_recovery_window:
+            history.purge_everywhere([version.version_id], world.clock.today())
+        else:
+            history.purge(version, site.name)
 
 
 def erase(world: World, site: Site) -> None:
@@ -153,8 +159,14 @@ def erase(world: World, site: Site) -> None:
             delete(world, site, bucket, key)
         _catch_up(world, site)
         log(f"  {site}: erase all versions of {bucket}/{key}")
-        _delete_entries(site, bucket, [entry for entry in site.s3.entries(bucket) if entry.key == key])
-        history.erase(site.name)
+        entries = [entry for entry in site.s3.entries(bucket) if entry.key == key]
+        _delete_entries(site, bucket, entries)
+        if world.has_recovery_window:
+            history.purge_everywhere([entry.version_id for entry in entries], world.clock.today())
+            # An archive may have older versions, which must not return.
+            history.versions.append(Version("erased", world.clock.today(), "erased"))
+        else:
+            history.erase(site.name)
 
 
 # These actions do not depend on earlier writes, so they are also possible on both sides of a cut.

@@ -10,14 +10,11 @@ from .model import ARCHIVE, ARCHIVE_WINDOW_DAYS, WINDOW_DAYS
 from .sites import Answer, Site
 from .world import World
 
-MEMBER_OPTIONS = f"--all --history-window {WINDOW_DAYS}d"
-ARCHIVE_OPTIONS = f"--all --history-window {ARCHIVE_WINDOW_DAYS}d"
-
 
 def join(world: World, site: Site) -> None:
     """Makes a site a member, by an invitation from any other."""
     inviter = world.random.choice(world.members)
-    run_checked(world, site, inviter, _invite(inviter, site, MEMBER_OPTIONS))
+    run_checked(world, site, inviter, _invite(inviter, site, _options(world, WINDOW_DAYS)))
     for member in world.members:
         _route(world, member, site)
     world.members.append(site)
@@ -38,8 +35,8 @@ def add_archive(world: World) -> None:
 def feed_archive(world: World) -> None:
     assert world.archive
     source = world.members[0]
-    source.do(f"replicate {MEMBER_OPTIONS} --to {world.archive} --no-wait")
-    run_checked(world, world.archive, source, f"replicate {ARCHIVE_OPTIONS} --from {source}")
+    source.do(f"replicate {_options(world, WINDOW_DAYS)} --to {world.archive} --no-wait")
+    run_checked(world, world.archive, source, f"replicate {_options(world, ARCHIVE_WINDOW_DAYS)} --from {source}")
 
 
 def remove(world: World, site: Site) -> None:
@@ -67,6 +64,10 @@ def run_checked(world: World, site: Site, peer: Site, command: str) -> Answer:
     answer = verdicts.ask(world, verdicts.Question(site, peer, list(world.model), command))
     expect(answer.code in (0, 1), str(answer))
     return answer
+
+
+def _options(world: World, days: int) -> str:
+    return f"--all --{'recovery' if world.has_recovery_window else 'history'}-window {days}d"
 
 
 def _invite(inviter: Site, site: Site, options: str) -> str:

@@ -2,15 +2,15 @@
 
 Sites may depart from it in three documented ways:
 
-- A permanent delete of data is withheld, so the version may remain at the other sites. It never exposes an object that
-  a delete marker was hiding.
+- Without a recovery window, a permanent delete of data is withheld, so the version may remain at the other sites. It
+  never exposes an object that a delete marker was hiding.
 - A noncurrent version may disappear once the history window has passed.
 - An archive need not apply the members' lifecycle rules, and keeps every version that it has received.
 
 All times are day numbers, because lifecycle rules count whole days.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -95,6 +95,13 @@ class History:
             self.has_withheld_delete = True
         else:
             self.versions.remove(version)
+
+    def purge_everywhere(self, version_ids: Collection[str | None], today: int) -> None:
+        """Records permanent deletes under a recovery window. They bring back nothing that may have expired."""
+        certain = list(self.required("", today))
+        self.versions = [version for version in self.versions if version.version_id not in version_ids]
+        for version in self.versions:
+            version.is_optional |= bool(version.etag) and version not in certain
 
     def erase(self, site: str) -> None:
         """Records that all versions were deleted. The markers stay in the model: what they hid must not return."""

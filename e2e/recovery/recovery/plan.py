@@ -3,7 +3,7 @@
 from harness.expect import log
 from harness.s3 import translated_errors
 
-from . import checks, clients, events, group
+from . import checks, clients, events, group, undo
 from .clients import EVERYTHING, KEYS, PHOTOS, PLACES
 from .events import Event
 from .world import World
@@ -29,19 +29,22 @@ WEIGHTS: dict[Event, int] = {
     events.expiry: 2,
     events.mistaken_expiry: 1,
 }
+WITH_RECOVERY_WINDOW: dict[Event, int] = {undo.undo_writes: 5, undo.undo_removal: 4}
 # CI runs these seeds. Their events are fixed, so that a change of the weights cannot take a regression test away.
 FIXED: dict[int, list[Event]] = {
     1: [events.archive_reversed, events.cut],
     2: [events.wipe_and_write_unattended, events.archive_restore],
     3: [events.mistaken_expiry, events.kill],
     4: [events.old_snapshot, events.recreated_bucket],
+    5: [undo.undo_writes, undo.undo_removal],
 }
 
 
 @translated_errors()
 def run(world: World, seed: int) -> list[str]:
     """Returns the names of the events."""
-    chosen = FIXED.get(seed) or world.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=EVENTS_PER_SEED)
+    weights = WEIGHTS | WITH_RECOVERY_WINDOW if world.has_recovery_window else WEIGHTS
+    chosen = FIXED.get(seed) or world.random.choices(list(weights), list(weights.values()), k=EVENTS_PER_SEED)
     try:
         _set_up(world)
         if seed not in FIXED:

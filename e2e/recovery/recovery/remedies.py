@@ -24,6 +24,9 @@ def printed(answer: Answer, sites: Collection[str]) -> Iterator[Remedy]:
     """Yields each command with the site that the words next to it name, or else with the site that printed it."""
     at_site = rf"\b[Aa]t ({'|'.join(sites)})\b"
     for clause in re.split(r"\n|[;.] ", re.sub(r":\n+", ": ", answer.text)):
+        # The hint at a recovery window is an offer, and no remedy.
+        if clause.startswith("to change that"):
+            continue
         for match in COMMAND.finditer(clause):
             command = re.split(at_site, match[1])[0].strip()
             if CHANGES.match(command) and not PLACEHOLDER.search(command):

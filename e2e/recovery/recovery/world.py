@@ -20,6 +20,8 @@ class World:
     def __init__(self, stack: ExitStack, binary: Path, directory: Path, seed: int, timeout_seconds: float) -> None:
         # No choice may depend on timing or on what a site answers, or the seed could not be replayed.
         self.random = Random(seed)
+        # The other seeds have only a history window.
+        self.has_recovery_window = seed >= 5 and seed % 2 == 1
         self.clock = Clock(stack, directory)
         self.network = Network()
         self.model: dict[str, Bucket] = {}

@@ -156,4 +156,16 @@ site.yaml: |
     listener:
       advertisedEndpoint: "https://{{ $host }}:{{ int .Values.peers.port }}"
       tlsSecretRef: {name: {{ include "isthmus.replicatorSecret" . | quote }}}
+  {{- with .Values.recoveryWindow }}
+  {{- if $.Values.externalStore }}{{ fail "recoveryWindow needs the bundled store: remove it, or externalStore" }}{{ end }}
+  ---
+  apiVersion: replication.isthmus.dev/v1alpha1
+  kind: SiteReplication
+  metadata: {name: recovery}
+  spec:
+    siteRef: {name: local}
+    {{- if ne . "none" }}
+    recoveryWindow: {{ . }}
+    {{- end }}
+  {{- end }}
 {{- end }}

@@ -6,7 +6,7 @@ spec:
   siteRef: {name: local}
   namespaces: ["team-*"]
   quota: {perNamespace: 1Ti, perBucketDefault: 100Gi}
-  historyWindow: 30d
+  recoveryWindow: 30d
   peers: [{name: ams}]
   sharedNamespaces: true
   rpo: 1m

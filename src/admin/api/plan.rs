@@ -90,7 +90,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             unchanged
         }
         Handler::ReplicateBucket => {
-            if query.get("history_days").is_some() {
+            if query.get("history_days").or(query.get("recovery_days")).is_some() {
                 intent.actions = ADMIN.to_vec();
             }
             unchanged

@@ -15,6 +15,7 @@ use isthmus_report::resources::RuleRequest;
 use isthmus_report::{LinkReport, SiteReport, StoreReport, VerifyReport};
 use std::sync::LazyLock;
 use storage_api::{PoolList, PoolRequest};
+use storage_core::access::action::ADMIN;
 use storage_object::LifecycleQuestion;
 use storage_s3::admin::AccessQuestion;
 use storage_services::account::AccountRequest;
@@ -27,7 +28,10 @@ const CONFIGURE: &[&str] = &["admin:ConfigureReplication"];
 
 /// All routes.
 pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    [store(), pools(), status(), inspection(), control(), setup(), failover()].into_iter().flatten().collect()
+    [store(), pools(), status(), inspection(), control(), setup(), failover(), removal()]
+        .into_iter()
+        .flatten()
+        .collect()
 });
 
 /// The routes that the store answers without a replicator.
@@ -88,6 +92,26 @@ fn store() -> Vec<Route> {
             .about("Make a team's bucket an ordinary one. This also needs s3:PutBucketPolicy.")
             .required::<String>("bucket", "The bucket.")
             .handler(Handler::AssignBucket),
+    ]
+}
+
+/// The routes that destroy what a recovery window protects.
+fn removal() -> Vec<Route> {
+    let in_steps = |operation, name| {
+        Route::new(operation, name, ADMIN)
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .optional::<bool>("dry_run", "Only count the versions.")
+            .optional::<String>("step", "The `next` of the previous response. Repeat the request until there is none.")
+    };
+    vec![
+        in_steps(api::FREE_BUCKET, "FreeBucket")
+            .about("Free a bucket's recoverable versions at this site before their window ends. It needs admin:*.")
+            .optional::<u32>("older_than_days", "Keep what was deleted more recently."),
+        in_steps(api::ERASE_OBJECTS, "EraseObjects")
+            .about("Remove every version of a key from the drives of one site. It needs admin:*.")
+            .optional::<String>("key", "The key.")
+            .optional::<bool>("is_prefix", "Erase all keys that begin with `key`.")
+            .optional::<String>("peer", "Erase at this peer instead of this site."),
     ]
 }
 
@@ -272,7 +296,7 @@ fn setup() -> Vec<Route> {
         Route::new(api::ROTATE_PEER_KEY, "RotatePeerKey", CONFIGURE)
             .about("Replace the key with which this site authenticates to its peers."),
         Route::new(api::SET_UP_REPLICATION, "SetUpReplication", CONFIGURE)
-            .about("Set up the replication of a bucket. With history_days, it needs admin:*.")
+            .about("Set up the replication of a bucket. With history_days or recovery_days, it needs admin:*.")
             .handler(Handler::ReplicateBucket)
             .required::<String>("bucket", "The bucket.")
             .optional::<String>("peer", "The peer to send to.")
@@ -280,6 +304,7 @@ fn setup() -> Vec<Route> {
             .optional::<bool>("both", "Replicate in both directions.")
             .optional::<bool>("version_deletes", "Replicate permanent deletes.")
             .optional::<u32>("history_days", "Expire noncurrent versions here, and in a bucket that the peer creates.")
+            .optional::<u32>("recovery_days", "Set a recovery window here, and for a bucket that the peer creates.")
             .optional::<String>("copy_settings", "Any of policy, lifecycle, cors and tags, separated by commas."),
         Route::new(api::FINISH_REPLICATION_SETUP, "FinishReplicationSetup", CONFIGURE)
             .about("Relay a bucket between the peers that need it, and report on that and on its history.")

@@ -80,6 +80,7 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/rules/delete" => rules::delete(visit).boxed(),
         "/sites/invite" => rules::invite(visit).boxed(),
         "/sites/drills" => rules::allow_drills(visit).boxed(),
+        "/sites/window" => sites::set_window(visit).boxed(),
         "/sites/join" => rules::join(visit).boxed(),
         "/failover/allow" => failover::allow(visit).boxed(),
         "/failover/switch" => failover::switch(visit).boxed(),

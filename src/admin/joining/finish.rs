@@ -1,13 +1,17 @@
 //! The last step of `isthmus replicate BUCKET`, at both sites: the history window, and the relays to further sites.
 use super::Joining;
 use super::error::Error;
+use super::group::SiteRequest;
+use isthmus_rule::recovery;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use storage_core::shared_buckets::{Request, Response};
+use storage_core::shared_buckets::{Request, Response, Window};
 
 /// The field of an offer that has the history window in days. Earlier releases ignore it.
 pub(super) const HISTORY_FIELD: &str = "history_days";
+/// The same for the recovery window.
+pub(super) const RECOVERY_FIELD: &str = "recovery_days";
 
 /// What is left to say about a bucket once its peers are set up.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -27,7 +31,17 @@ pub fn history_change(bucket: &str) -> String {
     format!("history window of bucket {bucket}")
 }
 
+/// Returns how a list of changes names a bucket's recovery window.
+pub fn recovery_change(bucket: &str) -> String {
+    format!("recovery window of bucket {bucket}")
+}
+
 impl Joining {
+    pub(super) async fn set_recovery(&self, bucket: &str, days: u32) -> Result<Vec<String>, Error> {
+        let request = SiteRequest::for_window(Some(bucket.into()), Some(days));
+        Ok(Box::pin(self.replicate_site(&request)).await?.files)
+    }
+
     async fn ask_about_history(&self, request: Request) -> Result<Response, Error> {
         let why = "--history-window needs the bundled store in its current version; set a lifecycle rule instead";
         let store = self.provisioning.as_ref().ok_or_else(|| Error::Unsupported(why.into()))?;
@@ -64,10 +78,17 @@ impl Joining {
         let Some(bucket) = request["offer"]["bucket"].as_str().or(request["send_back"]["bucket"].as_str()) else {
             return;
         };
-        let days = request["offer"][HISTORY_FIELD].as_u64().and_then(|days| u32::try_from(days).ok());
-        // A peer may not expire the history of a bucket that was here before. It sees in `files` whether the window was set.
-        if let Some(days) = days.filter(|days| *days > 0 && files.contains(&format!("bucket {bucket}"))) {
+        // A peer may not expire the history of a bucket that was here before. It sees in `files` whether a window was set.
+        let is_new = files.contains(&format!("bucket {bucket}"));
+        let days = |field| u32::try_from(request["offer"][field].as_u64()?).ok().filter(|days| *days > 0 && is_new);
+        if let Some(days) = days(HISTORY_FIELD) {
             files.extend(self.set_history(bucket, days).await.ok());
+        }
+        if let Some(days) = days(RECOVERY_FIELD) {
+            let has_own = Window::days_of(&recovery::windows(&self.rules.borrow(), &self.site), bucket, None).is_some();
+            if has_own || self.set_recovery(bucket, days).await.is_ok() {
+                files.push(recovery_change(bucket));
+            }
         }
         let relays = self.complete_relays(bucket).await;
         files.extend(relays.files);

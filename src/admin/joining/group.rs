@@ -9,6 +9,7 @@ mod introductions;
 mod ledger;
 mod removals;
 mod roster;
+pub mod window;
 
 pub use detours::Detour;
 pub use introductions::Introductions;
@@ -19,7 +20,8 @@ use super::stored::{Inventory, StoredResource, manifest};
 use isthmus_report::Kind;
 use isthmus_rule::PeerDoc;
 use isthmus_rule::extension;
-use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
+use isthmus_rule::recovery;
+use isthmus_rule::resource::site_replication::{Buckets, PeerDirection, SitePeer};
 use isthmus_rule::site_replication::{self, Member, SiteGroup};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,7 +33,10 @@ const KIND: &str = Kind::SiteReplication.word();
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SiteRequest {
+    /// Without peers, `spec` may have only `recoveryWindow`, which then applies to the whole site or to `bucket`.
     pub peers: Vec<SitePeer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
     /// A JSON merge patch for the spec of the SiteReplication that has these peers. A new resource for the direction Both
     /// begins with settings, accounts and introductions enabled.
     pub spec: Map<String, Json>,
@@ -39,6 +44,14 @@ pub struct SiteRequest {
     pub dry_run: bool,
     /// Waits with the change until the one named site joins with its pending token.
     pub on_join: bool,
+}
+
+impl SiteRequest {
+    /// Returns the request that sets or removes the recovery window of the site or of one bucket.
+    pub fn for_window(bucket: Option<String>, days: Option<u32>) -> SiteRequest {
+        let spec = Map::from_iter([(window::FIELD.into(), days.map(|days| format!("{days}d")).into())]);
+        SiteRequest { bucket, spec, ..SiteRequest::default() }
+    }
 }
 
 /// The response to a request that sets up site replication.
@@ -135,8 +148,15 @@ impl Joining {
         let mut outcome = SiteOutcome { site: own.site_id, ..SiteOutcome::default() };
         let members = self.group_members();
         let mut changed = Vec::new();
-        for resource in edit::plan(&stored, &self.site, request, &site_ids)? {
-            let group = validate(&resource)?;
+        let planned = edit::plan(&stored, &self.site, request, &site_ids)?;
+        let mut others = self.active_groups();
+        others.retain(|it| it.spec.buckets == Buckets::default() && planned.iter().all(|new| new.name != it.name));
+        let site_days = others.iter().filter_map(|it| recovery::days(&it.spec.recovery_window)).max();
+        for resource in planned {
+            let mut group = validate(&resource)?;
+            // The notes and the commands for the peers name the window that is in effect.
+            let days = recovery::days(&group.spec.recovery_window).max(site_days);
+            group.spec.recovery_window = days.map(|days| format!("{days}d"));
             let is_new = |peer: &SitePeer| members.iter().all(|member| member.peer != peer.name);
             let options = group
                 .spec
@@ -161,7 +181,13 @@ impl Joining {
                 }
             }
             for resource in &changed {
-                outcome.files.push(self.write_group(resource).await?);
+                let spec = validate(resource)?.spec;
+                outcome.files.push(if spec.peers.is_empty() {
+                    // This removes a resource that had nothing but its window.
+                    self.remove_members(resource.clone(), &[], false).await?
+                } else {
+                    self.write_group(resource).await?
+                });
             }
         } else if !request.dry_run {
             self.replicate_on_join(&site_ids[0], SiteRequest { on_join: false, ..request.clone() })?;
@@ -176,7 +202,9 @@ impl Joining {
         if let Some(other) = peers.iter().find(|peer| !groups.iter().any(|group| group.has(peer))) {
             return Err(Error::NotFound(format!("no {KIND} of this site lists {other}")));
         }
-        groups.retain(|group| peers.is_empty() || peers.iter().any(|peer| group.has(peer)));
+        groups.retain(|group| {
+            peers.is_empty() && !window::is_alone(&group.name, &group.spec) || peers.iter().any(|peer| group.has(peer))
+        });
         if groups.is_empty() {
             return Err(Error::NotFound(format!("this site has no {KIND}")));
         }
@@ -239,6 +267,10 @@ impl Joining {
         let spec = validate(&resource)?.spec;
         // A group outlives its last peer, so that a replacement joins with the same options.
         if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
+            // No peer may end this site's recovery window by leaving.
+            if spec.recovery_window.is_some() {
+                return self.write_group(&window::alone(resource)).await;
+            }
             let file = self.documents.remove_resource(KIND, &resource.name).await.map_err(writer_error)?;
             self.in_force(|now| {
                 extension::accepted::<SiteGroup>(now, &self.site).iter().all(|it| it.name != resource.name)

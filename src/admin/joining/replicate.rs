@@ -11,7 +11,7 @@ use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
 use super::documents::Mode;
 use super::error::Error;
-use super::finish::HISTORY_FIELD;
+use super::finish::{HISTORY_FIELD, RECOVERY_FIELD};
 use super::half::Half;
 use super::message::{Answer, Proposal, Question, is_resource_name};
 use super::requests::Replicated;
@@ -54,6 +54,7 @@ impl Joining {
         peer: &str,
         terms: &Terms,
         history_days: Option<u32>,
+        recovery_days: Option<u32>,
     ) -> Result<Replicated, Error> {
         let half = self.half(peer, bucket)?;
         half.check_active()?;
@@ -63,7 +64,12 @@ impl Joining {
             self.buckets_without_window().await?;
         }
         let state = self.read_back(bucket, peer).await?;
-        let mut command = Command { history_days, ..Command::new(half, terms, &state)? };
+        let mut command = Command { history_days, recovery_days, ..Command::new(half, terms, &state)? };
+        // The window comes before the consent, with which the peer can begin to send permanent deletes.
+        if let Some(days) = recovery_days {
+            command.check_buckets()?;
+            command.done.files.extend(self.set_recovery(bucket, days).await?);
+        }
         // Resources that cover only a part are an administrator's decision. The read-back reports them.
         if state.limits(terms).is_empty() {
             command.run().await?;
@@ -89,7 +95,8 @@ pub(super) struct Command<'a> {
     pulled: BucketSettings,
     /// The settings that the local bucket will have, including the contents of those that are offered to the peer.
     offered: BucketSettings,
-    /// The history window that the peer sets if it creates the bucket.
+    /// The windows that the peer sets if it creates the bucket.
+    recovery_days: Option<u32>,
     history_days: Option<u32>,
     pub done: Replicated,
 }
@@ -125,7 +132,17 @@ impl<'a> Command<'a> {
         if pulled.texts.contains_key(&Copyable::Lifecycle) {
             offered.transition_minimum.clone_from(&pulled.transition_minimum);
         }
-        Ok(Command { half, terms, here, there, pulled, offered, history_days: None, done: Replicated::default() })
+        Ok(Command {
+            half,
+            terms,
+            here,
+            there,
+            pulled,
+            offered,
+            history_days: None,
+            recovery_days: None,
+            done: Replicated::default(),
+        })
     }
 
     /// Checks that the two buckets can be replicated with each other, if the peer has disclosed its bucket.
@@ -204,6 +221,9 @@ impl<'a> Command<'a> {
         if let Some(days) = self.history_days {
             offer["offer"][HISTORY_FIELD] = days.into();
         }
+        if let Some(days) = self.recovery_days {
+            offer["offer"][RECOVERY_FIELD] = days.into();
+        }
         match read(&joining.exchange(peer, offer.to_string().into_bytes()).await?, &peer.name)? {
             Answer::Done { files } => self.done.there = files,
             Answer::NeedsConsent { known_as } => return Err(Error::Denied(self.wait_for_peer(&known_as).await?)),
@@ -226,9 +246,10 @@ impl<'a> Command<'a> {
             true => " Versions that were permanently deleted earlier will then be deleted at the other site too.",
             false => "",
         };
+        let changed = if self.recovery_days.is_some() { "only the recovery window" } else { "nothing" };
         Ok(match self.here.bucket {
             Some(_) => format!(
-                "{peer} has not agreed to replicate bucket {bucket} with these options, so nothing was changed. To \
+                "{peer} has not agreed to replicate bucket {bucket} with these options, so {changed} was changed. To \
                  complete the setup at both sites, run the following at {peer} within 24 hours.{warning}\n\n{command}"
             ),
             None => {

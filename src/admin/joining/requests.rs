@@ -124,6 +124,7 @@ struct JoiningQuery {
     #[serde(default)]
     copy_settings: String,
     history_days: Option<NonZeroU32>,
+    recovery_days: Option<NonZeroU32>,
     /// Names of peers, separated by commas.
     peers: Option<String>,
 }
@@ -191,7 +192,17 @@ async fn replicate(State(joining): State<Arc<Joining>>, Query(query): Query<Join
     let (send, receive) = (query.from.is_none(), query.both || query.from.is_some());
     let terms = Terms { send, receive, version_deletes: query.version_deletes, copy };
     let (bucket, peer) = (query.bucket.unwrap_or_default(), query.from.or(query.peer).unwrap_or_default());
-    answer(joining.replicate(&bucket, &peer, &terms, query.history_days.map(NonZeroU32::get)).await)
+    answer(
+        joining
+            .replicate(
+                &bucket,
+                &peer,
+                &terms,
+                query.history_days.map(NonZeroU32::get),
+                query.recovery_days.map(NonZeroU32::get),
+            )
+            .await,
+    )
 }
 
 async fn finish(State(joining): State<Arc<Joining>>, Query(query): Query<JoiningQuery>) -> Response {

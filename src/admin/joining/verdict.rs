@@ -181,7 +181,7 @@ impl ReadBack {
                 format!("are enabled at this site; whether {} has enabled them is unknown", self.peer)
             }
             [] if terms.version_deletes => format!("are not replicated until {} has agreed to them", self.peer),
-            [] => "are not replicated; add --version-deletes".into(),
+            [] => "are not replicated; add --recovery-window 30d".into(),
             [direction] if directions.len() > 1 => format!("are replicated only {direction}; add --version-deletes"),
             _ => "are replicated".into(),
         };

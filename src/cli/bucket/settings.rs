@@ -173,6 +173,7 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
         ("tags", tags.collect()),
         ("lifecycle_rules", json!(parsed("?lifecycle").await?.rule.len())),
         ("quota", quota),
+        ("recovery_window", crate::recoverable::of_bucket(&bucket.request, &bucket.name).await),
         ("policy", json!(policy)),
     ];
     if bucket.request.output.is_data() {

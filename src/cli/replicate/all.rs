@@ -149,6 +149,9 @@ fn judge(own: &str, member: &MemberReport, flows: &[Flow], waited: Duration) -> 
     if member.state == MemberState::AwaitingConsent || is_ready && !has_agreed(member) {
         return (State::Waiting, "this site has agreed, but the peer has not".into());
     }
+    if let Some(message) = member.missing_window().filter(|_| is_ready) {
+        return (State::Waiting, message);
+    }
     if !member.is_in_sync() {
         let mut reasons = Vec::from_iter(member.conditions().into_iter().map(|condition| condition.message));
         if reasons.is_empty() {

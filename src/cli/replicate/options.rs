@@ -12,6 +12,10 @@ pub(crate) struct SiteOptions {
     /// Replicate all present and future buckets. In both directions, also share their settings and all users.
     #[arg(long)]
     pub all: bool,
+    /// Keep whatever is overwritten or deleted recoverable for this many days, such as 30d, and replicate every kind of
+    /// delete. It includes the history window. `none` removes it.
+    #[arg(long, value_name = "DAYS", value_parser = parse_window)]
+    pub recovery_window: Option<Window>,
     /// Expire overwritten and deleted versions after this many days, such as 30d. With --all, `none` removes the window.
     #[arg(long, value_name = "DAYS", value_parser = parse_window)]
     pub history_window: Option<Window>,
@@ -53,7 +57,7 @@ pub(crate) struct SiteOptions {
     bandwidth_limit: Option<String>,
 }
 
-/// The value of `--history-window`.
+/// The value of `--recovery-window` or `--history-window`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Window {
     Days(u32),
@@ -67,12 +71,12 @@ impl Window {
 }
 
 fn parse_window(text: &str) -> Result<Window, &'static str> {
-    if text == "none" {
-        return Ok(Window::Unlimited);
-    }
-    let days =
-        text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()).filter(|days| (1..=99_999).contains(days));
-    days.map(Window::Days).ok_or("expected a number of days such as 30d")
+    if text == "none" { Ok(Window::Unlimited) } else { parse_days(text).map(Window::Days) }
+}
+
+pub(crate) fn parse_days(text: &str) -> Result<u32, &'static str> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse().ok());
+    days.filter(|days| (1..=99_999).contains(days)).ok_or("expected a number of days such as 30d")
 }
 
 fn switch(on: bool, off: bool) -> Option<Json> {
@@ -86,13 +90,15 @@ impl SiteOptions {
         let list = |list: &[String]| {
             (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))))
         };
+        let window = |window: Window| json!(window.days().map(|days| format!("{days}d")));
         let fields = [
             ("buckets.include", list(&self.include)),
             ("buckets.exclude", list(&self.exclude)),
             ("settings", switch(self.settings, self.no_settings)),
             ("accounts", switch(self.accounts, self.no_accounts)),
             ("introductions", switch(self.introductions, self.no_introductions)),
-            ("historyWindow", self.history_window.map(|window| json!(window.days().map(|days| format!("{days}d"))))),
+            ("historyWindow", self.history_window.map(window)),
+            ("recoveryWindow", self.recovery_window.map(window)),
             ("template.replicate.versionDeletes", switch(self.version_deletes, self.no_version_deletes)),
             ("template.recoveryPointObjective", self.rpo.as_ref().map(text)),
             ("template.bandwidthLimit", self.bandwidth_limit.as_ref().map(text)),
@@ -107,8 +113,8 @@ impl SiteOptions {
 
     /// Whether all given options also apply to a single bucket.
     pub fn suit_one_bucket(&self) -> bool {
-        let has_days = self.history_window.and_then(Window::days).is_some();
-        self.fields().len() == usize::from(has_days) + usize::from(self.version_deletes)
+        let windows = [self.history_window, self.recovery_window].into_iter().flatten().filter_map(Window::days);
+        self.fields().len() == windows.count() + usize::from(self.version_deletes)
     }
 
     pub fn request(&self, peers: Vec<SitePeer>) -> SiteRequest {

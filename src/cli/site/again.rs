@@ -3,8 +3,9 @@
 use super::lines::{Typed, quoted};
 use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drives};
 use anyhow::{anyhow, bail};
+use isthmus_admin::joining::group::window;
 use isthmus_config as config;
-use isthmus_rule::{SiteDoc, watch_directory};
+use isthmus_rule::{SiteDoc, recovery, watch_directory};
 use std::path::{Path, PathBuf};
 use storage_services::config::Settings;
 
@@ -41,6 +42,27 @@ pub(super) fn check_replicator(
         bail!("{dir} contains site {kept}, and a site cannot be renamed. {line}");
     }
     Ok(site.cloned())
+}
+
+/// Gives the site a recovery window, unless it has that one. Another one is never changed by starting the site.
+pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Result<()> {
+    let (rules, line) = (dir.join("rules"), go_on(typed, "--recovery-window"));
+    let snapshot = watch_directory::read(&rules, None).snapshot;
+    let Some(site) = snapshot.rules.own_site(None).ok().filter(|site| site.external.is_none()) else {
+        bail!("--recovery-window needs a Site with the bundled store in {}. {line}", rules.display());
+    };
+    let file = rules.join("sitereplication-recovery.yaml");
+    let windows = recovery::windows(&snapshot, &site.name);
+    match windows.iter().filter(|it| it.include == ["*"]).map(|it| it.days).max() {
+        Some(known) if known == days => Ok(()),
+        None if !file.exists() => {
+            Ok(isthmus_support::certificate::write(&file, &window::file(&site.name, days), 0o644)?)
+        }
+        _ => bail!(
+            "the site has another recovery window; change it with `isthmus replicate --all --recovery-window {days}d` \
+             while it runs. {line}"
+        ),
+    }
 }
 
 fn go_on(typed: &Typed, option: &str) -> String {

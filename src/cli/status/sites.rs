@@ -88,6 +88,7 @@ pub(super) fn details(view: &SitesReport, format: Format) -> String {
         long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
         received.map(|line| printable(&line) + "\n").collect(),
         protection(view, format),
+        crate::recoverable::status(view, format),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
 }
@@ -117,7 +118,7 @@ fn protection(view: &SitesReport, format: Format) -> String {
     let history = report.unbounded_history.as_deref().filter(|names| !names.is_empty()).map(|names| {
         format!(
             "deletes and overwrites free no space in {}, because old versions never expire: repeat isthmus replicate with \
-             --history-window 30d",
+             --recovery-window 30d",
             list(names)
         )
     });

@@ -25,16 +25,18 @@ pub(crate) fn status(
     states.iter_mut().for_each(|state| state.message = state.message.chars().take(MESSAGE_CHARS_MAX).collect());
     let resource = format!("{}/{}", object.kind, object.name);
     let other = view.report.problems.iter().find(|problem| problem.is_condition() && problem.document == resource);
+    let recovers = spec.is_some_and(|spec| spec.recovery_window.is_some());
     let mut all = view.documents(object);
     all.push(first_failing(&all).or_else(|| first_failing(&states)).unwrap_or_else(|| match other {
         Some(problem) => verdict("Ready", "False", &problem.reason, &problem.message),
+        None if names.is_empty() && recovers => verdict("Ready", "True", "RecoveryWindow", ""),
         None if names.is_empty() => verdict("Ready", "False", "NoPeers", "spec.peers is empty"),
         None => verdict("Ready", "True", "Replicating", ""),
     }));
-    all.push(if spec.is_some_and(|spec| spec.history_window.is_some()) {
+    all.push(if recovers || spec.is_some_and(|spec| spec.history_window.is_some()) {
         verdict("HistoryBounded", "True", "HistoryWindow", "")
     } else {
-        let message = "only a bucket's own lifecycle rules expire its old versions; set spec.historyWindow";
+        let message = "only a bucket's own lifecycle rules expire its old versions; set spec.recoveryWindow";
         verdict("HistoryBounded", "False", "NoHistoryWindow", message)
     });
     let peers_ready = format!("{}/{}", states.iter().filter(|state| state.is_true()).count(), states.len());

@@ -49,6 +49,8 @@ pub(crate) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::DROP_CONSUMER, drop_consumer)
         .serve(api::PREVIEW_LIFECYCLE, lifecycle)
         .serve(api::LIST_LOCKS, super::locks::page)
+        .serve(api::FREE_BUCKET, super::recoverable::free)
+        .serve(api::ERASE_OBJECTS, super::recoverable::erase)
 }
 
 /// Returns the result of a command as JSON, or its error as text.

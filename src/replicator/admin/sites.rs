@@ -58,6 +58,7 @@ struct Answer {
 pub fn serve(replicator: Arc<Replicator>) -> impl Future<Output = ()> + Send {
     let site = replicator.clone();
     replicator.channel.serve(TOPIC, move |caller: Caller, question: Question| answer(site.clone(), caller, question));
+    super::recoverable::serve(&replicator);
     Box::pin(async move { replicator.protection.run().await })
 }
 
@@ -83,8 +84,9 @@ pub(super) async fn get(
     }
     let compared = only.filter(|peer| query.fresh && set.peers.contains_key(*peer));
     let contents = OptionFuture::from(compared.map(|peer| replicator.recovery.compare(peer, CONTENTS_TIMEOUT)));
-    let (protection, received, answers, contents) = tokio::join!(
+    let (protection, recoverable, received, answers, contents) = tokio::join!(
         Box::pin(protection),
+        Box::pin(super::recoverable::report(&replicator)),
         timeout(LOCAL_TIMEOUT, replicator.received.report()),
         join_all(asked),
         contents
@@ -93,7 +95,8 @@ pub(super) async fn get(
         if query.local { replicator.report() } else { status(&replicator, query.fresh && only.is_none()).await };
     let groups = replicator.failover.reports();
     let sites = vec![SiteView::of(&report, &groups)];
-    let mut view = SitesReport { sites, flows: Vec::new(), protection, received: received.ok(), groups, contents };
+    let mut view =
+        SitesReport { sites, flows: Vec::new(), protection, recoverable, received: received.ok(), groups, contents };
     let members = replicator.members.report();
     view.protection.mark_conflicts(&members, only);
     if !query.local {

@@ -100,6 +100,7 @@ impl Protection {
         let results = self.results.lock();
         candidates.iter().for_each(|candidate| results.add_to(&mut report, &candidate.coverage, since));
         drop(results);
+        report.mass_deletes = self.local.drills.grants.members.get().map(|it| it.mass_deletes()).unwrap_or_default();
         report.unprotected.sort_by_key(|bucket| std::cmp::Reverse(bucket.bytes));
         if peer.is_none() {
             self.published.send_replace(self.has_peers().then(|| report.clone()));

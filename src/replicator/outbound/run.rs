@@ -191,7 +191,17 @@ impl RunningLink<'_> {
 
     /// Tells the state machine what happened and carries out its orders.
     fn step(&mut self, event: Event) {
+        let members = self.route.limits.clearance.as_ref().map(|clearance| &clearance.members);
+        // Only these events can engage the brake.
+        if let (Some(members), Event::Changed { .. } | Event::Existing { .. } | Event::Counted { .. }) =
+            (members, &event)
+        {
+            self.link.pass_mass_deletes(members.passes_mass_deletes(self.view.peer.name(), &self.view.rule));
+        }
         let actions = self.link.step(self.clock.now_millis(), event);
+        if let Some(members) = members.filter(|_| self.link.take_mass_delete()) {
+            members.note_mass_delete(&self.route.bucket);
+        }
         self.reports.observe(&self.link);
         for action in actions {
             self.perform(action);

@@ -2,12 +2,15 @@
 //! receiver and reports read it.
 pub(crate) mod clearance;
 mod describe;
+mod mass_deletes;
 
 use isthmus_peer::channel::SiteChannel;
 use isthmus_report::ProblemReport;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
-use isthmus_rule::derived::Derivation;
-use isthmus_rule::site_replication::Member;
+use isthmus_rule::derived::{Acceptance, Derivation};
+use isthmus_rule::recovery;
+use isthmus_rule::site_replication::{Member, members_and_class_peers};
+use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::{Error, Provisioning, Store};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -15,8 +18,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope};
-use tokio::sync::{Semaphore, watch};
+use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope, Window};
+use tokio::sync::{Notify, Semaphore, watch};
+
+/// What the store shares with each member.
+type Scopes = BTreeMap<String, Vec<Scope>>;
 
 /// Lets callers wait for a pass of a loop that begins after their call.
 #[derive(Default)]
@@ -75,6 +81,7 @@ pub(crate) struct Known {
     /// The store's last list of the buckets.
     pub buckets: Option<Arc<PeerStatus>>,
     pub derivation: Derivation,
+    pub acceptance: Option<Acceptance>,
     /// The session of the store in which it had all of the member's buckets.
     heard_in: Option<u64>,
     /// The buckets that may receive objects, each with the session in which the store said so.
@@ -97,6 +104,12 @@ pub struct Members {
     /// No other lock is taken while this one is held, except to notify.
     all: Mutex<BTreeMap<String, (Arc<Member>, Known)>>,
     has_any: AtomicBool,
+    /// The recovery windows, which a site without members can have too.
+    pub(crate) windows: Mutex<Vec<Window>>,
+    /// Notified when a member accepts other deletes than before.
+    pub(crate) acceptances: Notify,
+    /// When a mass delete last passed in each bucket, in Unix milliseconds.
+    mass_deletes: Mutex<BTreeMap<String, u64>>,
     /// Whether the derived rules are still missing after the start.
     pub(crate) is_loading: AtomicBool,
     /// Why the store has not listed the shared buckets.
@@ -110,13 +123,16 @@ pub struct Members {
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
-    configured: tokio::sync::Mutex<Option<BTreeMap<String, Vec<Scope>>>>,
+    configured: tokio::sync::Mutex<Option<(Scopes, Vec<Window>)>>,
 }
 
 /// Returns what this site allows with a member.
 pub(crate) fn allowed(member: &Member) -> Allowed {
     let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
+    let recovery_days = member.recovery_days();
+    let version_deletes = version_deletes || recovery_days.is_some();
     storage_core::build!(Allowed {
+        recovery_days,
         sends,
         receives,
         settings,
@@ -133,6 +149,9 @@ impl Members {
             store,
             clock,
             channel: OnceLock::new(),
+            windows: Mutex::default(),
+            acceptances: Notify::new(),
+            mass_deletes: Mutex::default(),
             group_conditions: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,
@@ -180,6 +199,10 @@ impl Members {
 
     /// Compares the buckets with all members. One whose exchange takes longer than `limit` is not ready.
     pub async fn compare_all(&self, limit: Duration) -> SiteReplicationReport {
+        // A site without members must have its recovery windows too when this returns.
+        if !self.has_any.load(Ordering::Acquire) && !self.windows.lock().is_empty() {
+            _ = tokio::time::timeout(limit, self.listings.next()).await;
+        }
         let compare = |last: MemberReport| async move {
             let compared = tokio::time::timeout(limit, self.compare(&last.peer)).await;
             compared.unwrap_or_else(|_| Some(describe::unconfirmed(last)))
@@ -230,17 +253,19 @@ impl Members {
         self.all.lock().values().filter_map(|(member, known)| pick(member, known)).collect()
     }
 
-    /// Replaces the members, and returns whether that changed anything.
-    pub(crate) fn replace(&self, members: Vec<Member>) -> bool {
+    /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
+    pub(crate) fn replace(&self, snapshot: &Snapshot, site: &str) -> bool {
+        let (members, windows) = (members_and_class_peers(snapshot, site), recovery::windows(snapshot, site));
+        let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
         let mut all = self.all.lock();
         let mut former = std::mem::take(&mut *all);
-        let mut has_changed = false;
         for member in members {
             let (before, known) = former.remove(&member.peer).unzip();
             let mut known = known.unwrap_or_default();
             if before.is_none_or(|before| *before != member) {
                 has_changed = true;
                 known.contact = Contact::default();
+                known.admitted.clear();
                 known.exchanges.wake();
             }
             all.insert(member.peer.clone(), (Arc::new(member), known));
@@ -272,7 +297,7 @@ impl Members {
     }
 
     /// Returns what the store must share with each member.
-    fn scopes(&self) -> BTreeMap<String, Vec<Scope>> {
+    fn scopes(&self) -> Scopes {
         BTreeMap::from_iter(self.select(|member, _| Some((member.peer.clone(), member.scopes()))))
     }
 }
@@ -298,12 +323,18 @@ impl Members {
     /// Tells the store what it shares with whom, unless it has been told.
     pub(crate) async fn configure(&self) -> Result<(), StoreError> {
         let mut configured = self.configured.lock().await;
-        let peers = self.scopes();
-        if configured.as_ref() != Some(&peers) {
+        let wanted = (self.scopes(), self.windows.lock().clone());
+        if configured.as_ref() != Some(&wanted) {
             // A request that is cancelled or fails may take effect.
             *configured = None;
-            self.send(Request::Configure { peers: peers.clone() }).await?;
-            *configured = Some(peers);
+            let (peers, windows) = wanted.clone();
+            let request = if windows.is_empty() {
+                Request::Configure { peers }
+            } else {
+                Request::ConfigureRecovery { peers, windows }
+            };
+            self.send(request).await?;
+            *configured = Some(wanted);
         }
         Ok(())
     }

@@ -7,8 +7,8 @@ mod exchange;
 use super::members::{Members, StoreError, bindings};
 use exchange::Exchange;
 use isthmus_peer::channel::SiteChannel;
+use isthmus_rule::derived;
 use isthmus_rule::watch_directory::Snapshot;
-use isthmus_rule::{derived, site_replication};
 use isthmus_store::Provisioning;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +52,8 @@ impl SiteSync {
         if let Some(provisioning) = provisioning {
             members.provisioning.get_or_init(|| provisioning);
         }
-        let has_members = members.replace(site_replication::members_and_class_peers(&published.borrow(), &site));
+        members.replace(&published.borrow(), &site);
+        let has_members = !members.select(|_, _| Some(())).is_empty();
         members.is_loading.store(has_members, Ordering::SeqCst);
         members.channel.get_or_init(|| channel.clone());
         let exchange = Exchange::serving(members.clone(), channel);
@@ -79,11 +80,12 @@ impl SiteSync {
                 tasks.insert(peer, task);
             }
             drop(former);
-            if written.changed().await.is_err() {
-                return;
+            tokio::select! {
+                changed = written.changed() => if changed.is_err() { return },
+                () = self.members.acceptances.notified() => {}
             }
             let snapshot = written.borrow_and_update().clone();
-            if self.members.replace(site_replication::members_and_class_peers(&snapshot, &self.site)) {
+            if self.members.replace(&snapshot, &self.site) {
                 self.members.listings.wake();
             }
             self.publish(snapshot);
@@ -100,7 +102,7 @@ impl SiteSync {
         let (mut worker, mut revision) = (None, None);
         loop {
             let mut begun = listings.begin();
-            if self.members.select(|_, _| Some(())).is_empty() {
+            if self.members.select(|_, _| Some(())).is_empty() && self.members.windows.lock().is_empty() {
                 (worker, revision) = (None, None);
                 listings.end(begun);
                 match self.members.configure().await {
@@ -167,10 +169,12 @@ impl SiteSync {
     /// Adds the derived rules and grants to the written resources, and passes them to their readers.
     fn publish(&self, mut snapshot: Snapshot) {
         let mut has_all = true;
-        for (member, status) in self.members.select(|member, known| Some((member.clone(), known.buckets.clone()))) {
+        for (member, status, there) in
+            self.members.select(|member, known| Some((member.clone(), known.buckets.clone(), known.acceptance.clone())))
+        {
             has_all &= status.is_some();
             let shared = Vec::from_iter(status.iter().flat_map(|status| bindings(status)));
-            let derivation = derived::add(&mut snapshot.rules, &self.site, &member, &shared);
+            let derivation = derived::add(&mut snapshot.rules, &self.site, &member, &shared, there.as_ref());
             self.members.with(&member.peer, |_, known| known.derivation = derivation);
         }
         // The previous snapshot is freed after the lock has been released.

@@ -70,7 +70,8 @@ pub struct Deletes {
     /// Sends delete markers and their removal. Default: Enabled.
     #[serde(default = "on")]
     pub delete_markers: Switch,
-    /// Sends and accepts permanent deletes of versions. Enable it at every site. Default: Disabled.
+    /// Sends and accepts permanent deletes of versions. Enable it at every site. A recoveryWindow does so too.
+    /// Default: Disabled.
     #[serde(default = "off")]
     pub version_deletes: Switch,
 }
@@ -98,6 +99,10 @@ pub struct Template {
     /// Thresholds at which a bucket's mass deletes are held back until an operator releases them.
     #[serde(default)]
     pub brake: Brake,
+    /// Whether the brake holds mass deletes even in a bucket with a recovery window. Otherwise they only raise an alert.
+    /// Default: true if the brake's thresholds were changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold_recoverable_deletes: Option<bool>,
     /// Maximum bytes per second for each bucket and peer. The Peer and the Site have limits for all buckets together.
     /// Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -116,6 +121,7 @@ impl Default for Template {
             read_from_peers: off(),
             transfer_class: TransferClass::default(),
             brake: Brake::default(),
+            hold_recoverable_deletes: None,
             bandwidth_limit: None,
             recovery_point_objective: None,
         }
@@ -135,6 +141,7 @@ impl Default for Template {
     category = "isthmus",
     printcolumn(name = "Peers", type_ = "string", json_path = ".status.peersReady"),
     printcolumn(name = "History", type_ = "string", json_path = ".spec.historyWindow"),
+    printcolumn(name = "Recovery", type_ = "string", json_path = ".spec.recoveryWindow"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
@@ -175,6 +182,12 @@ pub struct SiteReplicationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub history_window: Option<String>,
+    /// How many days this site can restore whatever was overwritten, deleted or expired in the selected buckets, such as
+    /// `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too. It
+    /// includes a historyWindow of at least that length. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
+    pub recovery_window: Option<String>,
     /// The options of the rule for each bucket and peer.
     #[serde(default)]
     pub template: Template,

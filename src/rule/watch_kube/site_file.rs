@@ -12,7 +12,7 @@ const MANAGER: &str = "isthmus-site-file";
 /// How often the file is read. The kubelet takes up to a minute to update it.
 const READ_EVERY: Duration = Duration::from_secs(2);
 
-/// Applies the Site resource in `file`, if the file exists. Manual changes to the object are preserved.
+/// Applies the Site and any SiteReplication in `file`, if the file exists. Manual changes to the objects are preserved.
 ///
 /// # Errors
 /// [`Error::Away`]: the API server is unreachable. [`Error::Unusable`]: the file is invalid or the API server rejects
@@ -26,22 +26,28 @@ pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
     let documents = document::parse(&text).map_err(|e| wrong(format!("line {}: {}", e.line, e.message)))?;
     let site = documents.iter().find(|document| document.text("kind") == Some(Kind::Site.word()));
     let site = site.ok_or_else(|| wrong("the file contains no Site resource".into()))?;
-    let name = site.get("metadata").and_then(|metadata| metadata.text("name"));
-    let name = name.ok_or_else(|| wrong("the Site resource has no metadata.name".into()))?;
-    let sent = cluster.api("Site").patch(name, &PatchParams::apply(MANAGER), &Patch::Apply(site.to_json())).await;
-    match sent {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 409 => {
-            storage_core::info!(
-                name,
-                why = status.message,
-                "The Site resource was modified by another client; leaving it unchanged."
-            );
-            Ok(())
+    let groups = documents.iter().filter(|document| document.text("kind") == Some(Kind::SiteReplication.word()));
+    let resources =
+        Vec::from_iter([(Kind::Site, site)].into_iter().chain(groups.map(|it| (Kind::SiteReplication, it))));
+    for (kind, resource) in resources {
+        let kind = kind.word();
+        let name = resource.get("metadata").and_then(|metadata| metadata.text("name"));
+        let name = name.ok_or_else(|| wrong(format!("the {kind} resource has no metadata.name")))?;
+        match cluster.api(kind).patch(name, &PatchParams::apply(MANAGER), &Patch::Apply(resource.to_json())).await {
+            Ok(_) => {}
+            Err(kube::Error::Api(status)) if status.code == 409 => {
+                let why = status.message;
+                storage_core::info!(
+                    name,
+                    why,
+                    "The {kind} resource was modified by another client; leaving it unchanged."
+                );
+            }
+            Err(kube::Error::Api(status)) if status.code < 500 => return Err(wrong(status.message)),
+            Err(e) => return Err(Error::Away(chain(&e))),
         }
-        Err(kube::Error::Api(status)) if status.code < 500 => Err(wrong(status.message)),
-        Err(e) => Err(Error::Away(chain(&e))),
     }
+    Ok(())
 }
 
 /// Applies `file` whenever its content changes from `applied`. A wrong store endpoint keeps the pod from becoming Ready, and an

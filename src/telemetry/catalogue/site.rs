@@ -28,6 +28,7 @@ pub(super) const SITE: Section = Section {
             "Number and size of the [buckets that no rule replicates](operations/all-sites.md#data-that-is-not-replicated). \
              Absent at a site without peers",
         ),
+        gauge(&["mass_delete_buckets"], &[], "Buckets with a recoverable mass delete in the last hour"),
         gauge(&["unbounded_history_buckets"], &[], "Replicated buckets in which noncurrent versions never expire"),
         gauge(
             &["peer_unrelayed_versions"],

@@ -14,5 +14,5 @@ pub mod standing;
 pub mod stream;
 
 pub use request::{Binding, BucketState, BucketStatus, OPERATION, PeerStatus, Request, Response, Status};
-pub use scope::{ClassScope, Scope};
+pub use scope::{ClassScope, Scope, Window};
 pub use stream::Message;

@@ -65,12 +65,9 @@ pub async fn create(
     if !tags.is_empty() {
         sender.may_with_new_bucket("s3:PutBucketTagging", &input.bucket)?;
     }
-    let is_sent = Box::pin(sharing::selection::includes(&handler.objects, &input.bucket)).await;
-    let is_versioned = is_sent.map_err(|e| handler.fail(e))? || is_locked;
-    let versioning = if is_versioned { Versioning::Enabled } else { Versioning::Unversioned };
     let lock = is_locked.then(BucketLock::default);
-    match handler.objects.make_bucket(&input.bucket, versioning, lock, Some(owner.to_owned()), None).await {
-        Ok(_) => {
+    match Box::pin(sharing::selection::create(&handler.objects, &input.bucket, lock, owner)).await {
+        Ok(()) => {
             access.set(handler, &input.bucket).await?;
             if !tags.is_empty() {
                 let tags = Some(text::query(&tags));

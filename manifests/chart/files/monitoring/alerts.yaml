@@ -93,6 +93,11 @@ spec:
             isthmus_link_braked_versions > 0
           labels: {severity: critical}
           annotations: {summary: "The mass-delete brake is holding deletes of rule {{ $labels.rule }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusBrakeEngaged.md}
+        - alert: IsthmusMassDelete
+          expr: >-
+            isthmus_mass_delete_buckets > 0
+          labels: {severity: critical}
+          annotations: {summary: "Much of a bucket was deleted, which can be undone within its recovery window", runbook: docs/runbooks/IsthmusMassDelete.md}
         - alert: IsthmusClockAhead
           expr: >-
             isthmus_link_clock_ahead_versions > 0

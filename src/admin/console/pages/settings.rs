@@ -16,7 +16,7 @@ const TRANSITION_MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
 
 pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("bucket", visit.bucket())];
-    let (versioning, lock, encryption, tags, policy, rules, quota, sharing) = tokio::join!(
+    let (versioning, lock, encryption, tags, policy, rules, quota, sharing, view) = tokio::join!(
         read::<Json>(visit, "?versioning"),
         lock(visit),
         read::<Json>(visit, "?encryption"),
@@ -25,11 +25,14 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         text(visit, "?lifecycle"),
         visit.section("admin:GetBucketQuota", api::GET_QUOTA, &query),
         visit.part("admin:ServerInfo", api::GET_SITE_REPLICATION, &[]),
+        visit.part("admin:ServerInfo", api::GET_SITES, &[("local", "true")]),
     );
     if let Err(error @ Error { status: 400 | 404, .. }) = versioning {
         return Err(error);
     }
+    let windows = view.and_then(Result::ok).map(|view| view.recoverable.buckets).unwrap_or_default();
     let values = json!({
+        "recovery": windows.iter().find(|it| it.bucket == visit.bucket()).map(|it| it.summary()),
         "bucket": visit.bucket(),
         "versioning": section(versioning),
         "lock": section(lock),

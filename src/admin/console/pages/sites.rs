@@ -2,7 +2,8 @@
 use super::lag::{self, Tone};
 use super::{Reply, Visit};
 use crate::api::operations as api;
-use crate::console::error::Result;
+use crate::console::error::{Error, Result};
+use crate::joining::group::SiteRequest;
 use axum::response::IntoResponse;
 use isthmus_report::LinkReport;
 use isthmus_report::protection::{Unchecked, Unsent};
@@ -26,6 +27,17 @@ pub async fn health(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::Raw(view.sites.first().map(|site| site.health).unwrap_or_default().name().into_response()))
 }
 
+/// Sets the recovery window of the whole site.
+pub async fn set_window(visit: &Visit<'_>) -> Result<Reply> {
+    let days = visit.params.required("days")?.parse().map_err(|_| Error::invalid("Enter a whole number of days."))?;
+    let outcome =
+        visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], SiteRequest::for_window(None, Some(days))).await?;
+    Ok(Reply::done(
+        "/sites",
+        format!("The recovery window of {} was saved. Set one at each other site too.", outcome.site),
+    ))
+}
+
 /// Returns the values of the overview's tables and warnings.
 pub fn values(view: &SitesReport) -> Json {
     let protection = &view.protection;
@@ -42,6 +54,7 @@ pub fn values(view: &SitesReport) -> Json {
         "unprotected": some_of(&Vec::from_iter(protection.unprotected.iter().map(|it| it.label())), ", "),
         "unsent": Vec::from_iter(messages.take(MESSAGES_MAX)),
         "history": some_of(protection.unbounded_history.as_deref().unwrap_or_default(), ", "),
+        "mass_deletes": some_of(&protection.mass_deletes, ", "),
         "is_unknown": protection.unknown.is_some(),
     })
 }

@@ -1,11 +1,12 @@
 //! Decides which SiteReplication a command means, and computes its new spec. Pure.
 //!
 //! Specs are edited as JSON, so that the written resource has only the fields that somebody chose.
-use super::{KIND, SiteRequest};
+use super::{KIND, SiteRequest, window};
 use crate::joining::documents::free_name;
 use crate::joining::error::Error;
 use crate::joining::message::is_site;
 use crate::joining::stored::{Inventory, StoredResource, merge};
+use isthmus_rule::recovery;
 use isthmus_rule::resource::shared::Switch;
 use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
 use serde_json::{Value as Json, json};
@@ -14,8 +15,11 @@ use std::collections::BTreeSet;
 /// Checks the parts of a request that the resource's schema does not cover.
 pub(super) fn check(request: &SiteRequest) -> Result<(), Error> {
     let peers = &request.peers;
-    let why = if peers.is_empty() || peers.len() > PEERS_MAX {
-        format!("name from 1 to {PEERS_MAX} peers")
+    let is_window = peers.is_empty() && !request.on_join && request.spec.keys().eq([window::FIELD]);
+    let why = if peers.is_empty() && !is_window || peers.len() > PEERS_MAX {
+        format!("name from 1 to {PEERS_MAX} peers; only the recovery window can be set without one")
+    } else if request.bucket.is_some() && !is_window {
+        "name either a bucket or peers".into()
     } else if BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len() {
         "name each peer only once".into()
     } else if request.on_join && (peers.len() > 1 || !is_site(&peers[0].name)) {
@@ -60,6 +64,12 @@ pub(super) fn plan(
     if let Some(invalid) = own.iter().find(|resource| !resource.fits_schema()) {
         return Err(Error::Conflict(format!("{KIND} {} is invalid; run `isthmus status` to see why", invalid.name)));
     }
+    if request.peers.is_empty() {
+        let planned = window::plan(stored, &own, site, request);
+        let why = || Error::NotFound("there is no such recovery window; `isthmus status` lists the windows".into());
+        return Some(planned).filter(|planned| !planned.is_empty()).ok_or_else(why);
+    }
+    own.retain(|it| !parse(&it.spec).is_some_and(|spec| window::is_alone(&it.name, &spec)));
     let patch = Json::Object(request.spec.clone());
     let patched = |resource: &StoredResource| {
         let mut resource = resource.clone();
@@ -145,6 +155,18 @@ pub(super) fn describe(spec: &SiteReplicationSpec) -> Vec<String> {
     let (include, exclude) = (spec.buckets.include.join(", "), spec.buckets.exclude.join(", "));
     let matching = if include == "*" { String::new() } else { format!(" that match {include}") };
     let except = if exclude.is_empty() { exclude } else { format!(", except {exclude},") };
+    let recovery = recovery::days(&spec.recovery_window).map(|days| {
+let history = recovery::days(&spec.history_window).unwrap_or(0).max(days);
+format!(
+"In all buckets{matching}{except} this site can undo overwrites and deletes for {days}d, and old versions expire \
+             after {history}d."
+)
+});
+    if peers.is_empty() {
+        return vec![
+            recovery.unwrap_or_else(|| "The recovery window is removed. What it has kept expires as planned.".into()),
+        ];
+    }
     let mut notes = vec![format!(
         "This site agrees to replicate all present and future buckets{matching}{except} {}.",
         peers.join(" and ")
@@ -163,20 +185,26 @@ pub(super) fn describe(spec: &SiteReplicationSpec) -> Vec<String> {
         (
             &spec.template.replicate.version_deletes,
             "Permanent deletes of versions are replicated.",
-            "Permanent deletes of versions are not replicated; add --version-deletes.",
+            if recovery.is_some() {
+                "Deletes of versions and buckets take effect at every site that has a recovery window."
+            } else {
+                "Permanent deletes of versions are not replicated; add --recovery-window 30d."
+            },
         ),
     ];
     notes.extend(switches.map(|(switch, on, off)| String::from(if *switch == Switch::Enabled { on } else { off })));
     if introduces(spec) {
         notes.push("These peers may introduce further sites, which get the same access.".into());
     }
-    notes.push(match &spec.history_window {
+    notes.push(recovery.unwrap_or_else(|| {
+        match &spec.history_window {
         Some(window) => format!("Overwritten and deleted versions expire at this site after {window}."),
         None => {
             "WARNING  Replication turns versioning on, so overwrites and deletes free no space unless a lifecycle rule \
-                 expires old versions. Add --history-window 30d at each site."
+                 expires old versions. Add --recovery-window 30d at each site."
                 .into()
         }
-    });
+    }
+    }));
     notes
 }

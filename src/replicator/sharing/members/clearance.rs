@@ -19,7 +19,7 @@ pub(super) const OPEN_WAITS_MAX: usize = 32;
 
 /// Makes the versions of one link wait for the settings of their bucket. Concurrent versions share one request to the store.
 pub struct Clearance {
-    members: Arc<Members>,
+    pub(crate) members: Arc<Members>,
     peer: String,
     /// The number of checks that have begun.
     begun: AtomicU64,
@@ -136,6 +136,8 @@ impl Members {
         if cached.is_some() {
             return cached;
         }
+        // A new recovery window grants permanent deletes, so the store must have it first.
+        self.configure().await.ok()?;
         let binding = self.cleared(peer, bucket, false).await?;
         let name = name_for(&binding);
         self.with(peer, |_, known| known.admitted.insert(bucket.into(), (session, binding)));

@@ -2,11 +2,12 @@
 use crate::sharing::members::{Contact, Members, StoreError, allowed};
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_report::site_replication::{Allowed, MemberState};
+use isthmus_rule::derived::Acceptance;
 use isthmus_rule::site_replication::Member;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_core::shared_buckets::{Message, Request, Response};
+use storage_core::shared_buckets::{Message, Request, Response, Window};
 use storage_core::worker::{self, Worker};
 use tokio::time::sleep;
 
@@ -27,6 +28,9 @@ const SOURCES_MAX: usize = 64;
 struct Offer {
     allowed: Allowed,
     message: Message,
+    /// The sender's recovery windows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    windows: Vec<Window>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,6 +48,9 @@ enum Reply {
         is_connected: bool,
         /// The IDs of the sites from which it receives objects.
         sources: Vec<String>,
+        /// The sender's recovery windows.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        windows: Vec<Window>,
     },
 }
 
@@ -150,7 +157,7 @@ impl Exchange {
                 "the SiteReplication, the Peer or the Site is suspended".into(),
             ));
         }
-        let mut offer = Offer { allowed: allowed(member), message: message? };
+        let mut offer = Offer { allowed: allowed(member), message: message?, windows: member.disclosed_windows() };
         for _ in 0..PAGES_MAX {
             if let Some(contact) = self.deliver(member, &offer).await? {
                 return Ok(Contact { compared_at: Some(began), ..contact });
@@ -171,7 +178,8 @@ impl Exchange {
                 Err(Setback(MemberState::AwaitingConsent, format!("{peer} has not agreed; {advice}")))
             }
             Reply::Suspended => Err(Setback(MemberState::Suspended, format!("it is suspended at {peer}"))),
-            Reply::Answer { allowed: there, message, is_connected, mut sources } => {
+            Reply::Answer { allowed: there, message, is_connected, mut sources, windows } => {
+                self.note_acceptance(peer, there, windows);
                 let is_complete = message.completes(&offer.message);
                 self.members.ask(Request::Take { peer: peer.clone(), message }).await?;
                 self.members.progress.send_replace(());
@@ -182,7 +190,18 @@ impl Exchange {
         }
     }
 
-    async fn answer(self: Arc<Self>, caller: Caller, offer: Offer) -> Result<Reply, CallError> {
+    /// Records which permanent deletes a member accepts, before its message lets the links send.
+    fn note_acceptance(&self, peer: &str, there: Allowed, windows: Vec<Window>) {
+        let now = Acceptance { is_general: there.version_deletes, windows };
+        let matters = self.members.with(peer, |member, known| {
+            known.acceptance.replace(now.clone()) != Some(now) && !member.windows.is_empty()
+        });
+        if matters == Some(true) {
+            self.members.acceptances.notify_one();
+        }
+    }
+
+    async fn answer(self: Arc<Self>, caller: Caller, mut offer: Offer) -> Result<Reply, CallError> {
         let peer = caller.peer;
         let member = self.members.with(&peer, |member, known| {
             let is_news = known.contact.there != Some(offer.allowed) || known.contact.state == MemberState::Unreachable;
@@ -192,6 +211,8 @@ impl Exchange {
         if member.is_suspended {
             return Ok(Reply::Suspended);
         }
+        offer.message.leftovers.take_if(|leftovers| member.holds(leftovers));
+        self.note_acceptance(&peer, offer.allowed, offer.windows);
         let message = self.message(Request::Answer { peer: peer.clone(), message: offer.message }).await;
         let message = message.map_err(|error| match error {
             StoreError::TooOld => CallError::TooOld,
@@ -205,7 +226,13 @@ impl Exchange {
             (sends_here && known.contact.state == MemberState::Ready).then(|| other.site_id.clone())
         });
         let is_connected = self.channel.is_connected(&peer);
-        Ok(Reply::Answer { allowed: allowed(&member), message, is_connected, sources: senders })
+        Ok(Reply::Answer {
+            allowed: allowed(&member),
+            message,
+            is_connected,
+            sources: senders,
+            windows: member.disclosed_windows(),
+        })
     }
 }
 

@@ -1,5 +1,5 @@
 //! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
-use super::scope::Scope;
+use super::scope::{Scope, Window};
 use super::stream::Message;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,6 +34,9 @@ pub enum Request {
     SetHistory { bucket: String, days: Option<u32> },
     /// Returns [`Response::Buckets`] with the versioned buckets in which some noncurrent versions never expire.
     UnboundedHistory,
+    /// Like [`Request::Configure`], for a site with recovery windows. An older store refuses it, and so accepts no delete
+    /// that it could not undo.
+    ConfigureRecovery { peers: BTreeMap<String, Vec<Scope>>, windows: Vec<Window> },
 }
 
 /// The response to a [`Request`].

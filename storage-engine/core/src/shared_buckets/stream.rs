@@ -2,6 +2,7 @@
 //!
 //! A store numbers the changes of its notices, and sends those after the number that the peer has acknowledged. The numbers
 //! are only in memory. A restarted store begins a new stream, so a wiped or restored one is compared in full.
+use super::entry::Generations;
 use super::notice::Notice;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -9,6 +10,8 @@ use std::sync::Arc;
 
 /// The most notices in one message. The peer applies them before it answers.
 pub const PAGE_NOTICES: usize = 256;
+/// The most versions in [`Leftovers`].
+pub const PAGE_VERSIONS: usize = 500;
 /// A message ends with the notice that exceeds this size.
 const PAGE_BYTES: usize = 1 << 20;
 /// The most memory that one peer's notices may take, measured as JSON.
@@ -30,6 +33,20 @@ pub struct Message {
     has_more: bool,
     acknowledged: Position,
     pub notices: BTreeMap<String, Notice>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leftovers: Option<Leftovers>,
+    /// The answer to `leftovers`: the tombstones that the store has for them, as versions in Base64.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub purges: Vec<String>,
+}
+
+/// Some versions that a store still has in a bucket that its peer has deleted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Leftovers {
+    pub bucket: String,
+    pub ids: Generations,
+    /// Keys and version IDs. A null version has its derived ID.
+    pub versions: Vec<(String, String)>,
 }
 
 impl Message {
@@ -148,7 +165,7 @@ impl Exchange {
 
     /// Takes a message of the peer, and returns the names whose notices have changed.
     pub fn receive(&mut self, message: Message) -> Vec<String> {
-        let Message { after, through, has_more, acknowledged, notices } = message;
+        let Message { after, through, has_more, acknowledged, notices, .. } = message;
         self.confirmed = (acknowledged.stream == self.last.stream).then(|| acknowledged.number.min(self.last.number));
         let mut changed = Vec::new();
         if through.stream != self.received.stream {

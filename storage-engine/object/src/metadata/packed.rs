@@ -180,6 +180,22 @@ impl Packs {
         Ok(Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place))
     }
 
+    /// Looks up the permanent deletes and locks of a version, also in a deleted bucket. A null version has its derived ID.
+    pub(crate) async fn tombstone(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
+        let mut found = None;
+        for stored_id in [id, VersionId::NULL] {
+            if found.is_none() {
+                let version = self.sets.read_one(bucket.id, key, stored_id).await?.map(|it| it.0.into_record().version);
+                found = version.filter(|it| it.displaced_id().unwrap_or(it.id) == id && !it.purges.is_empty());
+            }
+        }
+        if found.is_none() && bucket.packed_through.is_some() {
+            let place = place(key, id);
+            found = Box::pin(self.pack_at(bucket.id, &place)).await?.pack.0.remove(&place);
+        }
+        Ok(found.map(|it| Version { purges: it.purges, later_guards: it.later_guards, ..Version::blank(key, id) }))
+    }
+
     /// Adds the archived (packed) tombstones to `stretch`, the result of scanning the keys after `after`. If its key
     /// range has more than `limit` archived tombstones, the range is shortened.
     ///

@@ -162,6 +162,8 @@ impl Objects {
         /// # Errors
         /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial range is never returned.
         pub async fn stretch(bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
+        #[doc(hidden)]
+        pub async fn tombstone(bucket: &crate::Bucket, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
     }
 
     forward! { coordinator:

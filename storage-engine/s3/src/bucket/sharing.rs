@@ -9,6 +9,7 @@ mod bindings;
 mod claims;
 mod expiry;
 mod follow;
+mod leftovers;
 mod local;
 mod rounds;
 pub(super) mod selection;
@@ -19,7 +20,7 @@ mod write;
 use crate::handler::S3Handler;
 use claims::Claims;
 use rounds::{Input, Rounds};
-use state::State;
+use state::{Peer, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,19 +57,36 @@ impl BucketSharing {
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
             Request::UnboundedHistory => self.rounds.handler.objects.unbounded_histories().await.map(Response::Buckets),
-            Request::Configure { peers } => self.run(Input::Scopes(peers)).await,
+            Request::Configure { peers } => self.run(Input::Scopes(peers, Vec::new())).await,
+            Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows)).await,
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
             Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
             Request::Restore { bucket, peer, origin } => self.run(Input::Restore { bucket, peer, origin }).await,
-            Request::Answer { peer, message } => self.run(Input::Message { peer, message, answers: true }).await,
-            Request::Take { peer, message } => self.run(Input::Message { peer, message, answers: false }).await,
+            Request::Answer { peer, mut message } => {
+                let asked = message.leftovers.take();
+                let mut response = self.run(Input::Message { peer: peer.clone(), message, answers: true }).await?;
+                if let (Some(asked), Response::Message(answer)) = (asked, &mut response) {
+                    // One unreadable bucket must not stop the exchange. The peer asks again later.
+                    match Box::pin(leftovers::answer(&self.rounds, &peer, asked)).await {
+                        Ok(purges) => answer.purges = purges,
+                        Err(error) => storage_core::warn!(peer, %error, "Cannot read a deleted bucket's tombstones."),
+                    }
+                }
+                Ok(response)
+            }
+            Request::Take { peer, message } => {
+                Box::pin(leftovers::take(&self.rounds, &peer, &message.purges)).await;
+                self.run(Input::Message { peer, message, answers: false }).await
+            }
             Request::Next { peer, wait_millis } => {
-                self.until(wait_millis, &|state| state.peers.get(&peer).is_none_or(|it| it.exchange.has_news()))
-                    .await?;
+                self.until(wait_millis, &|state| state.peers.get(&peer).is_none_or(Peer::has_news)).await?;
+                let leftovers = Box::pin(leftovers::ask(&self.rounds, &peer)).await;
                 // A message must not acknowledge what a round in progress has yet to apply.
                 let _turn = self.rounds.turn.lock().await;
                 let message = self.rounds.state.lock().peers.get_mut(&peer).map(|it| it.exchange.message(PAGE_NOTICES));
-                Ok(message.map_or(Response::Unconfigured, Response::Message))
+                let Some(mut message) = message else { return Ok(Response::Unconfigured) };
+                message.leftovers = leftovers;
+                Ok(Response::Message(message))
             }
             Request::Status { after, wait_millis } => {
                 self.until(wait_millis, &|state| Some(state.revision) != after).await?;

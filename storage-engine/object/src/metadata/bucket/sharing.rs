@@ -84,11 +84,11 @@ impl Buckets {
         swapped.map(drop)
     }
 
-    /// Whether site replication selects the bucket.
+    /// Whether site replication or a recovery window selects the bucket.
     pub(crate) async fn is_selected(&self, name: &str) -> Result<bool, Error> {
         match self.stored_bucket(name).await {
             Err(Error::NoSuchBucket(_)) => Ok(false),
-            held => Ok(held?.sharing.is_some_and(|sharing| sharing.is_selected)),
+            held => Ok(held?.sharing.is_some_and(|sharing| sharing.is_selected || sharing.recovery.is_some())),
         }
     }
 

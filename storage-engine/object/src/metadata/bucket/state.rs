@@ -106,7 +106,7 @@ impl Sharing {
     /// Removes the claim, and a history window that nothing else asks for.
     pub fn unbind(&mut self) {
         self.claim = None;
-        self.window = self.window.filter(|_| self.is_selected);
+        self.window = self.window.filter(|_| self.is_selected || self.recovery.is_some());
     }
 }
 

@@ -117,7 +117,8 @@ fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Err
     let mut sharing = local.sharing().cloned().unwrap_or_default();
     let Claim { history_days, deletes, .. } = *claim;
     sharing.claim = Some(StoredClaim { name: claim.id.name.clone(), declared, versioning, history_days, deletes });
-    if history_days.is_some() || !sharing.is_selected {
+    // With a recovery window, the next round chooses the longer of the two.
+    if sharing.recovery.is_none() && (history_days.is_some() || !sharing.is_selected) {
         sharing.set_window(history_days, objects.clock_reading());
     }
     let change = prepare(handler, local, bucket, sharing, texts)?;

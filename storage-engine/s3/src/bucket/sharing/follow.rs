@@ -10,7 +10,7 @@ use storage_core::seal::KeyError;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::merge::{self, Step, Usage};
 use storage_core::shared_buckets::notice::{Notice, Obstacle};
-use storage_core::shared_buckets::scope::{self, Rejection, Scope};
+use storage_core::shared_buckets::scope::{self, Rejection, Scope, Window};
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{RACES_MAX, is_race};
 use storage_object::{Bucket, Error, ListQuery, Versioning};
@@ -22,6 +22,7 @@ const STEPS_PER_PEER: usize = 3;
 pub struct Case {
     pub local: Arc<Local>,
     pub peers: Vec<PeerCase>,
+    pub windows: Arc<[Window]>,
     /// What the store itself uses the bucket for.
     pub purpose: Option<&'static str>,
     pub receives_reports: bool,
@@ -79,8 +80,8 @@ impl Case {
     fn skipped(&self, scope: &Scope) -> Option<&'static str> {
         let Some(held) = &self.local.stored.held else { return self.purpose };
         // A bucket that is shared stays so, or a tenant could end its replication by sending a report there.
-        let is_for_reports =
-            self.receives_reports && held.sharing.is_none() && !scope.include.contains(&self.local.name);
+        let is_new = held.sharing.is_none() || held.bucket.is_only_here && held.team().is_none();
+        let is_for_reports = self.receives_reports && is_new && !scope.include.contains(&self.local.name);
         self.purpose
             .or(held.bucket.is_migrating().then_some("it is being migrated, and follows after its cutover"))
             .or(is_for_reports.then_some("it receives inventory reports; include it by name to replicate it"))
@@ -88,6 +89,23 @@ impl Case {
 
     fn scopes(&self) -> Vec<&Scope> {
         self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skipped(it).is_none()).collect()
+    }
+
+    /// Sets the recovery window, and the history window to the longest that it, a claim or a scope asks for.
+    fn set_windows(
+        &self,
+        handler: &S3Handler,
+        sharing: &mut Sharing,
+        bucket: &SharedBucket,
+        history_days: Option<u32>,
+    ) {
+        let is_migrating = self.local.stored.held.as_ref().is_some_and(|held| held.bucket.is_migrating());
+        let class = bucket.team().map(|team| team.class);
+        let found = Window::days_of(&self.windows, &self.local.name, class.as_deref());
+        let (days, included) = found.filter(|_| self.purpose.is_none() && !is_migrating).unzip();
+        let now = handler.objects.clock_reading();
+        sharing.set_recovery(days, now);
+        sharing.set_window(sharing.claimed_days().or(history_days).max(included), now);
     }
 
     fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
@@ -103,7 +121,7 @@ impl Case {
             declared_at: declared_at.collect(),
             ..local.sharing().cloned().unwrap_or_default()
         };
-        sharing.set_window(sharing.claimed_days().or(days), objects.clock_reading());
+        self.set_windows(handler, &mut sharing, wanted, days);
         Change::new(handler, local, bucket, sharing, wanted)
     }
 
@@ -148,7 +166,15 @@ impl Case {
             let (ours, theirs) = (self.notice(peer), local::translated(handler, theirs));
             let usage = Usage { is_empty: false, is_bound: self.bound_ids.contains(&ours.local_id) };
             let mut step = merge::next_step(&ours, &theirs, usage);
-            if matches!(step, Some(Step::Refuse(_))) && is_empty(handler, &local.name).await? {
+            let is_empty = match step {
+                // As at the deleting site, incomplete uploads go with the bucket.
+                Some(Step::Refuse(Obstacle::HoldsData)) if local.is_recoverable() => {
+                    !has_versions(handler, &local.name).await?
+                }
+                Some(Step::Refuse(_)) => is_empty(handler, &local.name).await?,
+                _ => false,
+            };
+            if is_empty {
                 step = merge::next_step(&ours, &theirs, Usage { is_empty: true, ..usage });
             }
             let obstacle = match step.or_else(|| merge::reasserted(&ours, &theirs).map(Step::Write)) {
@@ -196,7 +222,8 @@ impl Case {
         self.apply_scopes(handler).await
     }
 
-    /// Gives a selected bucket its identity, versioning and history window, and releases any other.
+    /// Gives a selected bucket its identity, versioning and history window, and releases any other. A recovery window
+    /// applies to both.
     async fn apply_scopes(&self, handler: &S3Handler) -> Result<bool, Error> {
         let local = &self.local;
         let Some((own, held)) = local.notice.bucket.as_ref().zip(local.stored.held.as_ref()) else { return Ok(false) };
@@ -216,10 +243,15 @@ impl Case {
             let change = self.change(handler, &wanted);
             return change.commit(handler, local).await.map(|()| !change.is_empty(local));
         }
-        let Some(sharing) = local.sharing().filter(|sharing| sharing.is_selected) else { return Ok(false) };
-        let mut sharing = Sharing { is_selected: false, declared_at: BTreeMap::new(), ..sharing.clone() };
-        sharing.set_window(sharing.claimed_days(), handler.objects.clock_reading());
-        handler.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await.map(|()| true)
+        let before = local.sharing().cloned().unwrap_or_else(|| Sharing { ids: own.ids.clone(), ..Sharing::default() });
+        let mut sharing = Sharing { is_selected: false, declared_at: BTreeMap::new(), ..before.clone() };
+        self.set_windows(handler, &mut sharing, own, None);
+        let versioning = if sharing.recovery.is_some() { Versioning::Enabled } else { held.bucket.versioning };
+        let bucket = Bucket { versioning, ..held.bucket.clone() };
+        if sharing == before && bucket == held.bucket {
+            return Ok(false);
+        }
+        handler.objects.swap_shared_bucket(&bucket, &sharing, Some(&held.order)).await.map(|()| true)
     }
 
     /// Merges the bucket with a peer's, or without a peer undoes its deletion at other sites.
@@ -295,9 +327,12 @@ impl Case {
 
 /// Whether a bucket has neither versions nor open uploads.
 pub async fn is_empty(handler: &S3Handler, name: &str) -> Result<bool, Error> {
+    Ok(!has_versions(handler, name).await? && Box::pin(handler.objects.uploads(name, "")).await?.is_empty())
+}
+
+async fn has_versions(handler: &S3Handler, name: &str) -> Result<bool, Error> {
     let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
-    let has_versions = !Box::pin(handler.objects.list(name, any)).await?.entries.is_empty();
-    Ok(!has_versions && Box::pin(handler.objects.uploads(name, "")).await?.is_empty())
+    Ok(!Box::pin(handler.objects.list(name, any)).await?.entries.is_empty())
 }
 
 fn record(handler: &S3Handler, peer: &str, change: String) {

@@ -47,6 +47,11 @@ impl Local {
         Ok(Arc::new(Local { name: name.into(), stored, notice, reports_to, seen }))
     }
 
+    /// Whether the bucket has a recovery window.
+    pub fn is_recoverable(&self) -> bool {
+        self.sharing().is_some_and(|sharing| sharing.recovery.is_some())
+    }
+
     /// Returns the bucket's record of being shared, if it has ever been.
     pub fn sharing(&self) -> Option<&Sharing> {
         self.stored.held.as_ref()?.sharing.as_deref()

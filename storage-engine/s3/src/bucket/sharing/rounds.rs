@@ -2,15 +2,16 @@
 use super::bindings::{self, page_of};
 use super::follow::{Case, PeerCase};
 use super::local::{self, Local};
+use super::selection::{self, Selection};
 use super::state::{Peer, State};
-use super::{selection, values};
+use super::values;
 use crate::handler::S3Handler;
 use futures::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::stream::{Exchange, PAGE_NOTICES};
-use storage_core::shared_buckets::{Message, Response, Scope};
+use storage_core::shared_buckets::{Message, Response, Scope, Window};
 use storage_drive::entropy;
 use storage_drive::sync::Mutex;
 use storage_object::Error;
@@ -27,7 +28,7 @@ const READ_AGAIN: Duration = Duration::from_secs(30);
 /// What a round begins with.
 pub enum Input {
     Nothing,
-    Scopes(BTreeMap<String, Vec<Scope>>),
+    Scopes(BTreeMap<String, Vec<Scope>>, Vec<Window>),
     Message { peer: String, message: Message, answers: bool },
     Resolve { bucket: String, merge_with: Option<String> },
     Restore { bucket: String, peer: String, origin: String },
@@ -83,7 +84,7 @@ impl Rounds {
             let (mut answer_to, mut response) = (None, Response::Done);
             match input {
                 Input::Nothing => {}
-                Input::Scopes(scopes) => self.configure(scopes).await?,
+                Input::Scopes(scopes, windows) => self.configure(scopes, windows).await?,
                 Input::Message { peer, message, answers } => {
                     if !self.receive(&peer, message)? {
                         return Ok(Response::Unconfigured);
@@ -111,8 +112,9 @@ impl Rounds {
         })
     }
 
-    async fn configure(&self, scopes: BTreeMap<String, Vec<Scope>>) -> Result<(), Error> {
-        if scopes.values().flatten().any(|scope| scope.history_days == Some(0)) {
+    async fn configure(&self, scopes: BTreeMap<String, Vec<Scope>>, windows: Vec<Window>) -> Result<(), Error> {
+        if scopes.values().flatten().any(|scope| scope.history_days == Some(0)) || windows.iter().any(|it| it.days == 0)
+        {
             return Err(Error::Invalid("the history window must be at least one day".into()));
         }
         let is_first = !self.state.lock().is_configured;
@@ -126,9 +128,10 @@ impl Rounds {
         state.unsaved_selection = Some(sending.cloned().collect());
         let new_peer = || Peer { exchange: Exchange::new(entropy::id().to_string()), ..Peer::default() };
         let mut earlier = std::mem::take(&mut state.peers);
-        if earlier.is_empty() && !scopes.is_empty() {
+        if earlier.is_empty() && !scopes.is_empty() || *state.windows != *windows {
             state.cursor = None;
         }
+        state.windows = windows.into();
         earlier.extend(saved.into_iter().map(|(name, bindings)| (name, Peer { bindings, ..new_peer() })));
         let mut has_changed = false;
         for (name, scopes) in scopes {
@@ -163,7 +166,7 @@ impl Rounds {
 
     async fn settle(&self) -> Result<(), Error> {
         let handler = &self.handler;
-        let is_unused = self.state.lock().peers.is_empty();
+        let is_unused = self.state.lock().is_unused();
         if !is_unused {
             Box::pin(handler.accounts.load()).await?;
         }
@@ -266,6 +269,7 @@ impl Rounds {
         let mut case = Case {
             local,
             peers: state.peers.iter().map(of_peer).collect(),
+            windows: state.windows.clone(),
             purpose: self.purpose(&bucket),
             receives_reports: state.report_buckets.contains(&bucket),
             bound_ids: state.peers.values().filter_map(|it| Some(it.bindings.get(&bucket)?.local_id.clone())).collect(),
@@ -295,7 +299,8 @@ impl Rounds {
     async fn save(&self) {
         let scopes = self.state.lock().unsaved_selection.clone();
         if let Some(scopes) = scopes {
-            match Box::pin(selection::save(&self.handler.objects, &scopes)).await {
+            let windows = self.state.lock().windows.to_vec();
+            match Box::pin(selection::save(&self.handler.objects, Selection { scopes, windows })).await {
                 Ok(()) => self.state.lock().unsaved_selection = None,
                 Err(error) => storage_core::warn!(%error, "Cannot save which new buckets need versioning; will retry."),
             }

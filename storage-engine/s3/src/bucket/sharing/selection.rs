@@ -1,30 +1,59 @@
-//! Saves which bucket names the store sends to its peers, so that CreateBucket can enable versioning in the same write.
+//! Saves which bucket names the store sends to its peers and which have a recovery window, so that CreateBucket can enable
+//! versioning and the window in the same write.
 //!
-//! A round would enable it only after a client's first writes, and none runs until a replicator has connected.
-use storage_core::shared_buckets::Scope;
+//! A round would do so only after a client's first writes, and none runs until a replicator has connected.
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use storage_core::shared_buckets::{Scope, Window};
+use storage_model::version::Hlc;
 use storage_object::bucket::name::DRILL_PREFIX;
-use storage_object::system::document::DocumentContent;
-use storage_object::{Error, Objects};
+use storage_object::bucket::state::Sharing;
+use storage_object::system::document::{DocumentContent, is_race};
+use storage_object::{Bucket, BucketLock, Error, Objects, Versioning};
 
 const KEY: &str = "bucket-selection";
-const FIELD: &str = "scopes";
+const SCOPES: &str = "scopes";
+const WINDOWS: &str = "windows";
 
-/// Reads the saved scopes. If they cannot be decoded, the next replicator that connects replaces them.
-async fn load(objects: &Objects) -> Result<Vec<Scope>, Error> {
-    let document = objects.0.system.document(KEY).await?;
-    Ok(document.and_then(|it| serde_json::from_str(it.content.fields.get(FIELD)?).ok()).unwrap_or_default())
+#[derive(Default, PartialEq)]
+pub struct Selection {
+    pub scopes: Vec<Scope>,
+    pub windows: Vec<Window>,
 }
 
-/// Whether a new bucket of this name will be sent to a peer.
-pub async fn includes(objects: &Objects, bucket: &str) -> Result<bool, Error> {
-    Ok(!bucket.starts_with(DRILL_PREFIX) && load(objects).await?.iter().any(|scope| scope.selects(bucket)))
+/// Decodes a saved list. If that fails, the next replicator that connects replaces it.
+fn list<T: DeserializeOwned>(content: &DocumentContent, field: &str) -> Vec<T> {
+    content.fields.get(field).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
 }
 
-/// Saves the scopes that send buckets, if they have changed.
-pub async fn save(objects: &Objects, scopes: &[Scope]) -> Result<(), Error> {
-    if load(objects).await? == scopes {
+async fn load(objects: &Objects) -> Result<Selection, Error> {
+    let content = objects.0.system.document(KEY).await?.map(|it| it.content).unwrap_or_default();
+    Ok(Selection { scopes: list(&content, SCOPES), windows: list(&content, WINDOWS) })
+}
+
+/// Creates a client's bucket, with the versioning and the windows that its name calls for.
+pub async fn create(objects: &Objects, name: &str, lock: Option<BucketLock>, owner: &str) -> Result<(), Error> {
+    let saved = if name.starts_with(DRILL_PREFIX) { Selection::default() } else { load(objects).await? };
+    let owner = Some(owner.to_owned());
+    let Some((days, history_days)) = Window::days_of(&saved.windows, name, None) else {
+        let is_versioned = lock.is_some() || saved.scopes.iter().any(|scope| scope.selects(name));
+        let versioning = if is_versioned { Versioning::Enabled } else { Versioning::Unversioned };
+        return objects.make_bucket(name, versioning, lock, owner, None).await.map(drop);
+    };
+    let bucket = Bucket { lock, owner, ..objects.new_bucket(name, Versioning::Enabled) };
+    let mut sharing = Sharing { ids: [(bucket.id.0.as_simple().to_string(), 0)].into(), ..Sharing::default() };
+    sharing.set_recovery(Some(days), Hlc::from_millis(bucket.created_millis));
+    sharing.set_window(Some(history_days), objects.clock_reading());
+    let created = objects.swap_shared_bucket(&bucket, &sharing, None).await;
+    created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
+}
+
+/// Saves the selection, if it has changed.
+pub async fn save(objects: &Objects, selection: Selection) -> Result<(), Error> {
+    if load(objects).await? == selection {
         return Ok(());
     }
-    let fields = [(FIELD.to_owned(), serde_json::json!(scopes).to_string())].into();
+    let fields = [(SCOPES, json!(selection.scopes)), (WINDOWS, json!(selection.windows))];
+    let fields = fields.map(|(name, value)| (name.to_owned(), value.to_string())).into();
     objects.0.system.put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
 }

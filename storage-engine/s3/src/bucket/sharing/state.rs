@@ -1,13 +1,14 @@
 //! What a store keeps in memory about its shared buckets and its peers.
 use super::bindings::{Bindings, page_of};
 use super::follow::Case;
+use super::leftovers::{Asked, Sweep};
 use super::local::Local;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::notice::Obstacle;
 use storage_core::shared_buckets::stream::Exchange;
-use storage_core::shared_buckets::{BucketState, BucketStatus, PeerStatus, Scope, Status, standing};
+use storage_core::shared_buckets::{BucketState, BucketStatus, PeerStatus, Scope, Status, Window, standing};
 use storage_object::Error;
 use storage_services::account::Roster;
 use tokio::time::Instant;
@@ -23,6 +24,7 @@ pub struct State {
     /// Changes whenever [`State::status`] does.
     pub revision: u64,
     pub peers: BTreeMap<String, Peer>,
+    pub windows: Arc<[Window]>,
     pub locals: BTreeMap<String, Arc<Local>>,
     /// The number of the last change in the activity log that the notices reflect, or `None` if all names must be read.
     pub cursor: Option<u64>,
@@ -36,7 +38,7 @@ pub struct State {
     pub failed: BTreeSet<String>,
     /// The pages of bindings to write, by peer.
     pub unsaved: BTreeSet<(String, u32)>,
-    /// The scopes that send buckets by name, until they are saved.
+    /// The scopes that send buckets by name, until they and the windows are saved.
     pub unsaved_selection: Option<Vec<Scope>>,
     /// The buckets that receive inventory reports.
     pub report_buckets: BTreeSet<String>,
@@ -48,9 +50,17 @@ pub struct Peer {
     pub exchange: Exchange,
     pub bindings: Bindings,
     pub status: PeerStatus,
+    /// The buckets that the peer has deleted, and that are not empty here.
+    pub sweeps: BTreeMap<String, Sweep>,
+    pub asked: Option<Asked>,
 }
 
 impl Peer {
+    /// Whether a message is due.
+    pub fn has_news(&self) -> bool {
+        self.exchange.has_news() || self.sweeps.values().any(Sweep::is_due)
+    }
+
     /// Whether a class selected the bucket when it was last read.
     fn has_by_class(&self, bucket: &str) -> bool {
         self.exchange.ours(bucket).is_some_and(|ours| ours.class.is_some())
@@ -75,6 +85,11 @@ impl Peer {
 }
 
 impl State {
+    /// Whether nothing selects any bucket.
+    pub fn is_unused(&self) -> bool {
+        self.peers.is_empty() && self.windows.is_empty()
+    }
+
     pub fn status(&self) -> Status {
         let peers = self.peers.iter().map(|(name, peer)| (name.clone(), peer.status.clone()));
         Status { revision: self.revision, peers: peers.collect() }
@@ -85,23 +100,46 @@ impl State {
         self.locals.get(bucket).is_none_or(|local| local.seen < number)
     }
 
+    /// Begins or ends the sweeps of a name, and returns whether a first pass is still to finish.
+    fn plan_sweeps(&mut self, case: &Case) -> bool {
+        let (name, ours) = (&case.local.name, &case.local.notice);
+        let mut is_sweeping = false;
+        for found in &case.peers {
+            let Some(peer) = self.peers.get_mut(&found.name) else { continue };
+            let earlier = peer.sweeps.remove(name).filter(|it| it.local_id == ours.local_id);
+            let knows =
+                ours.bucket.as_ref().zip(found.theirs.as_ref()).is_some_and(|(own, it)| own.is_deleted(&it.tombstones));
+            if knows && found.obstacle == Some(Obstacle::HoldsData) && case.local.is_recoverable() {
+                let sweep = earlier.unwrap_or_else(|| Sweep::new(ours.local_id.clone()));
+                is_sweeping |= sweep.passes == 0;
+                peer.sweeps.insert(name.clone(), sweep);
+            }
+        }
+        is_sweeping
+    }
+
     /// Updates the notices, bindings and status of a name that has been brought up to date.
     pub fn publish(&mut self, case: &Case, own_site: &str, now_millis: u64) {
         let name = &case.local.name;
         self.failed.remove(name);
         let rival = case.rival();
+        let is_sweeping = self.plan_sweeps(case);
         for found in &case.peers {
             let Some(peer) = self.peers.get_mut(&found.name) else { continue };
-            let notice = case.notice(found);
+            let mut notice = case.notice(found);
+            notice.obstacle.take_if(|_| is_sweeping);
             let is_absent_and_skipped = notice.bucket.is_none() && notice.skipped.is_some();
             peer.exchange.publish(name, notice, peer.bindings.contains_key(name));
             let Some(ours) = peer.exchange.ours(name) else { continue };
             let theirs = found.theirs.as_deref();
-            let state =
+            let mut state =
                 standing::state(name, own_site, &found.name, ours, theirs, rival).filter(|_| !is_absent_and_skipped);
             let earlier = peer.bindings.remove(name);
             let kept = || standing::kept_binding(earlier.as_ref()?, ours, state.as_ref()?.0);
             let binding = theirs.and_then(|theirs| standing::binding(ours, theirs)).or_else(kept);
+            if is_sweeping && let Some(state @ (BucketState::Conflict, _)) = &mut state {
+                *state = (BucketState::Pending, "the bucket was deleted at another site, and is being emptied".into());
+            }
             if binding != earlier {
                 self.unsaved.insert((found.name.clone(), page_of(name)));
             }

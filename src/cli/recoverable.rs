@@ -1,0 +1,220 @@
+//! `isthmus bucket free` and `isthmus object erase`, and the lines of other commands about recoverable data.
+use crate::client::{api, call};
+use crate::output::{self, Format};
+use crate::replicate::options::parse_days;
+use crate::site::lines::quoted;
+use crate::socket::Error;
+use crate::{RequestArgs, long_list};
+use isthmus_report::recoverable::RemovalStep;
+use isthmus_report::sites::SitesReport;
+use isthmus_support::exit;
+use isthmus_support::words::printable;
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const ONLY_PLANNED: &str = "Nothing was changed. To go ahead, add --yes. This cannot be undone.";
+
+#[derive(clap::Args, Debug)]
+pub(super) struct FreeArgs {
+    /// Name of the bucket, which may have been deleted.
+    bucket: String,
+    /// Keep what was deleted within this many days, such as 7d.
+    #[arg(long, value_name = "DAYS", value_parser = parse_days)]
+    older_than: Option<u32>,
+    /// Free the versions, instead of only counting them.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct EraseArgs {
+    /// Bucket and key of the object. The bucket may have been deleted.
+    #[arg(value_name = "BUCKET/KEY")]
+    path: String,
+    /// Erase all keys that begin with KEY, which may be empty.
+    #[arg(long)]
+    prefix: bool,
+    /// Erase the versions, instead of only counting them.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Repeats a request until its last step, and adds up the results.
+async fn all_steps(
+    request: &RequestArgs,
+    operation: fn() -> api::Operation<RemovalStep>,
+    query: &[(&str, &str)],
+) -> Result<RemovalStep, Error> {
+    let mut sum = RemovalStep::default();
+    loop {
+        let query = [query, sum.next.as_deref().map(|next| ("step", next)).as_slice()].concat();
+        let step = call(&request.socket, operation()).query(&query).within(STEP_TIMEOUT).send().await;
+        output::progress("");
+        sum = add(sum, step?);
+        if sum.next.is_none() {
+            return Ok(sum);
+        }
+        output::progress(&format!("{} so far", amount(&sum)));
+    }
+}
+
+fn add(sum: RemovalStep, mut step: RemovalStep) -> RemovalStep {
+    step.versions = step.versions.saturating_add(sum.versions);
+    step.bytes = step.bytes.saturating_add(sum.bytes);
+    step.locked = step.locked.saturating_add(sum.locked);
+    step.needs_administrator |= sum.needs_administrator;
+    step.remaining.extend(sum.remaining);
+    step.remaining.sort();
+    step.remaining.dedup();
+    step
+}
+
+fn amount(sum: &RemovalStep) -> String {
+    format!("{} ({})", output::count(sum.versions, "version"), output::bytes(sum.bytes))
+}
+
+pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
+    let (days, dry_run) = (args.older_than.unwrap_or(0).to_string(), (!args.yes).to_string());
+    let query = [("bucket", &*args.bucket), ("older_than_days", &days), ("dry_run", &dry_run)];
+    let sum = all_steps(&args.request, || api::FREE_BUCKET, &query).await?;
+    if args.request.output.is_data() {
+        output::data(args.request.output, &json!({"versions": sum.versions, "bytes": sum.bytes, "dry_run": !args.yes}));
+    } else if args.yes {
+        say!("FREED  {} of bucket {}. Other sites keep theirs.", amount(&sum), args.bucket);
+    } else {
+        say!("PLANNED  {} of bucket {} can be freed at this site.\n{ONLY_PLANNED}", amount(&sum), args.bucket);
+    }
+    Ok(exit::OK)
+}
+
+/// What has become of the versions at one site.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum Verdict {
+    Planned,
+    Erased,
+    Absent,
+    Remains,
+    Unknown,
+}
+
+/// Judges one site's answer. `command` is what its own administrator would run.
+fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command: &str) -> (Verdict, String) {
+    let unknown = |why: String| (Verdict::Unknown, format!("it may still have the data: {why}"));
+    match answer {
+        Err(Error::Refused(why)) => unknown(why.clone()),
+        Err(Error::Unknown(why)) => unknown(format!("{why:#}")),
+        Ok(sum) if sum.needs_administrator && sum.versions == 0 && sum.locked == 0 => {
+            (Verdict::Absent, "it has no such version; only its own administrator can check its drives".into())
+        }
+        Ok(sum) if sum.locked > 0 && (!sum.needs_administrator || sum.versions == 0) => {
+            let locked = output::count(sum.locked, "version");
+            (Verdict::Remains, format!("Object Lock protects {locked}, but not the other {}", amount(sum)))
+        }
+        Ok(sum) if sum.needs_administrator => {
+            (Verdict::Remains, format!("{}; its administrator must run: {command}", amount(sum)))
+        }
+        Ok(sum) if !sum.remaining.is_empty() => (Verdict::Remains, sum.remaining.join("; ")),
+        Ok(sum) if is_done => (Verdict::Erased, format!("{}; the bytes have left the drives", amount(sum))),
+        Ok(sum) => (Verdict::Planned, amount(sum)),
+    }
+}
+
+/// Exit code: 0 for a plan or if no site has the data any more, and otherwise 1.
+pub(super) async fn erase(args: EraseArgs) -> Result<u8, Error> {
+    let parts = args.path.trim_start_matches("s3://").split_once('/').filter(|(_, key)| args.prefix || !key.is_empty());
+    let (bucket, key) =
+        parts.ok_or_else(|| Error::refused("expected a form such as photos/cat.jpg, or photos/ --prefix"))?;
+    let at = async |peer: Option<&String>, erases: bool| {
+        let (is_prefix, dry_run) = (args.prefix.to_string(), (!erases).to_string());
+        let mut query = vec![("bucket", bucket), ("key", key), ("is_prefix", &is_prefix), ("dry_run", &dry_run)];
+        query.extend(peer.map(|peer| ("peer", peer.as_str())));
+        all_steps(&args.request, || api::ERASE_OBJECTS, &query).await
+    };
+    let here = at(None, args.yes).await?;
+    let peers = here.peers.clone();
+    let mut answers = BTreeMap::from([(here.site.clone(), Ok(here))]);
+    for (site, peer) in &peers {
+        answers.insert(site.clone(), at(Some(peer), args.yes).await);
+    }
+    // A version may have arrived at one site while the others were erasing.
+    for (site, answer) in answers.iter_mut().filter(|_| args.yes) {
+        let Some(first) = answer.as_ref().ok().filter(|it| !it.needs_administrator).cloned() else { continue };
+        if !at(peers.get(site), false).await.is_ok_and(|left| left.versions == 0) {
+            *answer = at(peers.get(site), true).await.map(|again| add(RemovalStep { locked: 0, ..first }, again));
+        }
+    }
+    let command =
+        format!("isthmus object erase {}{} --yes", quoted(&args.path), if args.prefix { " --prefix" } else { "" });
+    for site in Vec::from_iter(answers.values().flatten().flat_map(|sum| sum.peers.keys().cloned())) {
+        answers
+            .entry(site)
+            .or_insert_with(|| Err(Error::Refused(format!("it is no peer of this site; run there: {command}"))));
+    }
+    let verdicts = Vec::from_iter(answers.iter().map(|(site, answer)| (site, judge(answer, args.yes, &command))));
+    if args.request.output.is_data() {
+        let rows = verdicts
+            .iter()
+            .map(|(site, (verdict, message))| json!({"site": site, "verdict": verdict, "message": message}));
+        output::data(args.request.output, &Json::from_iter(rows));
+    } else {
+        for (site, (verdict, message)) in &verdicts {
+            say!("{}  {}", format!("{verdict:?}").to_uppercase(), printable(&format!("{site}: {message}")));
+        }
+        if !args.yes {
+            say!("{ONLY_PLANNED}");
+        }
+    }
+    let is_gone = verdicts.iter().all(|(_, (verdict, _))| matches!(verdict, Verdict::Erased | Verdict::Absent));
+    Ok(if is_gone || !args.yes { exit::OK } else { exit::DEGRADED })
+}
+
+/// Returns a bucket's window for `bucket show`. Reading it needs an admin permission, which the bucket's owner may lack.
+pub(super) async fn of_bucket(request: &RequestArgs, bucket: &str) -> Json {
+    let view = call(&request.socket, api::GET_SITES).query(&[("local", "true")]).read().await;
+    let (buckets, unknown) = view.map_or_else(
+        |error| (Vec::new(), Some(format!("{error:#}"))),
+        |view| (view.recoverable.buckets, view.recoverable.unknown),
+    );
+    let found = buckets.iter().find(|it| it.bucket == bucket);
+    match unknown {
+        Some(why) if request.output.is_data() => json!({ "error": why }),
+        Some(why) => json!(format!("unknown: {why}")),
+        None if request.output.is_data() => json!(found),
+        None => json!(found.map(|it| it.summary())),
+    }
+}
+
+/// Formats the lines of `status`.
+pub(super) fn status(view: &SitesReport, format: Format) -> String {
+    let report = &view.recoverable;
+    let alerts = view.protection.mass_deletes.iter().map(|bucket| {
+        format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}")
+    });
+    let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));
+    lines.extend(
+        report
+            .adopt_with
+            .iter()
+            .map(|command| format!("permanent deletes cannot be undone at this site; to change that: {command}")),
+    );
+    for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
+        lines.push(format!(
+            "{bucket} is at its limit, and refuses writes; raise its quota, or run: isthmus bucket free {bucket} --yes"
+        ));
+    }
+    lines.extend(
+        report
+            .buckets
+            .iter()
+            .map(|it| format!("{}{}: {}", it.bucket, if it.is_deleted { " (deleted)" } else { "" }, it.summary())),
+    );
+    long_list::headed(format, "MASS DELETE", alerts.collect()) + &long_list::headed(format, "RECOVERABLE", lines)
+}

@@ -1,0 +1,34 @@
+//! Decides which mass deletes pass the brake, and remembers them for the alert, which must outlive a deleted bucket's links.
+use super::Members;
+use isthmus_rule::{Rule, recovery};
+use storage_core::shared_buckets::Window;
+
+/// How long a mass delete is reported.
+const ALERT_MILLIS: u64 = 3_600_000;
+
+impl Members {
+    /// Whether a rule's bucket has a recovery window, and the rule does not ask for a brake.
+    pub(crate) fn passes_mass_deletes(&self, peer: &str, rule: &Rule) -> bool {
+        // A migrating bucket has no window yet.
+        if rule.is_import() || self.windows.lock().is_empty() {
+            return false;
+        }
+        let class = self.binding(peer, &rule.bucket).and_then(|binding| binding.class);
+        let choice = self.with(peer, |member, _| member.group.spec.template.hold_recoverable_deletes);
+        let recovers = Window::days_of(&self.windows.lock(), &rule.bucket, class.as_deref()).is_some();
+        recovers && !recovery::asks_for_brake(rule, choice.flatten().filter(|_| rule.is_derived()))
+    }
+
+    pub(crate) fn note_mass_delete(&self, bucket: &str) {
+        if self.mass_deletes.lock().insert(bucket.into(), self.clock.now_millis()).is_none() {
+            storage_core::warn!(bucket, "Replicating a mass delete; `isthmus bucket restore` can undo it.");
+        }
+    }
+
+    /// Returns the buckets with a recent mass delete.
+    pub(crate) fn mass_deletes(&self) -> Vec<String> {
+        let mut all = self.mass_deletes.lock();
+        all.retain(|_, at| self.clock.now_millis().saturating_sub(*at) < ALERT_MILLIS);
+        all.keys().cloned().collect()
+    }
+}

@@ -1,0 +1,62 @@
+//! The reports on the space that recovery windows take, and on freeing and erasing it.
+use isthmus_support::words::{bytes, count};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What a site keeps out of its clients' sight.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RecoverableReport {
+    /// The buckets that have a recovery window or recoverable versions, the largest first.
+    pub buckets: Vec<RecoverableBucket>,
+    /// Why the buckets are unknown.
+    pub unknown: Option<String>,
+    /// The command that adds a recovery window, if replicated buckets lack one.
+    pub adopt_with: Option<String>,
+}
+
+/// The permanently deleted versions that can be restored under one bucket name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RecoverableBucket {
+    pub bucket: String,
+    pub is_deleted: bool,
+    /// The length of the window; absent if it has been removed.
+    pub days: Option<u32>,
+    pub versions: u64,
+    pub bytes: u64,
+    /// The limit that follows from the bucket's quota.
+    pub limit_bytes: Option<u64>,
+    /// Whether the bucket refuses writes because of a limit.
+    pub is_at_limit: bool,
+}
+
+impl RecoverableBucket {
+    /// Describes the window and its space.
+    pub fn summary(&self) -> String {
+        let days = self.days.map_or("no window".into(), |days| count(days, "day"));
+        let limit = self.limit_bytes.map(|most| format!(" of at most {}", bytes(most))).unwrap_or_default();
+        format!("{days}; {}{limit} in {}", bytes(self.bytes), count(self.versions, "deleted version"))
+    }
+}
+
+/// The result of one step of freeing or erasing versions at one site.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RemovalStep {
+    /// The site's ID.
+    pub site: String,
+    pub versions: u64,
+    pub bytes: u64,
+    /// The versions that Object Lock protects.
+    pub locked: u64,
+    /// Where bytes may still be, in sentences.
+    pub remaining: Vec<String>,
+    /// Whether the site has only counted, because only its own administrator may erase there.
+    pub needs_administrator: bool,
+    /// The site IDs and Peer names of those with which the site replicates the bucket.
+    pub peers: BTreeMap<String, String>,
+    /// The `step` of the next request; absent after the last.
+    pub next: Option<String>,
+}
