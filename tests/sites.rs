@@ -10,6 +10,7 @@ mod receiving;
 mod recovery;
 mod relays;
 mod replication_calls;
+mod restore;
 mod revocation;
 mod shared_buckets;
 mod site;

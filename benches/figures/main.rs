@@ -21,6 +21,7 @@ mod pools;
 mod process;
 mod recovery;
 mod replication;
+mod restore;
 mod sites;
 mod soak;
 mod store;
@@ -56,6 +57,7 @@ enum Figure {
     Encryption,
     Restart,
     Refill,
+    Restore,
     Growth,
     Crowd,
     Pools,
@@ -83,7 +85,7 @@ struct Args {
     /// Seconds of each measurement; otherwise 5 or 10, 60 for replication, 900 for overwrites and 3,600 for the soak test.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=604_800))]
     seconds: Option<u64>,
-    /// Objects that a site holds when it is killed or loses its drives, and has grown.
+    /// Objects that a site holds when it is killed, is restored or loses its drives, and has grown.
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     objects: u64,
     /// Drives of a site.
@@ -167,6 +169,9 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     if args.wants(Figure::Refill) {
         rows.push(recovery::refill(args, &dir.path().join("emptied")).await?);
+    }
+    if args.wants(Figure::Restore) {
+        rows.extend(restore::measure(args, &dir.path().join("restored")).await?);
     }
     if args.wants(Figure::Foreign) {
         rows.extend(foreign::measure(args, &dir.path().join("foreign")).await?);

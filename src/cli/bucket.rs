@@ -1,4 +1,5 @@
 //! `isthmus bucket`: creates, lists, configures and inspects buckets.
+mod restore;
 mod settings;
 
 use super::client::{TIMEOUT, api, call};
@@ -43,6 +44,8 @@ pub(super) enum BucketCommand {
     },
     /// Remove an empty bucket. With site replication, peers remove their copies if those are empty too.
     Remove(OneBucket),
+    /// Restore a bucket to an earlier time at all sites, even a deleted one. Without --to, show its changes over time.
+    Restore(restore::Args),
     /// Resolve a bucket's conflict in site replication. No object is deleted.
     Resolve {
         #[command(flatten)]
@@ -171,6 +174,7 @@ impl BucketCommand {
                 bucket.write("", None).await?;
                 bucket.done("removed")
             }
+            Self::Restore(args) => args.run().await?,
             Self::Resolve { bucket, keep, merge_with } => {
                 Bucket::at(bucket)?.resolve(merge_with.filter(|_| !keep)).await?
             }

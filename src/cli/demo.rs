@@ -1,5 +1,5 @@
 //! `isthmus demo`: starts three sites on this machine, uploads real files, kills one site halfway, switches the active
-//! site under a client, and finally compares all sites version by version over S3.
+//! site under a client, compares all sites version by version over S3, and finally wipes the bucket and restores it.
 //!
 //! It runs real processes and uses only public interfaces: configuration files, resources, S3 and the status report.
 pub mod compare;
@@ -9,6 +9,7 @@ mod nodes;
 mod ports;
 pub mod sites;
 pub mod verdict;
+mod wipe;
 
 use super::output::Format;
 use anyhow::Context;
@@ -106,7 +107,14 @@ async fn play(sites: &mut Sites, inputs: Vec<load::Input>, started: Instant) -> 
 
     eprintln!("Comparing all sites version by version.");
     let comparison = compare::all(sites.all()).await.context("cannot compare the sites")?;
-    Ok(Verdict::new(&comparison, lag, catch_up, started.elapsed()).with_failover(client))
+    let restored = if comparison.is_equal() {
+        Some(Box::pin(wipe::and_restore(sites)).await.context("cannot restore the wiped bucket")?)
+    } else {
+        None
+    };
+    let mut verdict = Verdict::new(&comparison, lag, catch_up, started.elapsed()).with_failover(client);
+    verdict.restored_objects = restored;
+    Ok(verdict)
 }
 
 /// A task that samples the lag of every link and shows it.

@@ -13,6 +13,7 @@ mod methods;
 pub mod page;
 mod pools;
 mod requests;
+mod restores;
 pub mod sites;
 pub mod suspend;
 pub mod workers;
@@ -90,6 +91,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .merge(contents::routes())
         .merge(drills::routes())
         .merge(failover::routes())
+        .merge(restores::routes())
         .merge(pools::routes())
         .serve(api::GET_VERIFICATION, verify_report)
         .serve(api::START_VERIFICATION, verify)

@@ -122,6 +122,7 @@ pub struct Replicator {
     #[doc(hidden)]
     pub migrations: Arc<operations::migration::Migrations>,
     job_runner: JobRunner,
+    restores: operations::restore::Restores,
     drills: Arc<Drills>,
     #[doc(hidden)]
     pub drill_runner: Arc<DrillRunner>,
@@ -232,7 +233,30 @@ impl Replicator {
             drills.clone(),
         );
         let failover = operations::failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
+        let receive = Arc::new(SiteReceiver {
+            site_id: site_id.clone(),
+            rules: rules.clone(),
+            store: store.clone(),
+            journal: journal.clone(),
+            clock: clock.clone(),
+            metrics,
+            epochs: Mutex::default(),
+            drills: drills.clone(),
+            refill: refill.clone(),
+            conflicts: 0.into(),
+            refused: 0.into(),
+        });
+        inbound::receive::history::serve(&receive, received.clone(), &channel);
+        let restoring = operations::restore::Site {
+            status: status.clone(),
+            elsewhere: elsewhere.clone(),
+            received: received.clone(),
+            members: members.clone(),
+            connections: connections.clone(),
+            channel: channel.clone(),
+        };
         Replicator {
+            restores: operations::restore::Restores::new(restoring, jobs.clone(), shared.claims.clone()),
             teams: Arc::new(operations::teams::Teams::new(
                 shared.clone(),
                 status.clone(),
@@ -259,19 +283,7 @@ impl Replicator {
             resync: inbound::recovery::Resync::new(fetcher, recovery.clone()),
             recovery,
             completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone(), groups),
-            receive: Arc::new(SiteReceiver {
-                site_id: site_id.clone(),
-                rules: rules.clone(),
-                store: store.clone(),
-                journal: journal.clone(),
-                clock: clock.clone(),
-                metrics,
-                epochs: Mutex::default(),
-                drills: drills.clone(),
-                refill: refill.clone(),
-                conflicts: 0.into(),
-                refused: 0.into(),
-            }),
+            receive,
             restorer: Restorer::new(store.clone(), reads.clone()),
             reads,
             protection,
@@ -385,6 +397,7 @@ impl Replicator {
         tokio::join!(
             self.replicate(stop),
             stopping.run_until_cancelled(self.job_runner.run()),
+            stopping.run_until_cancelled(self.restores.run(|| self.is_ready() && !self.members.is_loading())),
             stopping
                 .run_until_cancelled(state::destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.coordination.run()),

@@ -7,4 +7,5 @@ pub mod migration;
 pub(crate) mod protection;
 pub(crate) mod reload;
 pub mod remote_uploads;
+pub(crate) mod restore;
 pub mod teams;

@@ -80,6 +80,25 @@ await run({
     await admin.sees("Nothing here yet");
   },
 
+  async "a deleted folder is browsed as it was, and restored"() {
+    await admin.put(bucket, "past/a <b>.txt", "good");
+    await admin.go("/browse", { bucket, prefix: "past/" });
+    await admin.confirm("Delete folder");
+    await admin.go("/browse", { bucket, prefix: "past/" });
+    await admin.follow("History");
+    await admin.inspect("history");
+    await admin.follow("Browse before", admin.page.locator("tbody tr").first());
+    await admin.sees("a <b>.txt");
+    await admin.inspect("past-folder");
+    await admin.click("Restore to this time");
+    await admin.follow("Show the plan");
+    await admin.sees("Nothing has been changed yet.");
+    await admin.inspect("restore-plan");
+    await admin.confirm("Restore");
+    await admin.sees("1 undeleted");
+    assert.equal(await admin.read(bucket, "past/a <b>.txt"), "good");
+  },
+
   async "an object is shared, tagged and retained"() {
     await admin.go("/object", { bucket, key: "logo.svg" });
     await admin.click("Share");

@@ -99,3 +99,18 @@ async fn deltalake_with_a_writer_at_each_site_keeps_every_acknowledged_commit_th
     assert!(faults.is_empty(), "acknowledged commits are lost: {faults:?}");
     assert!(unreadable.is_empty(), "the data files of acknowledged commits were missing at a site: {unreadable:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs deltalake"]
+async fn a_table_that_is_restored_away_from_its_deciding_site_opens_and_takes_commits() {
+    let python = installed("python");
+    let sites = Sites::start(client_options()).await;
+    let [fra, ams] = sites.pair();
+    ams.run("replicate --all --recovery-window 30d").await.unwrap();
+    output(script(&python, fra, &["create"])).await;
+    let good = jiff::Timestamp::now();
+    output(script(&python, fra, &["append", "bad", "2"])).await;
+    ams.run(&format!("bucket restore {BUCKET} --prefix table/ --to {good} --yes")).await.unwrap();
+    output(script(&python, fra, &["append", "good", "1"])).await;
+    assert_eq!(output(script(&python, ams, &["read"])).await, "1\ngood-1\n");
+}

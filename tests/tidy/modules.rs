@@ -8,6 +8,7 @@ const PURE: &[&str] = &[
     "src/drill",
     "src/link",
     "src/peer/frame",
+    "src/replicator/operations/restore/plan",
     "src/report",
     "src/rule/allow",
     "src/rule/plan",

@@ -32,6 +32,7 @@ fn only_the_admin_handlers_know_the_replicator() {
         "admin/page",
         "admin/pools",
         "admin/requests",
+        "admin/restores",
         "admin/sites",
     ];
     let is_handler = |file: &String| file == "admin" || handlers.iter().any(|handler| file.starts_with(handler));

@@ -8,6 +8,7 @@ use crate::joining::migrate::Change;
 use crate::joining::token::Token;
 use bytes::Bytes;
 use isthmus_report::resources::RuleRequest;
+use isthmus_report::restore::RestoreRequest;
 use isthmus_routes::{BucketQuota, BucketTeam};
 use isthmus_rule::migration::{DesiredPhase, IAM_EXPORT};
 use sha2::{Digest, Sha256};
@@ -21,8 +22,8 @@ use storage_services::config::redact_url;
 /// A parsed request.
 pub struct Plan {
     pub intent: Intent,
-    /// An S3 action that is needed in addition.
-    pub s3_access: Option<AccessQuestion>,
+    /// The S3 actions that are needed in addition.
+    pub s3_access: Vec<AccessQuestion>,
     pub work: Work,
 }
 
@@ -44,7 +45,7 @@ pub enum Work {
 
 pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -> Result<Plan, ApiError> {
     let mut intent = Intent { operation: route.operation, actions: route.actions.to_vec(), target: query.encoded() };
-    let mut s3_access = None;
+    let mut s3_access = Vec::new();
     let bucket = query.get("bucket").unwrap_or_default().to_owned();
     let unchanged = Work::Relay { query: query.encoded(), body: body.clone() };
     let work = match route.handler {
@@ -61,9 +62,26 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
                 intent.operation = "ApplyLifecycle";
                 let rules = hex::encode(Sha256::digest(question.rules.unwrap_or_default()));
                 intent.target = encode([("bucket", &*question.bucket), ("rules_sha256", &*rules)]);
-                let action = "s3:PutLifecycleConfiguration".into();
-                s3_access = Some(AccessQuestion { action, resource: question.bucket, ..AccessQuestion::default() });
+                s3_access.push(may("s3:PutLifecycleConfiguration", &question.bucket));
             }
+            unchanged
+        }
+        Handler::ReadHistory => {
+            let conditions = [("s3:prefix".into(), query.get("prefix").unwrap_or_default().into())].into();
+            s3_access.push(AccessQuestion { conditions, ..may("s3:ListBucketVersions", &bucket) });
+            unchanged
+        }
+        Handler::Restore => {
+            let it: RestoreRequest = parse_body(&body, unknown)?;
+            intent.operation = if it.apply { route.operation } else { "PlanRestore" };
+            let names = [("bucket", &*it.bucket), ("to", &it.to), ("into", it.target()), ("prefix", &it.prefix)];
+            intent.target = encode(names.into_iter().chain(it.from.as_deref().map(|peer| ("from", peer))));
+            let [source, target] = [&it.bucket, it.target()].map(|bucket| format!("{bucket}/{}*", it.prefix));
+            s3_access = vec![
+                may("s3:GetObjectVersion", &source),
+                may("s3:PutObject", &target),
+                may("s3:DeleteObject", &target),
+            ];
             unchanged
         }
         Handler::Migrate => {
@@ -137,11 +155,11 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         Handler::SetQuota => Work::SetQuota { bucket, quota: parse_body(&body, unknown)? },
         Handler::ResolveBucket => {
             let merge_with = query.get("merge_with").map(str::to_owned);
-            s3_access = merge_with.is_some().then(|| may_grant_access(&bucket));
+            s3_access.extend(merge_with.is_some().then(|| may_grant_access(&bucket)));
             Work::ResolveBucket { bucket, merge_with }
         }
         Handler::AssignBucket => {
-            s3_access = Some(may_grant_access(&bucket));
+            s3_access.push(may_grant_access(&bucket));
             let [class, namespace] = ["class", "namespace"].map(|name| query.get(name).map(str::to_owned));
             Work::AssignBucket(BucketTeam { bucket, class, namespace })
         }
@@ -152,7 +170,11 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
 
 /// Returns what a caller needs for a request that changes who may use a bucket.
 fn may_grant_access(bucket: &str) -> AccessQuestion {
-    AccessQuestion { action: "s3:PutBucketPolicy".into(), resource: bucket.into(), ..AccessQuestion::default() }
+    may("s3:PutBucketPolicy", bucket)
+}
+
+fn may(action: &str, resource: &str) -> AccessQuestion {
+    AccessQuestion { action: action.into(), resource: resource.into(), ..AccessQuestion::default() }
 }
 
 /// Whether a change can start or resume an import of accounts, which is the default of a migration.

@@ -52,6 +52,8 @@ pub enum Handler {
     Relay,
     Join,
     Lifecycle,
+    ReadHistory,
+    Restore,
     Migrate,
     CreateRule,
     ChangePeer,

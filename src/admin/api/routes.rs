@@ -12,6 +12,7 @@ use isthmus_report::coverage::Coverage;
 use isthmus_report::guarantee::RoleMove;
 use isthmus_report::migration::MigrationReport;
 use isthmus_report::resources::RuleRequest;
+use isthmus_report::restore::RestoreRequest;
 use isthmus_report::{LinkReport, SiteReport, StoreReport, VerifyReport};
 use std::sync::LazyLock;
 use storage_api::{PoolList, PoolRequest};
@@ -27,8 +28,43 @@ const CONFIGURE: &[&str] = &["admin:ConfigureReplication"];
 
 /// All routes.
 pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    [store(), pools(), status(), inspection(), control(), setup(), failover()].into_iter().flatten().collect()
+    [store(), pools(), status(), inspection(), control(), restores(), setup(), failover()]
+        .into_iter()
+        .flatten()
+        .collect()
 });
+
+/// The routes that show a bucket's past, and restore it.
+fn restores() -> Vec<Route> {
+    let of_history = |route: Route| {
+        route
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .optional::<String>("prefix", "Only keys with this prefix.")
+            .optional::<String>("after", "The position that the previous page returned.")
+            .handler(Handler::ReadHistory)
+    };
+    vec![
+        of_history(Route::new(api::GET_TIMELINE, "GetTimeline", INSPECT))
+            .about("Count the writes and deletes of a page of keys over time. It also needs s3:ListBucketVersions.")
+            .optional::<String>("from", "Use the history of this peer.")
+            .optional::<String>("since", "Only changes since this time: an age such as 2h, or a time with a zone.")
+            .optional::<String>("until", "Only changes until this time."),
+        of_history(Route::new(api::LIST_PAST_FOLDER, "ListPastFolder", INSPECT))
+            .about("List a page of a folder as it was. It also needs s3:ListBucketVersions.")
+            .required::<String>("at", "An age such as 2h, or a time with a zone."),
+        Route::new(api::LIST_DELETED_BUCKETS, "ListDeletedBuckets", INSPECT)
+            .about("List the deleted buckets that can be restored."),
+        Route::new(api::START_RESTORE, "StartRestore", &["admin:ConfigureReplication", INSPECT_OBJECTS])
+            .about("Plan or start a restore. It also needs s3:GetObjectVersion, s3:PutObject and s3:DeleteObject.")
+            .body::<RestoreRequest>(Handler::Restore),
+        Route::new(api::LIST_RESTORES, "ListRestores", INSPECT)
+            .about("List the running and recent restores, with their plans and progress.")
+            .required::<String>("bucket", "The bucket to which they write."),
+        Route::new(api::CANCEL_RESTORES, "CancelRestores", CONFIGURE)
+            .about("Stop the running restores, and return their number.")
+            .required::<String>("bucket", "The bucket to which they write."),
+    ]
+}
 
 /// The routes that the store answers without a replicator.
 fn store() -> Vec<Route> {

@@ -4,7 +4,7 @@ use super::input::{Query, UnknownFields};
 use super::key_requests::KeyRequest;
 use super::plan::{Plan, Work, plan};
 use super::redact::INSPECT_OBJECTS;
-use super::route::Route;
+use super::route::{Handler, Route};
 use super::routes::ROUTES;
 use super::{ApiError, ErrorCode, PREFIX, accounts, assignment, escalation, openapi, quota, relayed};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use isthmus_routes::ResolvedBucket;
 use isthmus_store::audit::TARGET_CHARS_MAX;
 use serde::Serialize;
 use storage_core::shared_buckets;
+use storage_object::Error;
 use storage_s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
 use storage_services::account::AccountRequest;
 
@@ -23,7 +24,7 @@ pub async fn answer(call: &AdminCall, body: AdminBody) -> Result<Bytes, ApiError
     let mut admission = Admission::of(call, route);
     let body = admission.read(caller, route, body).await;
     let plan = body.and_then(|body| parse(call, route, body)).map_err(|error| admission.refuse(caller, error))?;
-    authorize(call, &plan).await?;
+    authorize(call, route, &plan).await?;
     if matches!(plan.work, Work::ListAccounts | Work::ChangeAccounts(AccountRequest::List | AccountRequest::Export)) {
         call.reserve_listing().await?;
     }
@@ -67,7 +68,7 @@ fn parse(call: &AdminCall, route: &Route, body: Bytes) -> Result<Plan, ApiError>
     Ok(plan)
 }
 
-async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {
+async fn authorize(call: &AdminCall, route: &Route, plan: &Plan) -> Result<(), ApiError> {
     let (caller, intent) = (&call.caller, &plan.intent);
     caller.name_operation(intent.operation);
     if !intent.target.is_empty() {
@@ -79,7 +80,7 @@ async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {
     }
     // Only a caller with the admin actions may learn whether the bucket or the user exists.
     if intent.actions.iter().all(|action| caller.may(action))
-        && let Some(why) = further_denial(call, plan).await?
+        && let Some(why) = further_denial(call, route, plan).await?
     {
         // An empty list records a denial in the audit log.
         _ = caller.require(&[]);
@@ -89,15 +90,26 @@ async fn authorize(call: &AdminCall, plan: &Plan) -> Result<(), ApiError> {
 }
 
 /// Returns why a request is denied although the caller has its admin actions, if it is.
-async fn further_denial(call: &AdminCall, plan: &Plan) -> Result<Option<String>, ApiError> {
+async fn further_denial(call: &AdminCall, route: &Route, plan: &Plan) -> Result<Option<String>, ApiError> {
     if let Work::ChangeAccounts(request) = &plan.work {
         let checked = escalation::check_request(call, request, &accounts::list_about(call, request).await?);
         return Ok(checked.err().map(|denied| denied.to_string()));
     }
-    let Some(question @ AccessQuestion { action, resource, .. }) = &plan.s3_access else { return Ok(None) };
-    let Decision { allowed, why } = call.caller.check_own(question).await?;
-    Ok((!allowed)
-        .then(|| format!("Access denied: {} may not do {action} on {resource}: {why}.", call.caller.user.name)))
+    for question @ AccessQuestion { action, resource, .. } in &plan.s3_access {
+        let Decision { allowed, why } = match call.caller.check_own(question).await {
+            Err(Error::NoSuchBucket(_)) if matches!(route.handler, Handler::ReadHistory | Handler::Restore) => {
+                call.caller.check_without_bucket(question)
+            }
+            decision => decision?,
+        };
+        if !allowed {
+            return Ok(Some(format!(
+                "Access denied: {} may not do {action} on {resource}: {why}.",
+                call.caller.user.name
+            )));
+        }
+    }
+    Ok(None)
 }
 
 async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiError> {

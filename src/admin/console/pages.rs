@@ -6,6 +6,7 @@ pub mod archive;
 mod buckets;
 mod drills;
 mod failover;
+mod history;
 mod keys;
 mod lag;
 mod lifecycle;
@@ -55,6 +56,8 @@ pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result
         "/drill" => drills::report(visit).boxed(),
         "/browse" => listing::browse(visit).boxed(),
         "/archive" => archive::of_folder(visit).boxed(),
+        "/history" => history::show(visit).boxed(),
+        "/restore" => history::report(visit).boxed(),
         "/object" => object::show(visit).boxed(),
         "/settings" => settings::show(visit).boxed(),
         "/keys" => keys::show(visit).boxed(),
@@ -91,6 +94,8 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/browse/delete" => selection::delete(visit).boxed(),
         "/browse/abort" => transfer::discard_upload(visit).boxed(),
         "/archive" => archive::of_selection(visit).boxed(),
+        "/restore" => history::start(visit).boxed(),
+        "/restore/cancel" => history::cancel(visit).boxed(),
         "/object/delete" => object::delete(visit).boxed(),
         "/object/restore" => object::restore(visit).boxed(),
         "/object/tags" => object::set_tags(visit).boxed(),

@@ -17,7 +17,7 @@ macro_rules! embed {
 
 const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "access.html", "attention.html", "browse.html", "buckets.html", "document.html", "drill.html", "drills.html",
-    "failover.html", "key_form.html", "keys.html",
+    "failover.html", "history.html", "key_form.html", "keys.html", "restore.html",
     "error.html", "fragment.html", "groups.html", "layout.html", "login.html", "object.html", "overview.html",
     "policies.html", "result.html", "rules.html", "settings.html", "sites.html", "storage.html", "ui.html", "user.html",
     "users.html", "versions.html");
@@ -44,6 +44,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("seconds", |value: Option<f64>| or_unknown(value.map(duration)));
     environment.add_filter("number", |value: Option<u64>| or_unknown(value.map(number)));
     environment.add_filter("utc", |millis: Option<u64>| Value::from_safe_string(or_unknown(millis.map(time))));
+    environment.add_filter("exact", isthmus_report::history::exact_time);
     environment.add_filter("count", |value: u64, noun: &str| words::count(number(value), noun));
     environment.add_filter("printable", words::printable);
     environment.add_filter("metadata", |value: String| decode_words(&value).unwrap_or(value));

@@ -12,7 +12,7 @@ const AT_ONCE: usize = 16;
 
 /// One version as S3 shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct S3Version {
+pub(super) struct S3Version {
     /// Position among the versions, or among the delete markers, of its key; 0 is the newest.
     place: usize,
     is_latest: bool,
@@ -107,8 +107,14 @@ async fn read(client: &Client) -> anyhow::Result<Versions> {
         .await
 }
 
+/// Returns the SHA-256 of each current object.
+pub(super) async fn current(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
+    let objects = read(client).await?.into_iter().filter(|(_, it)| it.is_latest && !it.is_marker);
+    Ok(objects.map(|((key, _), version)| (key, version.sha256)).collect())
+}
+
 /// Lists every version and delete marker, with the position that each has in the site's list.
-async fn list(client: &Client) -> anyhow::Result<Vec<(String, String, S3Version)>> {
+pub(super) async fn list(client: &Client) -> anyhow::Result<Vec<(String, String, S3Version)>> {
     let mut all = Vec::new();
     let mut places: BTreeMap<(String, bool), usize> = BTreeMap::new();
     let (mut key_marker, mut id_marker) = (None, None);

@@ -2,14 +2,13 @@
 use super::BUCKET;
 use super::sites::Site;
 use super::verdict::round;
-use anyhow::{Context, bail, ensure};
+use anyhow::bail;
 use aws_sdk_s3::config::retry::RetryConfig;
 use bytes::Bytes;
 use http_body_util::Full;
 use isthmus_support::https::transport::Transport;
 use serde::Serialize;
 use std::time::{Duration, Instant};
-use tokio::process::Command;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -31,18 +30,18 @@ pub(super) async fn switch(sites: &[Site]) -> anyhow::Result<ClientFigures> {
     let [from, to, ..] = sites else { bail!("a failover needs two sites") };
     for site in sites {
         let peers = sites.iter().map(|other| other.name.as_str()).filter(|name| *name != site.name);
-        failover(site, &Vec::from_iter(["allow"].into_iter().chain(peers))).await?;
+        site.run("failover", &Vec::from_iter(["allow"].into_iter().chain(peers))).await?;
     }
     eprintln!("Running `isthmus failover switch {}` while a client writes to {}.", to.name, from.name);
     let switched = CancellationToken::new();
-    let switching = async { failover(from, &["switch", "--peer", &to.name]).await.map(|()| switched.cancel()) };
+    let switching = async { from.run("failover", &["switch", "--peer", &to.name]).await.map(|()| switched.cancel()) };
     let (mut figures, ()) = tokio::try_join!(write(sites, &switched), switching)?;
     for number in 0..figures.writes {
         // A listing shows only what the site has itself.
         let page = to.client.list_objects_v2().bucket(BUCKET).prefix(key(number)).send().await?;
         figures.lost += usize::from(page.contents().is_empty());
     }
-    failover(to, &["active-active"]).await?;
+    to.run("failover", &["active-active"]).await?;
     Ok(figures)
 }
 
@@ -86,19 +85,4 @@ async fn put(sites: &[Site], transport: &Transport<Full<Bytes>>, key: String) ->
         }
     }
     bail!("no site accepts writes")
-}
-
-/// Runs a subcommand of `isthmus failover` at a site.
-async fn failover(site: &Site, arguments: &[&str]) -> anyhow::Result<()> {
-    let mut command = Command::new(std::env::current_exe().context("cannot find the isthmus executable")?);
-    let output =
-        command.arg("failover").args(arguments).arg("--site").arg(site.dir.join("admin.sock")).output().await?;
-    let text = [output.stdout, output.stderr].concat();
-    ensure!(
-        output.status.success(),
-        "isthmus failover {}: {}",
-        arguments.join(" "),
-        String::from_utf8_lossy(&text).trim()
-    );
-    Ok(())
 }

@@ -41,6 +41,15 @@ impl Site {
     pub async fn status(&self) -> anyhow::Result<SiteReport> {
         call(&self.dir.join("admin.sock"), api::GET_STATUS).read().await
     }
+
+    /// Runs a subcommand of `isthmus NOUN` at the site.
+    pub(super) async fn run(&self, noun: &str, arguments: &[&str]) -> anyhow::Result<()> {
+        let mut command = Command::new(std::env::current_exe().context("cannot find the isthmus executable")?);
+        let output = command.arg(noun).args(arguments).arg("--site").arg(self.dir.join("admin.sock")).output().await?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        anyhow::ensure!(output.status.success(), "isthmus {noun} {}: {}", arguments.join(" "), text.trim());
+        Ok(())
+    }
 }
 
 /// The demo's three running sites.
@@ -286,6 +295,10 @@ fn write_site(root: &Path, name: &str, ports: &[u16], i: usize, secret: &str) ->
         "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ReplicationRule\nmetadata: {{name: {BUCKET}}}\nspec:\n  siteRef: {{name: {name}}}\n  bucket: {BUCKET}\n  mode: ActiveActive\n  destinations:\n{destinations}  replicate: {{versionDeletes: Enabled}}\n  recoveryPointObjective: 15m\n"
     );
     durable::write(&rules.join("rule.yaml"), rule, durable::SECRET)?;
+    let window = format!(
+        "apiVersion: replication.isthmus.dev/v1alpha1\nkind: SiteReplication\nmetadata: {{name: window}}\nspec:\n  siteRef: {{name: {name}}}\n  peers: []\n  recoveryWindow: 30d\n"
+    );
+    durable::write(&rules.join("window.yaml"), window, durable::SECRET)?;
     Ok(())
 }
 

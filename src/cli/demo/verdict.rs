@@ -47,6 +47,8 @@ pub struct Verdict {
     pub duration_seconds: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     failover: Option<ClientFigures>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restored_objects: Option<usize>,
     #[serde(skip)]
     samples: Vec<String>,
     #[serde(skip)]
@@ -68,6 +70,7 @@ impl Verdict {
             catch_up_seconds: round(catch_up.as_secs_f64()),
             duration_seconds: round(duration.as_secs_f64()),
             failover: None,
+            restored_objects: None,
             samples: comparison.mismatches.iter().take(20).cloned().collect(),
         }
     }
@@ -112,6 +115,9 @@ impl Verdict {
             say!(
                 "planned failover: {lost} of the client's {writes} writes lost, longest pause {longest_pause_seconds:.2}s"
             );
+        }
+        if let Some(objects) = self.restored_objects {
+            say!("wiped bucket: all {objects} objects restored at every site");
         }
         self.samples.iter().for_each(|s| say!("{s}"));
     }

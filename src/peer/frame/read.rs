@@ -52,8 +52,23 @@ mod found {
 const NAMES_DESTINATION: u32 = 7;
 /// The field that asks for the whole record in a resync.
 const ALL_ORIGINS: u32 = 8;
+/// The field that also asks for versions that only the recovery window keeps.
+const OF_HISTORY: u32 = 9;
 
 impl ReadRequest {
+    /// Asks for a version even if only the peer's recovery window keeps it.
+    #[doc(hidden)]
+    pub fn of_history(bucket: &str, key: &str, id: VersionId) -> Self {
+        let (bucket, key, mut unknown) = (bucket.into(), key.into(), Fields::default());
+        unknown.put(OF_HISTORY, &true);
+        ReadRequest { bucket, key, version_id: Some(id), offset: 0, bytes: 0, returns: false, unknown }
+    }
+
+    #[doc(hidden)]
+    pub fn is_of_history(&self) -> bool {
+        matches!(self.unknown.clone().take(OF_HISTORY), Ok(Some(true)))
+    }
+
     /// Marks `bucket` as the name at the requesting site. The peer then reads from the buckets that its rules replicate to
     /// that one. An older peer ignores the mark, and reads from its bucket of the same name.
     #[doc(hidden)]

@@ -6,6 +6,7 @@ mod bucket;
 mod changed_buckets;
 mod deciding;
 mod drill;
+pub(crate) mod history;
 mod shared_bucket;
 pub mod stale_pieces;
 
@@ -95,6 +96,10 @@ impl Receiver for SiteReceiver {
     }
 
     async fn lend(&self, peer: &str, read: ReadRequest) -> ReadAnswer {
+        if read.is_of_history() {
+            let answer = Box::pin(history::read(self, peer, read)).await;
+            return answer.unwrap_or_else(|error| ReadAnswer::Unavailable(error.to_string()));
+        }
         match self.reader(peer, &read).await {
             Ok(reader) => lend(&*self.store, reader, peer, read).await,
             Err(error) => ReadAnswer::Unavailable(error.to_string()),

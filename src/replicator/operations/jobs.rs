@@ -3,19 +3,21 @@
 //! progress into one report. A job therefore survives a change of leader.
 mod runner;
 
-use crate::outbound::compare::job::{JobEntries, request_key};
+use crate::outbound::compare::job::{JobEntries, request_key, restore_keys};
 use crate::outbound::links::{ActiveLink, Links};
 use isthmus_journal::{self as journal, Journal};
 use isthmus_report::VerifyReport;
 use isthmus_report::job::JobRequest;
+use isthmus_report::restore::RestoreReport;
 use isthmus_rule::plan::{LinkName, LinkView};
 use isthmus_rule::request::job::narrow_prefix;
 pub(crate) use runner::JobRunner;
 use std::sync::Arc;
+use std::time::Duration;
 use storage_core::clock::Clock;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
-/// Keeps a site's ReplicationJobs in the journal, and a copy in memory.
+/// Keeps a site's ReplicationJobs and restores in the journal, and a copy in memory.
 pub struct Jobs {
     journal: Arc<dyn Journal>,
     clock: Arc<dyn Clock>,
@@ -109,6 +111,37 @@ impl Jobs {
             return Err(format!("rule {} has no running link{peer} at this site", request.rule));
         }
         Ok(links)
+    }
+
+    /// Reads the jobs from the journal, where another replicator may just have changed them.
+    pub(crate) async fn reload(&self) -> Result<(), journal::Error> {
+        let reload = self.begin_reload().await;
+        self.journal.verb_states().await.map(|states| reload.finish(&states))
+    }
+
+    /// Waits up to `limit` for a job to change.
+    pub(crate) async fn changed(&self, limit: Duration) {
+        _ = tokio::time::timeout(limit, self.entries.subscribe().changed()).await;
+    }
+
+    /// Lists the restores, the oldest first.
+    pub(crate) fn restores(&self) -> Vec<RestoreReport> {
+        self.entries.borrow().restores()
+    }
+
+    pub(crate) async fn save_restore(&self, report: &RestoreReport) -> Result<(), journal::Error> {
+        let state = serde_json::to_string(report).expect("the value serializes to JSON");
+        self.write(&restore_keys(&report.id)[0], Some(state)).await
+    }
+
+    pub(crate) async fn cancel_restore(&self, id: &str) -> Result<(), journal::Error> {
+        self.write(&restore_keys(id)[1], Some("true".into())).await
+    }
+
+    pub(crate) async fn forget_restore(&self, id: &str) -> Result<(), journal::Error> {
+        let [report, cancelled] = restore_keys(id);
+        self.write(&report, None).await?;
+        self.write(&cancelled, None).await
     }
 
     /// Writes one entry of a job to the journal and to the copy in memory.

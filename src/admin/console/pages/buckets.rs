@@ -33,12 +33,13 @@ struct Bucket {
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let path = url("/", &[("max-buckets", PAGE_BUCKETS), ("continuation-token", visit.params.text("after"))]);
-    let (page, store, status, view, folders) = tokio::join!(
+    let (page, store, status, view, folders, deleted) = tokio::join!(
         visit.client.read::<Page>(&path),
         visit.part("admin:ServerInfo", api::GET_STORE, &[]),
         visit.part("admin:ServerInfo", api::GET_STATUS, &[]),
         sites::read(visit),
         visit.client.folders(),
+        visit.section("admin:InspectObjects", api::LIST_DELETED_BUCKETS, &[]),
     );
     let (store, status) = (store.and_then(Result::ok), status.and_then(Result::ok));
     let usage: HashMap<_, _> = store.iter().flat_map(|store| &store.buckets).map(|it| (&it.bucket, it)).collect();
@@ -57,8 +58,9 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let page = page.map(|page| {
         json!({ "rows": page.buckets.bucket.iter().map(row).collect::<Vec<_>>(), "next": page.continuation_token })
     });
-    let values =
-        json!({ "page": section(page), "folders": section(folders), "is_first_page": !visit.params.has("after") });
+    let values = json!({
+        "page": section(page), "folders": section(folders), "deleted": deleted, "is_first_page": !visit.params.has("after"),
+    });
     Ok(Reply::Page("buckets.html", values))
 }
 

@@ -7,7 +7,7 @@ use isthmus_link::part::own_part;
 use isthmus_link::{Settings, includes};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_rule::allow::{Facts, may, origins};
-use isthmus_rule::{PeerDoc, RuleSet, plan};
+use isthmus_rule::{Grant, PeerDoc, RuleSet, plan};
 use isthmus_store::{Error, Store};
 use std::collections::BTreeSet;
 use storage_model::version::{Origin, Version, VersionKind};
@@ -55,6 +55,8 @@ pub struct PeerReader {
     sent: Vec<(String, Settings)>,
     /// The local bucket and the peer's bucket of each link to the peer.
     bucket_pairs: BTreeSet<(String, String)>,
+    /// Whether the peer's grant lets it list what this site wrote.
+    lists_own: bool,
 }
 
 impl PeerReader {
@@ -67,7 +69,24 @@ impl PeerReader {
         let sent = settings.filter(|(_, settings)| !settings.suspend).collect();
         let links = rules.links_of(&site.name).filter(|(_, destination)| destination.peer == peer.name);
         let bucket_pairs = links.map(|(rule, destination)| (rule.bucket.clone(), destination.bucket.clone())).collect();
-        Some(PeerReader { own_site: own_site.into(), peer: peer.clone(), sent, bucket_pairs })
+        Some(PeerReader { own_site: own_site.into(), peer: peer.clone(), sent, bucket_pairs, lists_own: false })
+    }
+
+    /// Whether the peer has any rule or grant.
+    pub(crate) fn has_access(&self) -> bool {
+        !self.sent.is_empty() || !self.peer.inbound.is_empty()
+    }
+
+    pub(crate) fn granting(mut self, grant: Grant, lists_own: bool) -> Self {
+        self.peer.inbound.push(grant);
+        PeerReader { lists_own, ..self }
+    }
+
+    /// Like [`PeerReader::readable`], for a key that the peer has not named. One that only writes cannot list this site's writes.
+    pub(crate) fn listable(&self, bucket: &str, version: Version) -> Option<Version> {
+        let is_own = version.birth.as_ref()?.order.origin.as_str() == self.own_site;
+        let is_sent = self.sent.iter().any(|(of, settings)| of == bucket && includes(settings, &version));
+        self.readable(bucket, version).filter(|_| is_sent || !is_own || self.lists_own)
     }
 
     /// The local buckets that rules replicate to the peer's bucket `destination`. This grants nothing by itself.

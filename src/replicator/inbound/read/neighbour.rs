@@ -2,13 +2,11 @@
 //! are tried in destination order, if their rule allows proxied reads. The store decides whether a version counts as
 //! deleted.
 use super::ReadSources;
-use crate::outbound::send::open_reads::holding;
+use crate::outbound::peer_reads::body;
 use async_trait::async_trait;
-use futures::StreamExt;
 use isthmus_peer::client::Connection;
-use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
+use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::collections::BTreeSet;
-use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,8 +18,6 @@ use tokio::time::timeout;
 
 /// How long one peer may take to answer. A client waits this long for each peer before it gets its 404.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Ranges of one body requested at once; each reader takes up to 2 MiB of memory for them.
-const READS_AT_ONCE: usize = 4;
 
 /// A peer to which reads of a bucket can be proxied.
 pub(crate) struct ReadProxy {
@@ -95,26 +91,6 @@ impl Neighbour for Neighbours {
     fn is_incomplete(&self) -> bool {
         self.sources().is_some_and(|sources| sources.is_incomplete())
     }
-}
-
-/// Streams a byte range of a version from the peer, with a read-ahead that is larger for a distant peer.
-pub(crate) fn body(connection: &Arc<Connection>, read: &ReadRequest, range: Range<u64>) -> Body {
-    let (connection, read) = (connection.clone(), read.clone());
-    let starts = (range.start..range.end).step_by(READ_BYTES_MAX as usize);
-    let extra = connection.extra_reads(starts.size_hint().0.saturating_sub(READS_AT_ONCE));
-    let at_once = READS_AT_ONCE + extra.as_ref().map_or(0, |extra| extra.num_permits());
-    let chunks = futures::stream::iter(starts).map(move |offset| {
-        let bytes = u32::try_from(range.end - offset).map_or(READ_BYTES_MAX, |left| left.min(READ_BYTES_MAX));
-        let (connection, read) = (connection.clone(), ReadRequest { offset, bytes, ..read.clone() });
-        async move {
-            match connection.read(read).await {
-                Ok(ReadAnswer::Version { bytes: found, .. }) if found.len() == bytes as usize => Ok(found),
-                Ok(_) => Err(io::Error::other("the peer no longer has the version")),
-                Err(e) => Err(io::Error::other(e)),
-            }
-        }
-    });
-    holding(chunks.buffered(at_once).boxed(), extra)
 }
 
 /// Waits for a read, and gives up once the peer has answered no read at all for `silence_max`. On a slow link, a read can wait

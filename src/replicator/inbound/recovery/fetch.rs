@@ -1,11 +1,12 @@
 //! Fetches from one bucket of a peer what this site lacks. It is cancel-safe, and skips what is already present.
 use super::site::{Site, Source};
-use crate::inbound::read::neighbour::{body, while_answering};
+use crate::inbound::read::neighbour::while_answering;
 use crate::inbound::receive::{deletes_data, too_early_ms, well_formed};
 use crate::outbound::compare::current::{self, Copies, PAUSES_MILLIS};
 use crate::outbound::compare::reconcile::Sides;
 use crate::outbound::compare::reconcile::lacking::VersionPlace;
 use crate::outbound::links::ActiveLink;
+use crate::outbound::peer_reads::body;
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_link::Filter;

@@ -1,21 +1,15 @@
 //! Reads the data of one version from a peer, with the requests of a proxied read. The peer decides what it serves.
 use super::sources::Source;
-use crate::inbound::read::neighbour::body;
+use crate::outbound::peer_reads::{PEER_TIMEOUT, TIMED_OUT, body, with_timeout};
 use anyhow::{anyhow, bail};
 use futures::{StreamExt, stream};
 use isthmus_peer::client::Connection;
 use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
 use isthmus_store::Body;
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 use storage_model::version::Version;
 use storage_model::wire::Fields;
 use tokio::time::timeout;
-
-/// How long a peer may take to answer one read request.
-const PEER_TIMEOUT: Duration = Duration::from_secs(60);
-const TIMED_OUT: &str = "the peer did not respond in time";
 
 /// Finds the peer's copy of the local `version`, and returns a stream of its data.
 ///
@@ -54,13 +48,4 @@ pub(super) async fn data(connection: &Arc<Connection>, source: &Source, version:
 fn is_same_write(a: &Version, b: &Version) -> bool {
     let births = a.birth.as_ref().zip(b.birth.as_ref());
     births.is_some_and(|(a, b)| a.order.hlc == b.order.hlc && a.order.origin == b.order.origin)
-}
-
-/// Ends a stream with an error if its next chunk takes longer than [`PEER_TIMEOUT`].
-fn with_timeout(body: Body) -> Body {
-    let next = |mut body: Body| async move {
-        let chunk = timeout(PEER_TIMEOUT, body.next()).await.map_err(|_| io::Error::other(TIMED_OUT))?;
-        Ok::<_, io::Error>(chunk.transpose()?.map(|chunk| (chunk, body)))
-    };
-    stream::try_unfold(body, next).boxed()
 }

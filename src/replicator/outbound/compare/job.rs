@@ -4,6 +4,7 @@
 //! Progress is stored with the link's epoch, a number that increases with each new owner of the link. The progress with the
 //! highest epoch wins. A replicator never reports progress for a link that another process owns.
 use isthmus_report::job::JobRequest;
+use isthmus_report::restore::{RestoreReport, RestoreState};
 use isthmus_report::verification::Outcome;
 use isthmus_report::{LinkVerify, VerifyReport};
 use isthmus_rule::plan::{LinkName, LinkView};
@@ -13,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Prefix of the jobs among the command states of the journal: `job/<uid>` is the request, `job/<uid>/<peer>/<epoch>`
 /// the progress of one link.
 const ROOT: &str = "job/";
+/// `restore/<id>` is the report of a restore, and `restore/<id>/cancelled` stops it.
+const RESTORES: &str = "restore/";
 /// A link without progress for this long has no owner. Moving a claim and starting a replicator take less.
 const QUIET_MAX_MS: u64 = 60_000;
 
@@ -24,6 +27,11 @@ pub(crate) fn request_key(job: &str) -> String {
 /// The journal key of the progress of a job on the link to `peer`, under the link's `epoch`.
 pub(crate) fn progress_key(job: &str, peer: &str, epoch: u64) -> String {
     format!("{ROOT}{job}/{peer}/{epoch}")
+}
+
+/// The journal keys of a restore's report and of its cancellation, which the process that runs it must not overwrite.
+pub(crate) fn restore_keys(id: &str) -> [String; 2] {
+    [format!("{RESTORES}{id}"), format!("{RESTORES}{id}/cancelled")]
 }
 
 /// The progress of a job on one link.
@@ -41,7 +49,23 @@ pub(crate) struct JobEntries(BTreeMap<String, String>);
 impl JobEntries {
     /// Extracts the ReplicationJob entries from `states`, the key-value entries saved in the journal.
     pub(crate) fn of(states: &[(String, String)]) -> Self {
-        JobEntries(states.iter().filter(|(subject, _)| subject.starts_with(ROOT)).cloned().collect())
+        JobEntries(
+            states
+                .iter()
+                .filter(|(subject, _)| subject.starts_with(ROOT) || subject.starts_with(RESTORES))
+                .cloned()
+                .collect(),
+        )
+    }
+
+    pub(crate) fn restores(&self) -> Vec<RestoreReport> {
+        let states = self.0.iter().filter(|(key, _)| key.starts_with(RESTORES));
+        let mut all: Vec<RestoreReport> = states.filter_map(|(_, state)| serde_json::from_str(state).ok()).collect();
+        for report in all.iter_mut().filter(|it| it.state.is_running() && self.0.contains_key(&restore_keys(&it.id)[1]))
+        {
+            report.state = RestoreState::Cancelled;
+        }
+        all
     }
 
     /// Sets the entry under `key`, or removes it with `None`.
@@ -69,7 +93,7 @@ impl JobEntries {
 
     /// Every job that has an entry, be it a request or progress.
     pub(crate) fn uids(&self) -> BTreeSet<&str> {
-        self.0.keys().filter_map(|subject| subject[ROOT.len()..].split('/').next()).collect()
+        self.0.keys().filter_map(|subject| subject.strip_prefix(ROOT)?.split('/').next()).collect()
     }
 
     /// The latest progress of one link: the one under the highest epoch.

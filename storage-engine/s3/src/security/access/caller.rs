@@ -119,6 +119,14 @@ impl Caller {
         self.check(Some(&self.user), self.facts.clone(), question).await
     }
 
+    /// Evaluates a question by the caller's policies alone, for a bucket that does not exist.
+    #[doc(hidden)]
+    pub fn check_without_bucket(&self, AccessQuestion { action, resource, conditions }: &AccessQuestion) -> Decision {
+        let (mut facts, resource) = (self.facts.clone(), format!("{}{resource}", access::BUCKET_ARN));
+        facts.extend(conditions.iter().map(|(key, value)| (key.to_lowercase(), vec![value.clone()])));
+        decide(&AccessRequest { user: Some(&self.user), action, resource, facts: &facts }, Terms::default())
+    }
+
     /// Returns up to `limit` pairs of a bucket and a prefix that the caller's policies name. They may not be accessible.
     #[doc(hidden)]
     pub fn named_folders(&self, limit: usize) -> Vec<(String, String)> {

@@ -1,0 +1,49 @@
+//! The pages that show a folder as it was, and restore it.
+use super::{Reply, Visit};
+use crate::api::operations as api;
+use crate::console::error::{Error, Result};
+use crate::console::params::url;
+use hyper::StatusCode;
+use isthmus_report::restore::RestoreRequest;
+use serde_json::json;
+
+pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
+    let [bucket, prefix, at, after, since, until] =
+        ["bucket", "prefix", "at", "after", "since", "until"].map(|name| (name, visit.params.text(name)));
+    let mut values = json!({ "bucket": bucket.1, "prefix": prefix.1, "at": at.1, "after": after.1 });
+    if at.1.is_empty() {
+        values["timeline"] = json!(visit.client.call(api::GET_TIMELINE, &[bucket, prefix, since, until]).await?);
+        values["restores"] = json!(visit.client.call(api::LIST_RESTORES, &[bucket]).await?);
+    } else {
+        values["page"] = super::section(visit.client.call(api::LIST_PAST_FOLDER, &[bucket, prefix, at, after]).await);
+    }
+    Ok(Reply::Page("history.html", values))
+}
+
+pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
+    let all = visit.client.call(api::LIST_RESTORES, &[("bucket", visit.bucket())]).await?;
+    let it = all.iter().find(|it| it.id == visit.params.text("id"));
+    let it =
+        it.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, "The site no longer has the report of this restore."))?;
+    let values = json!({
+        "restore": it, "bucket": it.request.target(), "is_running": it.state.is_running(), "undo": it.undo(),
+        "summary": it.summary(), "warnings": it.warnings(), "consequences": it.consequences(),
+        "done": it.done.changes(), "planned": it.plan.changes(),
+    });
+    Ok(Reply::Page("restore.html", values))
+}
+
+pub async fn start(visit: &Visit<'_>) -> Result<Reply> {
+    let [bucket, to, prefix] = ["bucket", "to", "prefix"].map(|name| visit.params.text(name).into());
+    let [from, into] = ["peer", "into"].map(|name| visit.params.typed(name).map(String::from));
+    let [undelete, force, apply] = ["undelete", "force", "apply"].map(|name| visit.params.has(name));
+    let request = RestoreRequest { bucket, to, prefix, from, into, undelete, force, apply };
+    let report = visit.client.submit(api::START_RESTORE, &[], &request).await?;
+    Ok(Reply::Redirect { to: url("/restore", &[("bucket", request.target()), ("id", &report.id)]), notice: None })
+}
+
+pub async fn cancel(visit: &Visit<'_>) -> Result<Reply> {
+    visit.client.call(api::CANCEL_RESTORES, &[("bucket", visit.bucket())]).await?;
+    let page = url("/restore", &[("bucket", visit.bucket()), ("id", visit.params.text("id"))]);
+    Ok(Reply::done(page, "The restore was stopped. What it has written stays."))
+}

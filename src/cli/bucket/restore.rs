@@ -1,0 +1,179 @@
+//! `isthmus bucket restore`: shows a bucket's changes over time, and returns it to an earlier time at all sites.
+use super::{OneBucket, bucket_name};
+use crate::client::{api, call};
+use crate::output::{self, count, utc};
+use crate::socket::Error;
+use crate::target;
+use isthmus_report::history::{Period, Timeline, exact_time};
+use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
+use isthmus_support::exit;
+use isthmus_support::words::shell_word;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+const POLL: Duration = Duration::from_millis(200);
+/// The time between two lines of progress in a log.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+/// How long the site may be unreachable, for example while it restarts.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    bucket: OneBucket,
+    /// Restore to this time: an age such as 2h, or a time with a zone such as 2027-01-31T09:00:00Z.
+    #[arg(long, value_name = "TIME")]
+    to: Option<String>,
+    /// Include only the keys with this prefix.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Use the history of this peer or archive, and fetch the data that this site lacks.
+    #[arg(long, value_name = "PEER")]
+    from: Option<String>,
+    /// Write the objects to this new bucket, and leave the original as it is.
+    #[arg(long, value_name = "BUCKET", requires = "to", value_parser = bucket_name)]
+    into: Option<String>,
+    /// Only bring back the objects that were deleted since that time, and keep all other changes.
+    #[arg(long, requires = "to")]
+    undelete: bool,
+    /// Carry out the plan. Without this option, nothing changes.
+    #[arg(long, requires = "to")]
+    yes: bool,
+    /// Go ahead despite the plan's objections, such as an empty result or a time before the recovery window.
+    #[arg(long, requires = "to")]
+    force: bool,
+    /// Wait this long for the peers. The restore continues afterwards.
+    #[arg(long, value_name = "DURATION", default_value = "5m", requires = "to")]
+    timeout: jiff::SignedDuration,
+    /// Show only the changes since this time, in more detail.
+    #[arg(long, value_name = "TIME", conflicts_with = "to")]
+    since: Option<String>,
+    /// Show only the changes until this time.
+    #[arg(long, value_name = "TIME", conflicts_with = "to")]
+    until: Option<String>,
+    /// Stop the running restores into this bucket. What they have written stays.
+    #[arg(long, conflicts_with_all = ["to", "prefix", "from", "since", "until"])]
+    cancel: bool,
+}
+
+impl Args {
+    pub(super) async fn run(&self) -> Result<u8, Error> {
+        let (site, format) = (&self.bucket.request.socket, self.bucket.request.output);
+        if self.cancel {
+            let cancelled = call(site, api::CANCEL_RESTORES).query(&[("bucket", &self.bucket.name)]).send().await?;
+            return Ok(output::done(format, &format!("{} cancelled", count(cancelled, "restore"))));
+        }
+        let Some(to) = self.to.clone() else { return self.show_timeline().await };
+        let (bucket, prefix) = (self.bucket.name.clone(), self.prefix.clone().unwrap_or_default());
+        let (from, into) = (self.from.clone(), self.into.clone());
+        let Args { undelete, force, yes: apply, .. } = *self;
+        let request = RestoreRequest { bucket, to, prefix, from, into, undelete, force, apply };
+        let report = self.follow(call(site, api::START_RESTORE).json(&request).send().await?).await?;
+        if format.is_data() {
+            output::data(format, &report);
+        } else {
+            self.print(&report);
+        }
+        Ok(if matches!(report.state, RestoreState::Planned | RestoreState::Restored) {
+            exit::OK
+        } else {
+            exit::DEGRADED
+        })
+    }
+
+    async fn restores(&self, bucket: &str) -> Result<Vec<RestoreReport>, Error> {
+        call(&self.bucket.request.socket, api::LIST_RESTORES).query(&[("bucket", bucket)]).send().await
+    }
+
+    /// Shows the progress until the restore ends, or has waited too long for its peers.
+    async fn follow(&self, mut report: RestoreReport) -> Result<RestoreReport, Error> {
+        let [mut logged_at, mut heard_at, mut worked_at] = [Instant::now(); 3];
+        while report.state.is_running() {
+            if report.state != RestoreState::Waiting {
+                worked_at = Instant::now();
+            } else if worked_at.elapsed() > self.timeout.unsigned_abs() {
+                break;
+            }
+            let peer =
+                report.unheard.first().map(|peer| format!("waiting for {peer}")).or(report.behind.first().cloned());
+            let note = report.error.clone().or(peer).unwrap_or("Ctrl-C does not stop this".into());
+            let line = format!("{} ({note})", report.summary());
+            output::progress(&line);
+            if !std::io::stderr().is_terminal() && logged_at.elapsed() >= LOG_EVERY {
+                logged_at = Instant::now();
+                eprintln!("{line}");
+            }
+            tokio::time::sleep(POLL).await;
+            match self.restores(report.request.target()).await.map(|all| all.into_iter().find(|it| it.id == report.id))
+            {
+                Ok(Some(found)) => (report, heard_at) = (found, Instant::now()),
+                Ok(None) => {
+                    return Err(Error::Unknown(anyhow::anyhow!("the site has lost the job; repeat the command")));
+                }
+                Err(Error::Unknown(_)) if heard_at.elapsed() < SILENCE_MAX => {}
+                Err(error) => return Err(error),
+            }
+        }
+        output::progress("");
+        Ok(report)
+    }
+
+    fn print(&self, report: &RestoreReport) {
+        let (verdict, request) = (format!("{:?}", report.state).to_uppercase(), &report.request);
+        let to = exact_time(report.to);
+        say!("{verdict}  {}/{} to {to}: {}", request.target(), request.prefix, report.summary());
+        report.warnings().iter().for_each(|line| say!("WARNING  {line}"));
+        if matches!(report.state, RestoreState::Planned | RestoreState::Refused) {
+            report.consequences().iter().for_each(|line| say!("{line}"));
+            let force = !report.objections.is_empty();
+            let command = self.command(&RestoreRequest { to, force, ..request.clone() });
+            say!("Nothing was changed. To restore{}, run: {command}", if force { " nevertheless" } else { "" });
+        } else if let Some(undo) = report.undo() {
+            say!("To undo this, run: {}", self.command(&undo));
+        }
+    }
+
+    fn command(&self, request: &RestoreRequest) -> String {
+        let mut line = format!("isthmus bucket restore {} --to {}", request.bucket, request.to);
+        let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
+        for (option, value) in [("prefix", prefix), ("from", request.from.as_ref()), ("into", request.into.as_ref())] {
+            line.extend(value.map(|value| format!(" --{option}={}", shell_word(value))));
+        }
+        line.extend(request.undelete.then_some(" --undelete").into_iter().chain(request.force.then_some(" --force")));
+        line + " --yes" + &target::option_for(&self.bucket.request.socket)
+    }
+
+    async fn show_timeline(&self) -> Result<u8, Error> {
+        let OneBucket { name, request } = &self.bucket;
+        let options = [("prefix", &self.prefix), ("from", &self.from), ("since", &self.since), ("until", &self.until)];
+        let mut timeline = Timeline::default();
+        loop {
+            let given = options
+                .into_iter()
+                .chain([("after", &timeline.next)])
+                .filter_map(|(it, value)| Some((it, value.as_deref()?)));
+            let query = Vec::from_iter(given.chain([("bucket", name.as_str())]));
+            let page = call(&request.socket, api::GET_TIMELINE).query(&query).send().await?;
+            std::mem::replace(&mut timeline, page).periods.into_iter().for_each(|period| timeline.add(period));
+            if timeline.next.is_none() {
+                break;
+            }
+        }
+        let restores = Vec::from_iter(self.restores(name).await?.into_iter().filter(|it| it.request.apply));
+        if request.output.is_data() {
+            output::data(request.output, &serde_json::json!({ "timeline": timeline, "restores": restores }));
+            return Ok(exit::OK);
+        }
+        match timeline.complete_since.map(exact_time) {
+            Some(since) => say!("HISTORY  bucket {name} can be restored to any time since {since}\n"),
+            None => say!("HISTORY  bucket {name} has no recovery window, so permanent deletes cannot be undone\n"),
+        }
+        let row = |it: &Period| {
+            vec![exact_time(it.first.saturating_sub(1)), utc(it.last), it.writes.to_string(), it.deletes.to_string()]
+        };
+        say_all!(output::table(&["AFTER", "UNTIL", "WRITES", "DELETES"], timeline.periods.iter().map(row).collect()));
+        say!("\n\nTo undo a row and all later ones, pass its AFTER time to --to.");
+        restores.iter().for_each(|report| self.print(report));
+        Ok(exit::OK)
+    }
+}

@@ -1,0 +1,84 @@
+//! Lets a peer read the history of a bucket, for `isthmus bucket restore --from`.
+//!
+//! A peer may read the past of what it may read now. A member also may after the bucket was deleted at either site.
+use super::SiteReceiver;
+use crate::inbound::read::lend::PeerReader;
+use crate::monitoring::received::Receipts;
+use crate::operations::restore::history::{OVERVIEW_TOPIC, Overview, PAGE_TOPIC};
+use futures::{FutureExt, TryStreamExt};
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
+use isthmus_store::Error;
+use isthmus_store::recovery::Recovery;
+use std::sync::Arc;
+use storage_model::version::{Birth, VersionId};
+use storage_object::recovery::{Entry, HistoryPage, HistoryQuery, Position};
+
+pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, channel: &SiteChannel) {
+    let refusal = |error: Error| match error {
+        Error::Invalid(_) | Error::NoSuchBucket(_) => CallError::Refused(error.to_string()),
+        _ => CallError::Unavailable(error.to_string()),
+    };
+    let site = receiver.clone();
+    channel.serve(PAGE_TOPIC, move |caller: Caller, query: HistoryQuery| {
+        page(site.clone(), caller, query).map(move |page| page.map_err(refusal)).boxed()
+    });
+    let site = receiver.clone();
+    channel.serve(OVERVIEW_TOPIC, move |caller: Caller, bucket: String| {
+        let (site, received_until) = (site.clone(), received.until(&caller.peer, |name| name == bucket));
+        let overview = async move {
+            reader(&site, &caller.peer, &bucket).await?;
+            let free_bytes = site.store.health().await?.and_then(|it| it.forecast).map(|it| it.free_bytes);
+            Ok(Overview {
+                incarnations: Recovery(&*site.store).incarnations(&bucket).await?,
+                received_until,
+                free_bytes,
+            })
+        };
+        overview.map(move |overview| overview.map_err(refusal)).boxed()
+    });
+}
+
+async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Result<PeerReader, Error> {
+    let refusal = || Error::Invalid(format!("bucket {bucket} is not replicated with {peer}"));
+    let reader = site.reader(peer, &ReadRequest::of_history(bucket, "", VersionId::NULL)).await?.ok_or_else(refusal)?;
+    if reader.has_access() {
+        return Ok(reader);
+    }
+    let member = site.drills.grants.members.get().and_then(|all| all.with(peer, |member, _| member.clone()));
+    let member = member.filter(|member| !member.is_suspended).ok_or_else(refusal)?;
+    // A bucket that exists and is not shared may be another one of that name, so this site's own writes stay hidden.
+    let shows_own = member.sends && matches!(site.store.bucket(bucket).await, Err(Error::NoSuchBucket(_)));
+    Ok(reader.granting(member.grant(bucket, None).ok_or_else(refusal)?, shows_own))
+}
+
+async fn page(site: Arc<SiteReceiver>, caller: Caller, mut query: HistoryQuery) -> Result<HistoryPage, Error> {
+    let reader = reader(&site, &caller.peer, &query.bucket).await?;
+    loop {
+        let HistoryPage { entries, next } = Recovery(&*site.store).history(query.clone()).await?;
+        let listed = |it: Entry| Some(Entry { version: reader.listable(&query.bucket, it.version)?, ..it });
+        let entries = Vec::from_iter(entries.into_iter().filter_map(listed));
+        // The position must not reveal a key that the peer may not know.
+        match (next, entries.last().map(|last| last.version.key.clone())) {
+            (Some(next), None) => query.after = Some(next),
+            (Some(next), Some(last)) if next.key != last => {
+                return Ok(HistoryPage { entries, next: Some(Position::after(&last)) });
+            }
+            (next, _) => return Ok(HistoryPage { entries, next }),
+        }
+    }
+}
+
+/// Serves a range of a version's data, even if it was permanently deleted.
+pub(super) async fn read(site: &SiteReceiver, peer: &str, read: ReadRequest) -> Result<ReadAnswer, Error> {
+    let ReadRequest { bucket, key, version_id: Some(id), offset, bytes, .. } = read else {
+        return Ok(ReadAnswer::Nothing);
+    };
+    let (reader, store) = (reader(site, peer, &bucket).await?, Recovery(&*site.store));
+    let found = store.entry(&bucket, &key, id).await?.and_then(|entry| reader.listable(&bucket, entry.version));
+    let Some(version) = found else { return Ok(ReadAnswer::Nothing) };
+    let end = offset.saturating_add(bytes.into()).min(version.birth.as_ref().map_or(0, Birth::sent_bytes));
+    let chunks: Vec<_> =
+        store.read(&bucket, &key, id, offset.min(end)..end).await?.try_collect().await.map_err(Error::Body)?;
+    Ok(ReadAnswer::Version { version: Box::new(version), bytes: chunks.concat().into() })
+}

@@ -1,0 +1,185 @@
+//! Reads the history of a bucket key by key, from this site's store or from a peer.
+use super::plan::{KeyHistory, Times, date, object, size};
+use isthmus_peer::channel::{CallError, SiteChannel};
+use isthmus_report::history::{PastFolder, PastObject, Period, Timeline};
+use isthmus_routes::error::AdminError;
+use isthmus_store::recovery::Recovery;
+use isthmus_store::{Error, Store};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use storage_object::recovery::{Entry, HistoryPage, HistoryQuery, Incarnation, Position};
+use tokio::time::Instant;
+
+/// Sends a [`HistoryQuery`] for a [`HistoryPage`].
+pub(crate) const PAGE_TOPIC: &str = "history";
+/// Sends a bucket's name for an [`Overview`].
+pub(crate) const OVERVIEW_TOPIC: &str = "history-overview";
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+const PAGE_KEYS: usize = 1_000;
+/// The most names on a page of a folder.
+const FOLDER_ROWS: usize = 100;
+/// How long one admin request reads, before it returns a position at which to continue.
+const READ_MAX: Duration = Duration::from_secs(3);
+
+/// What a site knows about its copy of a bucket.
+#[derive(Default, Serialize, serde::Deserialize)]
+#[serde(default)]
+pub(crate) struct Overview {
+    pub incarnations: Vec<Incarnation>,
+    /// Until when it has the writes of the site that asks, in Unix milliseconds.
+    pub received_until: Option<u64>,
+    /// The free space of its store. Only a peer reports it.
+    pub free_bytes: Option<u64>,
+}
+
+/// One site's copy of a bucket.
+#[derive(Clone)]
+pub(crate) struct History {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) channel: Arc<SiteChannel>,
+    /// `None` for this site.
+    pub(super) peer: Option<String>,
+    /// The bucket's name at that site.
+    pub(super) bucket: String,
+}
+
+impl History {
+    async fn call<A: DeserializeOwned>(
+        &self,
+        peer: &str,
+        topic: &str,
+        request: &(impl Serialize + Sync),
+    ) -> Result<A, AdminError> {
+        self.channel.call(peer, topic, request, PEER_TIMEOUT).await.map_err(|error| {
+            let is_lasting = matches!(error, CallError::TooOld | CallError::Refused(_));
+            let cause = if is_lasting { AdminError::Conflict } else { AdminError::Unavailable };
+            cause(format!("cannot read the history at {peer}: {error}"))
+        })
+    }
+
+    pub(super) async fn overview(&self) -> Result<Overview, AdminError> {
+        if let Some(peer) = &self.peer {
+            return self.call(peer, OVERVIEW_TOPIC, &self.bucket).await;
+        }
+        let incarnations = Recovery(&*self.store).incarnations(&self.bucket).await?;
+        Ok(Overview { incarnations, received_until: Some(u64::MAX), free_bytes: None })
+    }
+
+    /// Like [`History::overview`], but fails for an unknown bucket, whose history must not look empty.
+    pub(super) async fn existing(&self) -> Result<Overview, AdminError> {
+        let site = self.peer.as_deref().unwrap_or("this site");
+        let unknown = format!("{site} has no bucket {}, and keeps no deleted one of that name", self.bucket);
+        Some(self.overview().await?).filter(|it| !it.incarnations.is_empty()).ok_or(AdminError::NotFound(unknown))
+    }
+
+    pub(crate) fn keys(self, prefix: &str, after: Option<&str>) -> Keys {
+        let (bucket, after) = (self.bucket.clone(), after.map(Position::after));
+        let query = HistoryQuery { bucket, prefix: prefix.into(), after, limit: PAGE_KEYS };
+        Keys { history: self, query, entries: VecDeque::new(), has_more: true }
+    }
+}
+
+/// A cursor over the keys of a history. It holds one page.
+pub(crate) struct Keys {
+    history: History,
+    query: HistoryQuery,
+    entries: VecDeque<Entry>,
+    has_more: bool,
+}
+
+impl Keys {
+    /// Returns the key of the next version.
+    pub(super) async fn peek(&mut self) -> Result<Option<&str>, AdminError> {
+        while self.entries.is_empty() && self.has_more {
+            let page: HistoryPage = match &self.history.peer {
+                Some(peer) => self.history.call(peer, PAGE_TOPIC, &self.query).await?,
+                None => match Recovery(&*self.history.store).history(self.query.clone()).await {
+                    Err(Error::NoSuchBucket(_)) => HistoryPage { entries: Vec::new(), next: None },
+                    page => page?,
+                },
+            };
+            // A peer must not widen the restore.
+            self.entries.extend(page.entries.into_iter().filter(|it| it.version.key.starts_with(&self.query.prefix)));
+            (self.has_more, self.query.after) = (page.next.is_some(), page.next);
+        }
+        Ok(self.entries.front().map(|entry| entry.version.key.as_str()))
+    }
+
+    async fn next_of(&mut self, key: &str) -> Result<Option<Entry>, AdminError> {
+        Ok(if self.peek().await? == Some(key) { self.entries.pop_front() } else { None })
+    }
+
+    /// Reads all versions of `key`, if it is the next key.
+    pub(super) async fn take(&mut self, key: &str, times: Times) -> Result<KeyHistory, AdminError> {
+        let mut history = KeyHistory::default();
+        while let Some(entry) = self.next_of(key).await? {
+            history.add(&entry, times);
+        }
+        Ok(history)
+    }
+
+    /// Counts the writes and deletes within a span of Unix milliseconds.
+    pub(crate) async fn timeline(mut self, span: RangeInclusive<u64>) -> Result<Timeline, AdminError> {
+        let (all, began) = (self.history.existing().await?.incarnations, Instant::now());
+        let complete_since = all.iter().rev().map_while(|it| it.complete_since_millis).min();
+        let mut timeline = Timeline { complete_since, ..Timeline::default() };
+        while timeline.next.is_none()
+            && let Some(key) = self.peek().await?.map(String::from)
+        {
+            while let Some(entry) = self.next_of(&key).await? {
+                let is_object = !entry.version.is_delete_marker();
+                for (at, is_write) in
+                    [(Some(date(&entry)), is_object), (entry.removed_millis.filter(|_| is_object), false)]
+                {
+                    if let Some(at) = at.filter(|at| span.contains(at)) {
+                        timeline.add(Period {
+                            first: at,
+                            last: at,
+                            writes: is_write.into(),
+                            deletes: (!is_write).into(),
+                        });
+                    }
+                }
+            }
+            timeline.next = (began.elapsed() > READ_MAX).then_some(key);
+        }
+        Ok(timeline)
+    }
+
+    /// Lists the objects and folders that were directly below the prefix at a time.
+    pub(crate) async fn folder(mut self, at: u64) -> Result<PastFolder, AdminError> {
+        self.history.existing().await?;
+        self.query.limit = FOLDER_ROWS;
+        let (mut page, began, start) =
+            (PastFolder { at, ..Default::default() }, Instant::now(), self.query.prefix.len());
+        while page.next.is_none()
+            && let Some(mut key) = self.peek().await?.map(String::from)
+        {
+            match (object(&self.take(&key, Times { to: at, began_at: at }).await?.then), key[start..].find('/')) {
+                (None, _) => {}
+                (Some(entry), None) => page.objects.push(PastObject {
+                    key: key.clone(),
+                    bytes: size(&entry.version),
+                    written: date(entry),
+                    version_id: entry.removed_millis.is_none().then(|| entry.version.id.to_string()),
+                }),
+                (Some(_), Some(slash)) => {
+                    key.truncate(start + slash + 1);
+                    page.folders.push(key.clone());
+                    self.entries.retain(|entry| !entry.version.key.starts_with(&key));
+                    key.push(char::MAX);
+                    if self.entries.is_empty() {
+                        self.query.after = Some(Position::after(&key));
+                    }
+                }
+            }
+            let is_full = page.folders.len() + page.objects.len() >= FOLDER_ROWS || began.elapsed() > READ_MAX;
+            page.next = is_full.then_some(key);
+        }
+        Ok(page)
+    }
+}

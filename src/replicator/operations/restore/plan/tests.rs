@@ -1,0 +1,107 @@
+//! Tests the decision for one key. The restore goes back to 50, and began at 100.
+use super::*;
+use storage_model::version::{Hlc, Origin, VersionId, VersionKind};
+
+const TIMES: Times = Times { to: 50, began_at: 100 };
+const NOW: u64 = 200;
+
+/// Parses `CONTENT@WRITTEN` or `CONTENT@WRITTEN-REMOVED`. The content `x` is a delete marker, and `lost` has no data.
+fn entry(text: &str) -> Entry {
+    let (content, times) = text.split_once('@').unwrap();
+    let mut times = times.split('-').map(|time| time.parse::<u64>().unwrap());
+    let written = times.next().unwrap();
+    let version_id = VersionId::from_bytes(u128::from(written).to_be_bytes());
+    let order = Order { hlc: Hlc::from_millis(written).next(), origin: Origin::new("fra"), version_id };
+    let kind = if content == "x" { VersionKind::DeleteMarker } else { VersionKind::Object };
+    let birth = Some(Birth { etag: content.into(), ..Birth::blank(order, kind) });
+    let version = Version { birth, ..Version::blank("key", version_id) };
+    Entry { version, removed_millis: times.next(), has_data: content != "lost" }
+}
+
+fn fold(oldest_first: impl DoubleEndedIterator<Item = Entry>) -> KeyHistory {
+    let mut history = KeyHistory::default();
+    oldest_first.rev().for_each(|entry| history.add(&entry, TIMES));
+    history
+}
+
+fn history(text: &str) -> KeyHistory {
+    fold(text.split_whitespace().map(entry))
+}
+
+fn outcome(history: &KeyHistory, only_undeletes: bool) -> String {
+    match decide(history, history, only_undeletes, NOW) {
+        Step::Write(Write { is_done: true, .. }) => "done".into(),
+        Step::Write(Write { source, .. }) => source.map_or("x".into(), |it| it.birth.unwrap().etag),
+        other => format!("{other:?}"),
+    }
+}
+
+#[track_caller]
+fn check(cases: &[(&str, &str)]) {
+    for (text, expected) in cases {
+        assert_eq!(outcome(&history(text), false), *expected, "{text}");
+    }
+}
+
+#[test]
+fn a_key_returns_to_what_a_client_read_at_that_time() {
+    check(&[("a@10", "Keep"), ("a@10 b@50 c@51", "b"), ("a@60", "x"), ("a@10 x@60", "a"), ("a@10 b@20-51", "b")]);
+}
+
+#[test]
+fn what_was_deleted_before_that_time_does_not_come_back() {
+    check(&[("a@10 x@20", "Absent"), ("a@10-50", "Absent"), ("a@10 x@20-60", "x"), ("a@10 b@20-30 c@60", "a")]);
+}
+
+#[test]
+fn no_older_version_replaces_one_whose_data_is_gone() {
+    check(&[("a@10 lost@20-60 c@70", "Skip(Gone)")]);
+}
+
+#[test]
+fn a_peer_supplies_a_missing_version_but_deletes_no_key_that_it_never_received() {
+    for (own, peer, expected) in
+        [("a@10 c@70", "a@10 b@20", "b"), ("a@10", "", "Keep"), ("a@10 x@20", "a@10", "Absent")]
+    {
+        let mut own = history(own);
+        own.merge(history(peer));
+        assert_eq!(outcome(&own, false), expected);
+    }
+}
+
+#[test]
+fn a_key_with_a_future_date_is_listed_instead_of_deleted() {
+    check(&[("a@900", "Skip(Future)"), ("a@10 x@900", "Skip(Future)")]);
+}
+
+#[test]
+fn a_repeated_run_writes_nothing_twice_and_keeps_later_work() {
+    check(&[("a@10 b@60 a@70", "Keep"), ("a@10 b@60 a@110", "done"), ("a@60 x@110", "done")]);
+    check(&[("a@10 b@60 a@110 c@120", "Skip(Changed)"), ("a@110", "Skip(Changed)"), ("a@10-110", "Skip(Changed)")]);
+    check(&[("a@10 x@60 a@110 x@120", "Skip(Changed)"), ("a@10-60 a@110-120", "Skip(Changed)")]);
+}
+
+#[test]
+fn lifecycle_rules_that_run_during_a_restore_take_nothing_from_it() {
+    check(&[("a@10-110 b@60", "a"), ("a@10-110 x@60-110", "a")]);
+    let bad = entry("b@60");
+    let version = Version::expiry_marker("key", order(&bad).unwrap(), Hlc::from_millis(110));
+    assert_eq!(outcome(&fold([entry("a@10"), bad, Entry { version, ..entry("x@110") }].into_iter()), false), "a");
+}
+
+#[test]
+fn an_undelete_keeps_later_writes() {
+    for (text, expected) in [
+        ("a@10 b@60", "Keep"),
+        ("a@10 x@60 b@70", "Keep"),
+        ("a@10 b@60 x@70", "b"),
+        ("a@60 x@70 x@80", "a"),
+        ("a@10 x@20 x@60", "Absent"),
+        ("a@10 bad@55-60 x@70", "a"),
+        ("a@10-71 b@20-70", "b"),
+        ("a@10-60 x@70", "a"),
+        ("a@10 x@110", "Absent"),
+    ] {
+        assert_eq!(outcome(&history(text), true), expected, "{text}");
+    }
+}

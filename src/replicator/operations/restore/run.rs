@@ -1,0 +1,215 @@
+//! Takes one restore through its states: planning, restoring, and waiting for the peers. Each can be repeated after a crash.
+use super::history::Keys;
+use super::plan::{self, KeyHistory, Step, Times, incarnation_at};
+use super::site::Site;
+use super::write::{BYTES_AT_ONCE, Writer};
+use crate::operations::jobs::Jobs;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryStreamExt, future};
+use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
+use isthmus_routes::error::AdminError;
+use isthmus_store::recovery::Recovery;
+use isthmus_store::{BucketInfo, Error, ProvisionRequest};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_s3::provision::settings::BucketChange;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+/// This many writes share the syncs of the drives.
+const WRITES_AT_ONCE: usize = 256;
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(200);
+/// How long a plan waits for the writes of connected peers, and a new bucket for their answers.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// A restore fails after this long without progress, so that it does not surprise anybody much later.
+const STALL_MAX: Duration = Duration::from_secs(900);
+
+pub(super) struct Run {
+    pub site: Arc<Site>,
+    pub jobs: Arc<Jobs>,
+    pub report: RestoreReport,
+    pub saved_at: Instant,
+}
+
+impl Run {
+    pub async fn finish(mut self) {
+        let mut failing = None;
+        while self.report.state.is_running() {
+            let next = match self.report.state {
+                RestoreState::Planning => self.plan().boxed(),
+                RestoreState::Restoring => self.restore().boxed(),
+                _ => self.wait().boxed(),
+            };
+            let next = next.await;
+            self.report.error = next.as_ref().err().map(AdminError::to_string);
+            failing.take_if(|(key, _)| next.is_ok() || *key != self.report.last_key);
+            let mut stalled = || failing.get_or_insert((self.report.last_key.clone(), Instant::now())).1.elapsed();
+            match next {
+                Ok(state) => self.report.state = state,
+                Err(AdminError::Unavailable(_)) if stalled() < STALL_MAX => sleep(RETRY_PAUSE).await,
+                Err(_) => self.report.state = RestoreState::Failed,
+            }
+            while let Err(error) = self.jobs.save_restore(&self.report).await {
+                storage_core::warn!(%error, "Cannot save the state of a restore in the journal; will retry.");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn save_progress(&mut self) -> Result<(), AdminError> {
+        if self.saved_at.elapsed() >= SAVE_EVERY {
+            self.report.error = None;
+            self.jobs.save_restore(&self.report).await?;
+            self.saved_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Joins the histories that the request names, and decides on each key after `last_key`.
+    fn steps(&self) -> BoxStream<'static, Result<(String, Step), AdminError>> {
+        let RestoreRequest { bucket, prefix, from, into, undelete, .. } = self.report.request.clone();
+        let times = Times { to: self.report.to, began_at: self.report.began_at };
+        let keys = |bucket: &str, peer| self.site.history(bucket, peer).keys(&prefix, self.report.last_key.as_deref());
+        let at_peer = from.as_deref().map(|peer| keys(&bucket, Some(peer)));
+        let all: [Option<Keys>; 3] = [Some(keys(&bucket, None)), at_peer, into.map(|into| keys(&into, None))];
+        let steps = stream::try_unfold((all, self.site.clone()), move |(mut all, site)| async move {
+            let mut first: Option<String> = None;
+            for keys in all.iter_mut().flatten() {
+                first = keys.peek().await?.map(String::from).into_iter().chain(first).min();
+            }
+            let Some(key) = first else { return Ok(None) };
+            let mut histories = <[KeyHistory; 3]>::default();
+            for (history, keys) in histories.iter_mut().zip(&mut all) {
+                if let Some(keys) = keys {
+                    *history = keys.take(&key, times).await?;
+                }
+            }
+            let [mut source, at_peer, other] = histories;
+            source.merge(at_peer);
+            let target = if all[2].is_some() { &other } else { &source };
+            let step = plan::decide(&source, target, undelete, site.status.clock.now_millis());
+            Ok(Some(((key, step), (all, site))))
+        });
+        steps.boxed()
+    }
+
+    async fn target(&self) -> Result<Option<BucketInfo>, Error> {
+        match self.site.status.store.bucket(self.report.request.target()).await {
+            Err(Error::NoSuchBucket(_)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Renews the doubts, and returns since when the history is complete.
+    async fn check_history(&mut self) -> Result<Option<u64>, AdminError> {
+        let RestoreReport { request, to, doubts, plan, .. } = &mut self.report;
+        let overview = self.site.history(&request.bucket, request.from.as_deref()).existing().await?;
+        let since = incarnation_at(&overview.incarnations, *to).and_then(|it| it.complete_since_millis);
+        let site = request.from.as_deref().unwrap_or("this site");
+        let keeping = self.site.without_deletes(request.target()).into_iter().filter(|_| plan.deleted > 0);
+        *doubts = keeping.map(|peer| format!("deletes are not replicated to {peer}, so it keeps newer keys")).collect();
+        if since.is_none_or(|since| *to < since) {
+            doubts.push(format!("no recovery window covers that time at {site}, so versions may be missing unnoticed"));
+        }
+        if overview.received_until < Some(*to) {
+            doubts.push(format!("{site} may not have received all writes up to that time"));
+        }
+        Ok(since)
+    }
+
+    async fn plan(&mut self) -> Result<RestoreState, AdminError> {
+        let (site, request, began) = (self.site.clone(), self.report.request.clone(), Instant::now());
+        let target = self.target().await?;
+        if target.as_ref().is_some_and(|it| !it.versioned) {
+            let remedy = format!("isthmus bucket set {} --versioning on", request.target());
+            return Err(AdminError::Conflict(format!("a restore needs versioning, to be reversible; run: {remedy}")));
+        }
+        loop {
+            // The pause also dates every write of the restore after `began_at`.
+            sleep(POLL).await;
+            self.report.unheard = site.unheard(&request.bucket, self.report.began_at);
+            if began.elapsed() > PEERS_TIMEOUT || !self.report.unheard.iter().any(|it| site.channel.is_connected(it)) {
+                break;
+            }
+        }
+        self.report.plan = Default::default();
+        let mut steps = self.steps();
+        while let Some((key, step)) = steps.try_next().await? {
+            plan::count(&mut self.report.plan, &key, &step);
+            self.save_progress().await?;
+        }
+        self.report.creates_bucket = target.is_none();
+        self.report.peers = site.receivers(request.target());
+        let since = self.check_history().await?;
+        let copies = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
+        let shortages = site.shortages(&self.report, copies).await?;
+        self.report.objections = [plan::objections(&self.report, since), shortages].concat();
+        Ok(match (request.apply, request.force || self.report.objections.is_empty()) {
+            (false, _) => RestoreState::Planned,
+            (true, false) => RestoreState::Refused,
+            (true, true) => RestoreState::Restoring,
+        })
+    }
+
+    /// Creates the target, with the settings of the deleted bucket if this site still has them.
+    async fn create_bucket(&self) -> Result<(), AdminError> {
+        let (request, store) = (&self.report.request, Recovery(&*self.site.status.store));
+        let deleted = if request.into.is_none() { store.incarnations(&request.bucket).await? } else { Vec::new() };
+        if let Some(bucket) = incarnation_at(&deleted, self.report.to) {
+            return Ok(store.revive(&request.bucket, &bucket.id).await?);
+        }
+        let starting = || AdminError::Unavailable("the replicator is starting".into());
+        let change = Box::new(BucketChange { bucket: request.target().into(), ..BucketChange::default() });
+        self.site.members.provisioning.get().ok_or_else(starting)?.provision(ProvisionRequest::Change(change)).await?;
+        Ok(())
+    }
+
+    async fn restore(&mut self) -> Result<RestoreState, AdminError> {
+        if self.report.creates_bucket && self.report.written_at.is_none() && self.target().await?.is_none() {
+            self.create_bucket().await?;
+            self.site.members.compare_all(PEERS_TIMEOUT).await;
+        }
+        let (site, request) = (self.site.clone(), self.report.request.clone());
+        let peer_bucket = site.history(&request.bucket, request.from.as_deref()).bucket;
+        let writer = Arc::new(Writer { site, request, peer_bucket, bytes: Semaphore::new(BYTES_AT_ONCE) });
+        let changes = self.steps().try_filter(|(_, step)| future::ready(!matches!(step, Step::Absent | Step::Keep)));
+        let writes = changes.map_ok(move |(key, step)| {
+            let task = AbortOnDropHandle::new(tokio::spawn(writer.clone().apply(key, step)));
+            task.map(|ended| ended.map_err(|error| AdminError::Unavailable(error.to_string()))?)
+        });
+        // The results come in the order of the keys, so one key is the whole checkpoint.
+        let mut results = writes.try_buffered(WRITES_AT_ONCE).boxed();
+        while let Some((key, step)) = results.try_next().await? {
+            plan::count(&mut self.report.done, &key, &step);
+            self.report.last_key = Some(key);
+            self.save_progress().await?;
+        }
+        // The window has moved meanwhile.
+        self.check_history().await?;
+        self.report.written_at = Some(self.site.status.clock.now_millis());
+        Ok(RestoreState::Waiting)
+    }
+
+    async fn wait(&mut self) -> Result<RestoreState, AdminError> {
+        let (site, report, began) = (&self.site, &mut self.report, Instant::now());
+        loop {
+            let unheard = site.unheard(&report.request.bucket, report.began_at);
+            if report.unheard.iter().any(|peer| !unheard.contains(peer)) {
+                (report.unheard, report.last_key, report.done) = (unheard, None, Default::default());
+                return Ok(RestoreState::Restoring);
+            }
+            let behind = site.behind(report.request.target(), report.written_at.unwrap_or(u64::MAX)).await;
+            let has_changed = std::mem::replace(&mut report.behind, behind) != report.behind;
+            if report.unheard.is_empty() && report.behind.is_empty() {
+                let is_whole = report.done.skipped == 0 && report.doubts.is_empty();
+                return Ok(if is_whole { RestoreState::Restored } else { RestoreState::Partial });
+            } else if has_changed {
+                return Ok(RestoreState::Waiting);
+            }
+            sleep((began.elapsed() / 10).clamp(POLL, PEERS_TIMEOUT)).await;
+        }
+    }
+}

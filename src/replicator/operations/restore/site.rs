@@ -1,0 +1,119 @@
+//! What a restore needs to know about this site and its peers: who receives a bucket, who is behind, and where space is short.
+use super::history::History;
+use crate::monitoring::elsewhere::Elsewhere;
+use crate::monitoring::link_status::LinkStatus;
+use crate::monitoring::received::Receipts;
+use crate::outbound::connections::Connections;
+use crate::sharing::members::Members;
+use isthmus_peer::channel::SiteChannel;
+use isthmus_report::LinkReport;
+use isthmus_report::restore::RestoreReport;
+use isthmus_routes::error::AdminError;
+use isthmus_support::words::bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage_core::shared_buckets::BucketState;
+
+/// The services that a restore uses.
+pub(crate) struct Site {
+    pub status: LinkStatus,
+    pub elsewhere: Arc<Elsewhere>,
+    pub received: Arc<Receipts>,
+    pub members: Arc<Members>,
+    pub connections: Arc<Connections>,
+    pub channel: Arc<SiteChannel>,
+}
+
+impl Site {
+    /// Returns the history of a local bucket, or that of its copy at a peer.
+    pub fn history(&self, bucket: &str, peer: Option<&str>) -> History {
+        let set = self.status.links.applied();
+        let link = set.links_of(&self.status.site).find(|(rule, to)| rule.bucket == bucket && Some(&*to.peer) == peer);
+        let bucket = link.map_or(bucket, |(_, to)| &to.bucket).into();
+        History {
+            store: self.status.store.clone(),
+            channel: self.channel.clone(),
+            peer: peer.map(String::from),
+            bucket,
+        }
+    }
+
+    /// Lists the peers to which a bucket is replicated, or will be once its links have started.
+    pub(super) fn receivers(&self, bucket: &str) -> Vec<String> {
+        let mut peers = BTreeSet::from_iter(self.members.select(|member, known| {
+            let status = known.buckets.as_ref().and_then(|all| all.buckets.get(bucket));
+            let is_apart = status.is_some_and(|it| matches!(it.state, BucketState::Declined | BucketState::Skipped));
+            let is_sent =
+                member.sends && member.buckets.contains(bucket) || status.is_some() && !member.classes.is_empty();
+            (is_sent && !is_apart).then(|| member.peer.clone())
+        }));
+        let set = self.status.links.applied();
+        let links = set.links_of(&self.status.site).filter(|(rule, _)| rule.bucket == bucket);
+        peers.extend(links.map(|(_, to)| to.peer.clone()));
+        Vec::from_iter(peers)
+    }
+
+    /// Lists the peers that may have made writes to a bucket up to a time which have not arrived.
+    pub(super) fn unheard(&self, bucket: &str, time: u64) -> Vec<String> {
+        let mut senders = self.received.all();
+        senders.retain(|it| {
+            let is_member = self.members.with(&it.peer, |member, _| member.grant(bucket, None).is_some());
+            let sends = is_member == Some(true) || it.buckets.iter().any(|it| it.bucket == bucket);
+            sends && self.received.until(&it.peer, |name| name == bucket) <= Some(time)
+        });
+        senders.into_iter().map(|it| it.peer).collect()
+    }
+
+    /// Describes the peers that are not known to have this site's writes to a bucket up to a time.
+    pub(super) async fn behind(&self, bucket: &str, time: u64) -> Vec<String> {
+        let mut links = self.status.reports();
+        links.retain(|link| link.bucket == bucket && !link.is_import);
+        if links.iter().any(LinkReport::is_standby) {
+            LinkReport::complete_all(&mut links, &self.elsewhere.reports().await);
+        }
+        let has_all = |it: &LinkReport| it.lag_seconds.is_some() && it.oldest_pending.unwrap_or(it.measured_at) > time;
+        let describe = |peer: String| {
+            let own = || links.iter().filter(|link| link.peer == peer);
+            let is_behind = own().map(has_all).min() != Some(true);
+            is_behind.then(|| match own().find(|link| link.braked_since.is_some()) {
+                Some(link) => format!("the brake holds deletes for {peer}; run: isthmus rule release {}", link.rule),
+                None => format!("{peer} has not confirmed the new versions yet"),
+            })
+        };
+        self.receivers(bucket).into_iter().filter_map(describe).collect()
+    }
+
+    /// Lists the peers at which the keys that a restore deletes would stay.
+    pub(super) fn without_deletes(&self, bucket: &str) -> Vec<String> {
+        let set = self.status.links.applied();
+        let links =
+            set.links_of(&self.status.site).filter(|(it, _)| it.bucket == bucket && !it.replicate.delete_markers);
+        links.map(|(_, to)| to.peer.clone()).collect()
+    }
+
+    /// Says where the planned versions do not fit. `copies` is whether they cannot share the data of the old ones.
+    pub(super) async fn shortages(&self, report: &RestoreReport, copies: bool) -> Result<Vec<String>, AdminError> {
+        let (bucket, plan) = (report.request.target(), &report.plan);
+        let health = self.status.store.health().await?.unwrap_or_default();
+        let mut found = Vec::new();
+        for it in health.buckets.iter().filter(|it| it.bucket == bucket) {
+            let objects = ("objects", it.quota.objects, it.objects, plan.reverted + plan.undeleted);
+            for (option, limit, used, added) in [("size", it.quota.bytes, it.bytes, plan.bytes), objects] {
+                if added > 0 && limit.is_some_and(|limit| used + added > limit) {
+                    let remedy = format!("isthmus bucket quota {bucket} --{option} {}", used + added);
+                    found.push(format!("the new versions exceed the bucket's quota; run: {remedy}"));
+                }
+            }
+        }
+        let mut free = vec![("this site", health.forecast.map(|it| it.free_bytes))];
+        for peer in report.peers.iter().filter(|_| copies) {
+            // A peer that cannot answer keeps the restore waiting if it turns out to be full.
+            free.push((peer, self.history(bucket, Some(peer)).overview().await.ok().and_then(|it| it.free_bytes)));
+        }
+        for (site, free) in free {
+            let free = free.filter(|free| copies && *free < plan.bytes).map(bytes);
+            found.extend(free.map(|free| format!("the copies need {}, but {site} has {free} free", bytes(plan.bytes))));
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,67 @@
+//! Makes the write of a restore for one key, and fetches its data from a peer if this site lacks it.
+use super::plan::{Skip, Step, Write, size};
+use super::site::Site;
+use crate::outbound::peer_reads::{body, with_timeout};
+use backon::{ExponentialBuilder, Retryable};
+use isthmus_peer::frame::read::ReadRequest;
+use isthmus_report::restore::RestoreRequest;
+use isthmus_routes::error::AdminError;
+use isthmus_store::Error;
+use std::sync::Arc;
+use storage_model::version::Birth;
+use storage_object::copies::{Restore, RestoreSource, Restored};
+use storage_object::recovery::source_id;
+use tokio::sync::Semaphore;
+
+/// The most bytes that are being copied. A larger object than a quarter of this is streamed, and counts as a quarter.
+pub(super) const BYTES_AT_ONCE: usize = 16 << 20;
+
+pub(super) struct Writer {
+    pub site: Arc<Site>,
+    pub request: RestoreRequest,
+    /// The bucket's name at the peer that the request names.
+    pub peer_bucket: String,
+    pub bytes: Semaphore,
+}
+
+impl Writer {
+    /// Returns what became of the step. It fails only if other keys would fail too.
+    pub async fn apply(self: Arc<Self>, key: String, step: Step) -> Result<(String, Step), AdminError> {
+        let Step::Write(write @ Write { is_done: false, .. }) = &step else { return Ok((key, step)) };
+        let weight = write.source.as_ref().map_or(0, size).min(BYTES_AT_ONCE as u64 / 4);
+        let _room = self.bytes.acquire_many(weight as u32).await;
+        // These errors mean that nothing was written.
+        let is_of_source = |error: &Error| matches!(error, Error::Body(_) | Error::Tier { .. });
+        let skip = match (|| self.write(&key, write)).retry(ExponentialBuilder::new()).when(is_of_source).await {
+            Ok(Restored::Written) => return Ok((key, step)),
+            Ok(Restored::Changed) => Skip::Changed,
+            Ok(Restored::SourceGone) => Skip::Gone,
+            Err(error @ (Error::Replication(_) | Error::Incomplete)) => {
+                Err(AdminError::Unavailable(error.to_string()))?
+            }
+            Err(error @ (Error::Unavailable(_) | Error::Full | Error::QuotaReached(_) | Error::NoSuchBucket(_))) => {
+                Err(error)?
+            }
+            Err(error) => Skip::Failed(error.to_string()),
+        };
+        Ok((key, Step::Skip(skip)))
+    }
+
+    async fn write(&self, key: &str, Write { source, expected, .. }: &Write) -> Result<Restored, Error> {
+        let restore = |source, body| {
+            let (bucket, key, expected) = (self.request.target().into(), key.into(), expected.clone());
+            self.site.status.store.restore_version(Restore { bucket, key, expected, source }, body)
+        };
+        let Some(version) = source else { return restore(RestoreSource::Marker, None).await };
+        let id = source_id(version);
+        let stored = restore(RestoreSource::Stored { bucket: self.request.bucket.clone(), id }, None).await;
+        let is_gone = matches!(stored, Ok(Restored::SourceGone) | Err(Error::NoSuchBucket(_) | Error::Corrupt(_)));
+        let Some(peer) = self.request.from.as_ref().filter(|_| is_gone) else { return stored };
+        let connection = self.site.connections.get(peer).and_then(|peer| peer.connection());
+        let connection = connection.ok_or_else(|| Error::Replication(format!("{peer} is down")))?;
+        let read = ReadRequest::of_history(&self.peer_bucket, key, id);
+        let data = with_timeout(body(&connection, &read, 0..version.birth.as_ref().map_or(0, Birth::sent_bytes)));
+        let (bucket, version) = (self.peer_bucket.clone(), Box::new(version.clone()));
+        restore(RestoreSource::Supplied { bucket, version }, Some(data)).await
+    }
+}

@@ -1,0 +1,167 @@
+//! The request to restore a bucket to an earlier time, and its report. The journal stores the report as the job's state.
+use super::history::exact_time;
+use isthmus_support::words::{bytes, count, printable};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestoreRequest {
+    pub bucket: String,
+    /// An age such as `2h`, or a time with a zone such as `2027-01-31T09:00:00Z`.
+    pub to: String,
+    /// Restores only the keys with this prefix.
+    pub prefix: String,
+    /// Also uses the history of this peer.
+    pub from: Option<String>,
+    /// Writes to this bucket instead, which is created if necessary.
+    pub into: Option<String>,
+    /// Only brings back the objects that were deleted since that time.
+    pub undelete: bool,
+    /// Goes ahead despite the plan's `objections`.
+    pub force: bool,
+    /// Carries out the plan. Without this, nothing changes.
+    pub apply: bool,
+}
+
+impl RestoreRequest {
+    /// The bucket that is written to.
+    pub fn target(&self) -> &str {
+        self.into.as_deref().unwrap_or(&self.bucket)
+    }
+}
+
+/// How far a restore is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreState {
+    #[default]
+    Planning,
+    Restoring,
+    /// This site is restored, and waits for its peers.
+    Waiting,
+    /// The plan is ready, and nothing more was requested.
+    Planned,
+    /// The plan has objections, so nothing was changed.
+    Refused,
+    /// This site and its peers have every object as it was.
+    Restored,
+    /// The restore has ended with skipped keys or with doubts.
+    Partial,
+    Failed,
+    Cancelled,
+}
+
+impl RestoreState {
+    pub fn is_running(self) -> bool {
+        matches!(self, Self::Planning | Self::Restoring | Self::Waiting)
+    }
+}
+
+/// The numbers of keys, by what a restore does to them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestoreCounts {
+    /// The objects that return to an earlier version.
+    pub reverted: u64,
+    /// The deleted objects that come back.
+    pub undeleted: u64,
+    /// The objects that did not exist at that time.
+    pub deleted: u64,
+    /// The objects that need no change. Only the plan counts them.
+    pub unchanged: u64,
+    /// The keys that cannot be restored.
+    pub skipped: u64,
+    /// The size of the new versions.
+    pub bytes: u64,
+    /// The first skipped keys, each with the reason.
+    pub samples: BTreeMap<String, String>,
+}
+
+impl RestoreCounts {
+    pub fn changes(&self) -> u64 {
+        self.reverted + self.undeleted + self.deleted
+    }
+}
+
+/// The plan of a restore, and its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestoreReport {
+    pub id: String,
+    pub request: RestoreRequest,
+    pub state: RestoreState,
+    /// The time that is restored, in Unix milliseconds.
+    pub to: u64,
+    /// When the restore began, in Unix milliseconds. It leaves later writes alone, and a restore to this time undoes it.
+    pub began_at: u64,
+    /// When this site had all new versions, in Unix milliseconds.
+    pub written_at: Option<u64>,
+    pub creates_bucket: bool,
+    /// The peers that receive the new versions from this site.
+    pub peers: Vec<String>,
+    pub plan: RestoreCounts,
+    pub done: RestoreCounts,
+    /// The key after which an interrupted restore continues.
+    pub last_key: Option<String>,
+    /// Why the plan is not carried out without `force`.
+    pub objections: Vec<String>,
+    /// Why the result may differ from the state at that time.
+    pub doubts: Vec<String>,
+    /// The peers whose earlier writes may not have arrived. The keys are checked again once they have.
+    pub unheard: Vec<String>,
+    /// One message for each peer that has yet to confirm the new versions.
+    pub behind: Vec<String>,
+    /// Why the restore has failed, or is being retried.
+    pub error: Option<String>,
+}
+
+impl RestoreReport {
+    /// Returns the request that undoes this restore, if it may have changed anything.
+    pub fn undo(&self) -> Option<RestoreRequest> {
+        let is_stopped = matches!(self.state, RestoreState::Failed | RestoreState::Cancelled);
+        let has_written = self.done.changes() > 0 || is_stopped && self.request.apply;
+        (has_written && !self.creates_bucket).then(|| RestoreRequest {
+            bucket: self.request.target().into(),
+            to: exact_time(self.began_at),
+            prefix: self.request.prefix.clone(),
+            force: self.plan.reverted + self.plan.deleted + self.plan.unchanged == 0,
+            ..RestoreRequest::default()
+        })
+    }
+
+    /// Describes the plan or the progress in one line.
+    pub fn summary(&self) -> String {
+        let RestoreCounts { reverted, undeleted, deleted, unchanged, .. } = self.plan;
+        if matches!(self.state, RestoreState::Planning | RestoreState::Planned | RestoreState::Refused) {
+            return format!(
+                "{reverted} to revert, {undeleted} to undelete, {deleted} to delete, {unchanged} unchanged"
+            );
+        }
+        let RestoreCounts { reverted, undeleted, deleted, .. } = self.done;
+        let planned = count(self.plan.changes(), "planned change");
+        format!("{reverted} reverted, {undeleted} undeleted, {deleted} deleted, of {planned}")
+    }
+
+    /// Returns the sentences that say what carrying out the plan involves.
+    pub fn consequences(&self) -> Vec<String> {
+        let sites = [&["this site".to_owned()], &self.peers[..]].concat().join(", ");
+        let size = bytes(self.plan.bytes);
+        let space = format!("The new versions take up to {size} at {sites}, and begin a new expiry period.");
+        let created = self.creates_bucket.then(|| format!("Bucket {} will be created.", self.request.target()));
+        created.into_iter().chain((self.plan.reverted + self.plan.undeleted > 0).then_some(space)).collect()
+    }
+
+    /// Returns one line for each thing that needs attention.
+    pub fn warnings(&self) -> Vec<String> {
+        let counts = if self.written_at.is_some() { &self.done } else { &self.plan };
+        let mut lines = [self.error.as_slice(), &self.objections, &self.doubts, &self.behind].concat();
+        lines.extend(self.unheard.iter().map(|peer| format!("earlier writes of {peer} may not have arrived yet")));
+        lines.extend(counts.samples.iter().map(|(key, why)| format!("skipped {}: {why}", printable(key))));
+        let unnamed = counts.skipped.saturating_sub(counts.samples.len() as u64);
+        lines.extend((unnamed > 0).then(|| format!("skipped {}", count(unnamed, "more key"))));
+        lines
+    }
+}
