@@ -52,11 +52,13 @@ class Result:
     test: Test
     passed: bool
     seconds: float
+    # This includes the processes that the test has waited for.
+    cpu_seconds: float
     # The start of the first panic message, because a log viewer may show only the end of the log.
     cause: str
 
     def __str__(self) -> str:
-        return f"{'ok' if self.passed else 'FAILED':6} {self.seconds:6.1f} s  {self.test}"
+        return f"{'ok' if self.passed else 'FAILED':6} {self.seconds:6.1f} s {self.cpu_seconds:6.1f} s CPU  {self.test}"
 
 
 def ignored_tests(build_messages: str) -> Iterator[Test]:
@@ -78,6 +80,11 @@ def ignored_tests(build_messages: str) -> Iterator[Test]:
             yield Test(message["target"]["name"], name, reasons[name], executable, directory)
 
 
+def cpu_of_ended_children() -> float:
+    times = os.times()
+    return times.children_user + times.children_system
+
+
 class Running:
     """A test in its own process group."""
 
@@ -94,13 +101,15 @@ class Running:
     def poll(self, timeout_seconds: float) -> Result | None:
         """Return and print the result if the test has ended or timed out."""
         seconds = time.monotonic() - self._began
+        cpu_before = cpu_of_ended_children()
         code = self._process.poll()
         if code is None and seconds < timeout_seconds:
             return None
         self.kill()
         output = self._log.read_text(errors="replace")
         cause = "".join(output.partition("panicked at")[1:]).partition("stack backtrace:")[0][:CAUSE_CHARACTERS_MAX]
-        result = Result(self.test, code == 0 and "test result: ok. 1 passed" in output, seconds, cause)
+        passed = code == 0 and "test result: ok. 1 passed" in output
+        result = Result(self.test, passed, seconds, cpu_of_ended_children() - cpu_before, cause)
         print(result, flush=True)
         if not result.passed:
             ending = "The test timed out." if code is None else f"The test exited with {code}."
