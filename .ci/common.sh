@@ -22,6 +22,12 @@ use_cached_dependencies() {
     cargo clean --workspace --locked --manifest-path "$WAN_LINK"
     echo "$PWD" >"$ISTHMUS_CI_CACHE/checkout"
   fi
+  # A developer's checkout can change during a run, and has its own build directory, so its times are left alone.
+  if [ -n "${CI:-}" ]; then
+    python3 .ci/source_times.py "$CARGO_TARGET_DIR.times"
+  else
+    rm -f "$CARGO_TARGET_DIR.times"
+  fi
 }
 
 # require_steps STEP... exits unless each argument is in the caller's array STEPS.
