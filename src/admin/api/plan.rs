@@ -74,9 +74,9 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         Handler::Restore => {
             let it: RestoreRequest = parse_body(&body, unknown)?;
             intent.operation = if it.apply { route.operation } else { "PlanRestore" };
-            let names = [("bucket", &*it.bucket), ("to", &it.to), ("into", it.target()), ("prefix", &it.prefix)];
+            let names = [("bucket", &*it.bucket), ("to", &*it.to), ("into", it.target()), ("prefix", &*it.prefix)];
             intent.target = encode(names.into_iter().chain(it.from.as_deref().map(|peer| ("from", peer))));
-            let [source, target] = [&it.bucket, it.target()].map(|bucket| format!("{bucket}/{}*", it.prefix));
+            let [source, target] = [&*it.bucket, it.target()].map(|bucket| format!("{bucket}/{}*", it.prefix));
             s3_access = vec![
                 may("s3:GetObjectVersion", &source),
                 may("s3:PutObject", &target),

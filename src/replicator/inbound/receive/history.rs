@@ -29,7 +29,7 @@ pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, chann
         let overview = async move {
             reader(&site, &caller.peer, &bucket).await?;
             let free_bytes = site.store.health().await?.and_then(|it| it.forecast).map(|it| it.free_bytes);
-            Ok(Overview {
+            Ok::<_, Error>(Overview {
                 incarnations: Recovery(&*site.store).incarnations(&bucket).await?,
                 received_until,
                 free_bytes,

@@ -36,7 +36,7 @@ pub(super) struct Run {
 
 impl Run {
     pub async fn finish(mut self) {
-        let mut failing = None;
+        let mut failing: Option<(Option<String>, Instant)> = None;
         while self.report.state.is_running() {
             let next = match self.report.state {
                 RestoreState::Planning => self.plan().boxed(),
@@ -91,7 +91,7 @@ impl Run {
             source.merge(at_peer);
             let target = if all[2].is_some() { &other } else { &source };
             let step = plan::decide(&source, target, undelete, site.status.clock.now_millis());
-            Ok(Some(((key, step), (all, site))))
+            Ok::<_, AdminError>(Some(((key, step), (all, site))))
         });
         steps.boxed()
     }
