@@ -11,6 +11,7 @@ mod recovery;
 mod recovery_window;
 mod relays;
 mod replication_calls;
+mod restore;
 mod revocation;
 mod shared_buckets;
 mod site;

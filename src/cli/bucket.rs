@@ -1,4 +1,5 @@
 //! `isthmus bucket`: creates, lists, configures and inspects buckets.
+mod restore;
 mod settings;
 
 use super::client::{TIMEOUT, api, call};
@@ -45,6 +46,8 @@ pub(super) enum BucketCommand {
     Remove(OneBucket),
     /// Free a bucket's recoverable versions at this site before their window ends.
     Free(super::recoverable::FreeArgs),
+    /// Restore a bucket to an earlier time at all sites, even a deleted one. Without --to, show its changes over time.
+    Restore(restore::Args),
     /// Resolve a bucket's conflict in site replication. No object is deleted.
     Resolve {
         #[command(flatten)]
@@ -174,6 +177,7 @@ impl BucketCommand {
                 bucket.done("removed")
             }
             Self::Free(args) => super::recoverable::free(&args).await?,
+            Self::Restore(args) => args.run().await?,
             Self::Resolve { bucket, keep, merge_with } => {
                 Bucket::at(bucket)?.resolve(merge_with.filter(|_| !keep)).await?
             }

@@ -14,6 +14,7 @@ pub mod page;
 mod pools;
 mod recoverable;
 mod requests;
+mod restores;
 pub mod sites;
 pub mod suspend;
 pub mod workers;
@@ -91,6 +92,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .merge(contents::routes())
         .merge(drills::routes())
         .merge(failover::routes())
+        .merge(restores::routes())
         .merge(pools::routes())
         .serve(api::GET_VERIFICATION, verify_report)
         .serve(api::START_VERIFICATION, verify)
