@@ -12,9 +12,11 @@ use isthmus_report::coverage::Coverage;
 use isthmus_report::guarantee::RoleMove;
 use isthmus_report::migration::MigrationReport;
 use isthmus_report::resources::RuleRequest;
+use isthmus_report::restore::RestoreRequest;
 use isthmus_report::{LinkReport, SiteReport, StoreReport, VerifyReport};
 use std::sync::LazyLock;
 use storage_api::{PoolList, PoolRequest};
+use storage_core::access::action::ADMIN;
 use storage_object::LifecycleQuestion;
 use storage_s3::admin::AccessQuestion;
 use storage_services::account::AccountRequest;
@@ -27,8 +29,43 @@ const CONFIGURE: &[&str] = &["admin:ConfigureReplication"];
 
 /// All routes.
 pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    [store(), pools(), status(), inspection(), control(), setup(), failover()].into_iter().flatten().collect()
+    [store(), pools(), status(), inspection(), control(), restores(), setup(), failover(), removal()]
+        .into_iter()
+        .flatten()
+        .collect()
 });
+
+/// The routes that show a bucket's past, and restore it.
+fn restores() -> Vec<Route> {
+    let of_history = |route: Route| {
+        route
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .optional::<String>("prefix", "Only keys with this prefix.")
+            .optional::<String>("after", "The position that the previous page returned.")
+            .handler(Handler::ReadHistory)
+    };
+    vec![
+        of_history(Route::new(api::GET_TIMELINE, "GetTimeline", INSPECT))
+            .about("Count the writes and deletes of a page of keys over time. It also needs s3:ListBucketVersions.")
+            .optional::<String>("from", "Use the history of this peer.")
+            .optional::<String>("since", "Only changes since this time: an age such as 2h, or a time with a zone.")
+            .optional::<String>("until", "Only changes until this time."),
+        of_history(Route::new(api::LIST_PAST_FOLDER, "ListPastFolder", INSPECT))
+            .about("List a page of a folder as it was. It also needs s3:ListBucketVersions.")
+            .required::<String>("at", "An age such as 2h, or a time with a zone."),
+        Route::new(api::LIST_DELETED_BUCKETS, "ListDeletedBuckets", INSPECT)
+            .about("List the deleted buckets that can be restored."),
+        Route::new(api::START_RESTORE, "StartRestore", &["admin:ConfigureReplication", INSPECT_OBJECTS])
+            .about("Plan or start a restore. It also needs s3:GetObjectVersion, s3:PutObject and s3:DeleteObject.")
+            .body::<RestoreRequest>(Handler::Restore),
+        Route::new(api::LIST_RESTORES, "ListRestores", INSPECT)
+            .about("List the running and recent restores, with their plans and progress.")
+            .required::<String>("bucket", "The bucket to which they write."),
+        Route::new(api::CANCEL_RESTORES, "CancelRestores", CONFIGURE)
+            .about("Stop the running restores, and return their number.")
+            .required::<String>("bucket", "The bucket to which they write."),
+    ]
+}
 
 /// The routes that the store answers without a replicator.
 fn store() -> Vec<Route> {
@@ -88,6 +125,26 @@ fn store() -> Vec<Route> {
             .about("Make a team's bucket an ordinary one. This also needs s3:PutBucketPolicy.")
             .required::<String>("bucket", "The bucket.")
             .handler(Handler::AssignBucket),
+    ]
+}
+
+/// The routes that destroy what a recovery window protects.
+fn removal() -> Vec<Route> {
+    let in_steps = |operation, name| {
+        Route::new(operation, name, ADMIN)
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .optional::<bool>("dry_run", "Only count the versions.")
+            .optional::<String>("step", "The `next` of the previous response. Repeat the request until there is none.")
+    };
+    vec![
+        in_steps(api::FREE_BUCKET, "FreeBucket")
+            .about("Free a bucket's recoverable versions at this site before their window ends. It needs admin:*.")
+            .optional::<u32>("older_than_days", "Keep what was deleted more recently."),
+        in_steps(api::ERASE_OBJECTS, "EraseObjects")
+            .about("Remove every version of a key from the drives of one site. It needs admin:*.")
+            .optional::<String>("key", "The key.")
+            .optional::<bool>("is_prefix", "Erase all keys that begin with `key`.")
+            .optional::<String>("peer", "Erase at this peer instead of this site."),
     ]
 }
 
@@ -272,7 +329,7 @@ fn setup() -> Vec<Route> {
         Route::new(api::ROTATE_PEER_KEY, "RotatePeerKey", CONFIGURE)
             .about("Replace the key with which this site authenticates to its peers."),
         Route::new(api::SET_UP_REPLICATION, "SetUpReplication", CONFIGURE)
-            .about("Set up the replication of a bucket. With history_days, it needs admin:*.")
+            .about("Set up the replication of a bucket. With history_days or recovery_days, it needs admin:*.")
             .handler(Handler::ReplicateBucket)
             .required::<String>("bucket", "The bucket.")
             .optional::<String>("peer", "The peer to send to.")
@@ -280,6 +337,7 @@ fn setup() -> Vec<Route> {
             .optional::<bool>("both", "Replicate in both directions.")
             .optional::<bool>("version_deletes", "Replicate permanent deletes.")
             .optional::<u32>("history_days", "Expire noncurrent versions here, and in a bucket that the peer creates.")
+            .optional::<u32>("recovery_days", "Set a recovery window here, and for a bucket that the peer creates.")
             .optional::<String>("copy_settings", "Any of policy, lifecycle, cors and tags, separated by commas."),
         Route::new(api::FINISH_REPLICATION_SETUP, "FinishReplicationSetup", CONFIGURE)
             .about("Relay a bucket between the peers that need it, and report on that and on its history.")
