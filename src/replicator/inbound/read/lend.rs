@@ -101,7 +101,7 @@ impl PeerReader {
     }
 
     /// The version as the peer may read it: without its tags if the rule that sends it keeps them here.
-    pub(crate) fn readable(&self, bucket: &str, mut version: Version) -> Option<Version> {
+    fn readable(&self, bucket: &str, mut version: Version) -> Option<Version> {
         let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
         let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
         let access = version.access.as_ref().map(|a| a.stamp.origin.as_str());

@@ -11,7 +11,7 @@ use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_store::Error;
 use isthmus_store::recovery::Recovery;
 use std::sync::Arc;
-use storage_model::version::{Birth, VersionId};
+use storage_model::version::Birth;
 use storage_object::recovery::{Entry, HistoryPage, HistoryQuery, Position};
 
 pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, channel: &SiteChannel) {
@@ -39,9 +39,9 @@ pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, chann
     });
 }
 
-async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Result<PeerReader, Error> {
+pub(super) async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Result<PeerReader, Error> {
     let refusal = || Error::Invalid(format!("bucket {bucket} is not replicated with {peer}"));
-    let reader = site.reader(peer, &ReadRequest::of_history(bucket, "", VersionId::NULL)).await?.ok_or_else(refusal)?;
+    let reader = site.reader(peer, bucket, false).await?.ok_or_else(refusal)?;
     if reader.has_access() {
         return Ok(reader);
     }

@@ -2,7 +2,7 @@
 //!
 //! The sender must be allowed to read the sources here, because it could read them through the copy. Whatever goes wrong, it is
 //! only asked for the data, and so learns nothing about a source that it may not read.
-use super::SiteReceiver;
+use super::{SiteReceiver, history};
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus_peer::{Ack, Portion};
 use isthmus_store::recovery::Recovery;
@@ -51,9 +51,9 @@ impl SiteReceiver {
     async fn check_readable(&self, peer: &str, own_bucket: &str, sources: &[(Source, Range<u64>)]) -> Option<()> {
         for (Source { bucket, key, id }, _) in sources {
             let bucket = bucket.as_deref().unwrap_or(own_bucket);
-            let reader = logged(self.reader(peer, bucket, false).await)?.filter(|it| it.may_ask(bucket, key))?;
+            let reader = logged(history::reader(self, peer, bucket).await).filter(|it| it.may_ask(bucket, key))?;
             let source = logged(Recovery(&*self.store).entry(bucket, key, *id).await)??;
-            reader.readable(bucket, source.version)?;
+            reader.listable(bucket, source.version)?;
         }
         Some(())
     }
