@@ -120,7 +120,7 @@ async fn the_data_is_sent_if_the_peer_forbids_or_lacks_the_source() {
     fra.edit("rules/peer-ams.yaml", "origins:", "prefix: public/, origins:");
     fra.start().await;
     fleet.drained(TIMEOUT).await;
-    let copied_mib = async |from, to, mib| cost(&fleet, to, &data[..mib * MIB], copy(&s3, from, to)).await / MIB;
+    let copied_mib = async |from, to, mib: usize| cost(&fleet, to, &data[..mib * MIB], copy(&s3, from, to)).await / MIB;
     assert_eq!(copied_mib("large", "public/large", 17).await, 17);
     assert_eq!(copied_mib("small", "public/small", 2).await, 2);
     assert_eq!(copied_mib("public/small", "public/allowed", 2).await, 0);

@@ -25,7 +25,7 @@ pub(crate) struct CopyOrder {
 #[derive(Default)]
 pub(crate) struct Turn {
     references: References,
-    own: Option<OwnedRwLockWriteGuard<()>>,
+    _own: Option<OwnedRwLockWriteGuard<()>>,
     sources: Mutex<Vec<OwnedRwLockReadGuard<()>>>,
 }
 
@@ -41,7 +41,7 @@ impl CopyOrder {
         for id in ids.into_iter().rev() {
             // Yielding at a free lock would let a later transfer take it first.
             if id == own {
-                turn.own = Some(unconstrained(self.lock(id).write_owned()).await);
+                turn._own = Some(unconstrained(self.lock(id).write_owned()).await);
             } else {
                 turn.sources.get_mut().push(unconstrained(self.lock(id).read_owned()).await);
             }
