@@ -1,4 +1,5 @@
 //! `isthmus bucket`: creates, lists, configures and inspects buckets.
+mod restore;
 mod settings;
 
 use super::client::{TIMEOUT, api, call};
@@ -41,8 +42,12 @@ pub(super) enum BucketCommand {
         #[command(flatten)]
         settings: settings::Settings,
     },
-    /// Remove an empty bucket. With site replication, peers remove their copies if those are empty too.
+    /// Remove an empty bucket. With site replication, peers remove their copies too, unless other versions remain there.
     Remove(OneBucket),
+    /// Free a bucket's recoverable versions at this site before their window ends.
+    Free(super::recoverable::FreeArgs),
+    /// Restore a bucket to an earlier time at all sites, even a deleted one. Without --to, show its changes over time.
+    Restore(restore::Args),
     /// Resolve a bucket's conflict in site replication. No object is deleted.
     Resolve {
         #[command(flatten)]
@@ -171,6 +176,8 @@ impl BucketCommand {
                 bucket.write("", None).await?;
                 bucket.done("removed")
             }
+            Self::Free(args) => super::recoverable::free(&args).await?,
+            Self::Restore(args) => args.run().await?,
             Self::Resolve { bucket, keep, merge_with } => {
                 Bucket::at(bucket)?.resolve(merge_with.filter(|_| !keep)).await?
             }

@@ -1,5 +1,6 @@
 //! Tests of a store that has several pools. `random` is a seeded simulation, and `cases` has particular situations.
 mod cases;
-pub mod delayed;
+mod delayed;
 mod random;
 pub mod rig;
+mod shared;

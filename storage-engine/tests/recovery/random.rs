@@ -34,7 +34,7 @@ async fn change(rig: &mut Rig, dice: &mut SplitMix, bucket: &str, value: u64) {
         25..27 => rig.pass_days(2).await,
         fault @ 27.. => {
             rig.restart(Loss::All);
-            // After a crash, dates run seconds ahead of the clock.
+            // After a crash, dates can run seconds ahead of the clock.
             rig.pass_days(1).await;
             rig.collect().await;
             if fault == 27 {
