@@ -605,6 +605,7 @@ impl Replicator {
                 if let Some(protection) = &*self.protection.published.borrow() {
                     isthmus_telemetry::protection::register(gauges, protection);
                 }
+                isthmus_telemetry::recoverable::register(gauges, &self.protection.recoverable.lock());
                 isthmus_telemetry::teams::register(gauges, &self.teams.report());
                 isthmus_telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
             },

@@ -24,6 +24,7 @@ pub mod peer_listener;
 mod pools;
 pub mod protection;
 pub mod received;
+pub mod recoverable;
 mod redundancy;
 pub mod report_gauges;
 mod scans;

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const ELSEWHERE: &[&str] = &[
     "site_degraded",
     "bucket_quota_used_ratio",
+    "bucket_recoverable_used_ratio",
+    "recoverable_bytes",
+    "recoverable_versions",
     "member_ready",
     "member_settings_lag_seconds",
     "member_accounts_lag_seconds",

@@ -21,6 +21,7 @@ use isthmus_report::{ProblemReport, VerifyReport};
 use isthmus_rule::index::Index;
 use isthmus_rule::plan::LinkName;
 use isthmus_rule::{Rule, RuleSet};
+use isthmus_store::recovery::{Recoverable, Recovery};
 use isthmus_store::{ProvisionAnswer, ProvisionRequest};
 use parking_lot::Mutex;
 use results::{Candidate, Results, Usage};
@@ -77,6 +78,8 @@ pub(crate) struct Protection {
     /// The peers for which a failover was planned. The background search also reads the buckets that only they need.
     planned: Mutex<BTreeSet<String>>,
     verified: Mutex<BTreeMap<String, Verified>>,
+    /// What the recovery windows keep, for the metrics. It is empty while that is unknown.
+    pub recoverable: Mutex<Vec<Recoverable>>,
     /// The last report on the whole site, or `None` if it has no peers.
     pub published: watch::Sender<Option<ProtectionReport>>,
 }
@@ -85,8 +88,8 @@ impl Protection {
     pub fn new(local: Holdings, links: Arc<Links>, health: Arc<Health>, clock: Arc<dyn Clock>, tasks: Tasks) -> Self {
         let local = Arc::new(local);
         local.serve();
-        let (listing, results, planned, verified, published) = Default::default();
-        Protection { local, links, health, clock, tasks, listing, results, planned, verified, published }
+        let (listing, results, planned, verified, published, recoverable) = Default::default();
+        Protection { local, links, health, clock, tasks, listing, results, planned, verified, published, recoverable }
     }
 
     /// Returns the conditions that degrade the site.
@@ -140,6 +143,8 @@ impl Protection {
                     _ = timeout(LISTING_TIMEOUT, self.read_listing()).await;
                 }
                 self.report(None, 0);
+                let usage = timeout(PAUSE, Recovery(&*self.local.store).usage()).await;
+                *self.recoverable.lock() = usage.ok().and_then(Result::ok).unwrap_or_default();
             }
         };
         let search = async {

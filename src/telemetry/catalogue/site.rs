@@ -96,6 +96,16 @@ pub(super) const SITE: Section = Section {
             "Number of versions in the bucket, excluding delete markers, and their total size",
         ),
         gauge(
+            &["recoverable_bytes", "recoverable_versions"],
+            &[],
+            "Size and number of the deleted versions that a [recovery window](guides/recovery-window.md#space) keeps",
+        ),
+        gauge(
+            &["bucket_recoverable_used_ratio"],
+            &["bucket"],
+            "Used fraction of the bucket's limit for recoverable data; at 1 it refuses writes. Absent without a quota",
+        ),
+        gauge(
             &["bucket_quota_used_ratio"],
             &["bucket"],
             "Used fraction of the bucket's quota, for whichever limit is closer; absent without a quota",

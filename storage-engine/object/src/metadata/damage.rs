@@ -150,7 +150,8 @@ impl DamageList {
 
     /// Returns the name of each bucket by its ID. The store's own bucket has the empty name.
     pub(crate) async fn bucket_names(&self) -> Result<BTreeMap<BucketId, String>, Error> {
-        let buckets = self.buckets.list_stored().await?.into_iter().map(|bucket| (bucket.id, bucket.name));
+        let buckets = self.buckets.list_stored().await?.into_iter();
+        let buckets = buckets.map(|it| (it.id, if it.id.is_shadow() { it.name + " (recoverable)" } else { it.name }));
         Ok(buckets.chain([(BucketId::SYSTEM, String::new())]).collect())
     }
 

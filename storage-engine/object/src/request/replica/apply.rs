@@ -161,10 +161,12 @@ impl Replicas {
             tracing::error!(target: LOG_TARGET, key = version.key, version_id = %version.id, "Two different versions have the same version ID.");
         }
         let mut after = held.clone();
-        if merge::join(&mut after, &news).changed {
-            if let Some(purge) = after.purged().filter(|_| !superseded) {
-                Box::pin(self.writer.keep(bucket, &whole, purge)).await?;
-            }
+        let is_changed = merge::join(&mut after, &news).changed;
+        // A version that arrives after its delete leaves a gap in the history, which is recorded too.
+        if let Some(purge) = after.purged().filter(|_| !superseded || held.birth.is_none()) {
+            Box::pin(self.writer.keep(bucket, &whole, purge)).await?;
+        }
+        if is_changed {
             self.writer.join(bucket.id, news, &held, traceparent).await?;
             if after.has_void_purge() && !was_void {
                 self.writer.report_void_purge(&after);

@@ -84,7 +84,7 @@ impl VersionWriter {
         let (shadow, key) = (BucketId::shadow_of(&bucket.name), version.key.as_str());
         let now = self.sets.clock.present().millis();
         let entry = Entry {
-            removed_millis: Some(removed.map_or(now, |removed| removed.millis().min(now))),
+            removed_millis: Some(removed.map_or(now, |removed| removed.max(birth.order.hlc).millis().min(now))),
             has_data: record.is_some() || birth.size_bytes == 0,
             ..Entry::live(version.clone())
         };
