@@ -8,7 +8,7 @@ mod behind;
 mod brokers;
 mod collector;
 mod commands;
-mod copies;
+pub mod copies;
 pub mod cores;
 mod documents;
 mod drill;

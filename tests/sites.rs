@@ -170,6 +170,11 @@ impl Sites {
         from.edit(&format!("rules/peer-{}.yaml", to.name), &proxy, &format!("127.0.0.1:{port}"));
     }
 
+    /// Returns the bytes that all sites have sent to each other so far.
+    pub fn carried(&self) -> usize {
+        self.wires.lock().unwrap().values().map(Wire::carried).sum()
+    }
+
     pub fn partition(&self, one: &Site, other: &Site) {
         self.set_line(one, other, LineState::Reset);
         self.set_line(other, one, LineState::Reset);

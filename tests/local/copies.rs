@@ -17,7 +17,7 @@ const PART_BYTES: usize = 5 * MIB + 77;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns bytes that do not repeat within a frame, so that they cross the network uncompressed.
-fn noise(size: usize) -> Bytes {
+pub fn noise(size: usize) -> Bytes {
     let block: Vec<u8> = (0..10_007u32).flat_map(|at| Sha256::digest(at.to_be_bytes())).collect();
     Bytes::from(block.repeat(size.div_ceil(block.len()))).slice(..size)
 }

@@ -1,5 +1,6 @@
 //! Tests `isthmus bucket restore` by what clients read afterwards.
 use super::{Layout, Site, Sites};
+use crate::local::copies::noise;
 use crate::local::cores;
 use crate::local::rng::Rng;
 use crate::own_site::pair::assert_contains;
@@ -109,6 +110,32 @@ async fn one_command_brings_an_overwritten_purged_and_removed_bucket_back_at_thr
     assert_all_have(&sites, &format!("a={large} b= c=good")).await;
     assert_contains(&waw.run("bucket show data", 0).await, &["team"]);
     assert_contains(&restore(fra, &format!("{good} --yes"), 0).await, &["of 0 planned changes"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_restore_of_a_removed_bucket_sends_no_data_that_the_peer_keeps() {
+    let sites = start(&[Layout::OneProcess, Layout::SeparateRoles], json!({})).await;
+    let [fra, ams] = sites.first();
+    let objects = [("chunked", noise(17 << 20)), ("whole", noise(1 << 20))];
+    for (key, data) in &objects {
+        fra.s3.put_object().bucket(BUCKET).key(*key).body(data.clone().into()).send().await.unwrap();
+    }
+    wait::until("both arrive", async || ams.keys(BUCKET).await.len() == 2).await;
+    let good = moment().await;
+    fra.purge(BUCKET).await;
+    fra.run("bucket remove data", 0).await;
+    ams.until_bucket(BUCKET, false).await;
+    for (bucket, option) in [("copy", " --into copy"), (BUCKET, "")] {
+        let before = sites.carried();
+        restore(fra, &format!("{good} --yes{option}"), 0).await;
+        for (key, data) in &objects {
+            let body = ams.s3.get_object().bucket(bucket).key(*key).send().await.unwrap().body;
+            assert!(body.collect().await.unwrap().into_bytes() == data);
+        }
+        let sent = sites.carried() - before;
+        assert!(sent < (18 << 20) / 100, "{sent} bytes for bucket {bucket}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,6 +2,7 @@
 //! once. It can also simulate two kinds of outage.
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -30,6 +31,7 @@ pub struct Wire {
     /// Address that the dialling site uses for its peer.
     pub addr: SocketAddr,
     state: Arc<watch::Sender<LineState>>,
+    bytes: Arc<AtomicUsize>,
 }
 
 impl Wire {
@@ -38,12 +40,19 @@ impl Wire {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let addr = listener.local_addr()?;
         let (state, changes) = watch::channel(state);
+        let bytes = Arc::<AtomicUsize>::default();
+        let counter = bytes.clone();
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(carry(near, to, changes.clone()));
+                tokio::spawn(carry(near, to, changes.clone(), counter.clone()));
             }
         });
-        Ok(Wire { addr, state: Arc::new(state) })
+        Ok(Wire { addr, state: Arc::new(state), bytes })
+    }
+
+    /// Returns the bytes that both ends have sent so far.
+    pub fn carried(&self) -> usize {
+        self.bytes.load(Relaxed)
     }
 
     pub fn set(&self, state: LineState) {
@@ -52,7 +61,7 @@ impl Wire {
 }
 
 /// Forwards one connection until one end closes it or the line is cut.
-async fn carry(near: TcpStream, to: SocketAddr, mut state: watch::Receiver<LineState>) {
+async fn carry(near: TcpStream, to: SocketAddr, mut state: watch::Receiver<LineState>, bytes: Arc<AtomicUsize>) {
     let _ = near.set_zero_linger();
     // A connection attempt that hangs succeeds once the cable is back, like TCP's next SYN.
     let Ok(now) = state.wait_for(|s| *s != LineState::Silent).await.map(|s| *s) else { return };
@@ -67,14 +76,14 @@ async fn carry(near: TcpStream, to: SocketAddr, mut state: watch::Receiver<LineS
     let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
     let mut resets = state.clone();
     tokio::select! {
-        () = pump(near_read, far_write, state.clone()) => {}
-        () = pump(far_read, near_write, state) => {}
+        () = pump(near_read, far_write, state.clone(), &bytes) => {}
+        () = pump(far_read, near_write, state, &bytes) => {}
         _ = resets.wait_for(|s| *s == LineState::Reset) => {}
     }
 }
 
 /// Forwards one direction of a connection.
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: watch::Receiver<LineState>) {
+async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: watch::Receiver<LineState>, bytes: &AtomicUsize) {
     let room = Arc::new(Semaphore::new(UNDER_WAY_BYTES));
     let (put, mut take) = mpsc::unbounded_channel::<(Instant, Vec<u8>, OwnedSemaphorePermit)>();
     let reading = async move {
@@ -84,6 +93,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: watch::Rec
             let mut piece = vec![0; READ_BYTES];
             let Ok(read @ 1..) = from.read(&mut piece).await else { return };
             piece.truncate(read);
+            bytes.fetch_add(read, Relaxed);
             let late = match *state.borrow() {
                 LineState::Up(rtt) if !is_broken => rtt / 2,
                 _ => {
