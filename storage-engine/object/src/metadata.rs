@@ -1,4 +1,5 @@
 //! The third layer: system objects, buckets and the other state that requests and background tasks share.
+pub(crate) mod admission;
 pub mod audit;
 pub mod bucket;
 pub mod cluster;

@@ -95,7 +95,6 @@ pub struct Store {
     pub(super) encryptor: Arc<Encryptor>,
     pub(super) journal: Arc<Journal>,
     pub(super) buckets: Arc<Buckets>,
-    pub(super) fences: Arc<Fences>,
     pub(super) feed: Arc<Feed>,
     pub(crate) tiers: Arc<Tiers>,
     pub(super) packs: Arc<Packs>,
@@ -171,7 +170,6 @@ impl Objects {
         let encryptor = shared! { Encryptor::new(system, cluster) };
         let journal = shared! { Journal::new(system, encryptor) };
         let buckets = shared! { Buckets::new(system) };
-        let fences = Arc::<Fences>::default();
         let feed = shared! { Feed::new(sets, system, buckets) };
         let tiers = shared! { Tiers::new(sets, system, buckets) };
         let packs = shared! { Packs::new(sets, system, buckets) };
@@ -183,7 +181,7 @@ impl Objects {
         let reader = shared! { Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin) };
         let writer = shared! { VersionWriter::new(sets, feed, origin) };
         let direct = shared! { DirectTransfers { sets, encryptor, reader } };
-        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, fences, feed, encryptor } };
+        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, feed, encryptor } };
         let replicas =
             shared! { Replicas { sets, system, buckets, encryptor, packs, damage, leftovers, reader, writer } };
         let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
@@ -205,7 +203,6 @@ impl Objects {
             encryptor,
             journal,
             buckets,
-            fences,
             feed,
             tiers,
             packs,
@@ -271,9 +268,9 @@ impl Objects {
         &self.0.encryptor.keys
     }
 
-    /// Returns the fences: temporary blocks on client access to a bucket, which failover drills set to simulate an outage.
+    /// Returns the admission gate, at which failover drills set fences to simulate an outage.
     pub fn fences(&self) -> &Arc<Fences> {
-        &self.0.fences
+        &self.0.buckets.fences
     }
 
     /// Returns the registry of the store's background workers.

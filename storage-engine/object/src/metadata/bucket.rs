@@ -9,7 +9,6 @@
 mod cache;
 mod configured;
 pub mod document;
-pub(crate) mod fence;
 mod lifecycles;
 pub mod lock;
 pub(crate) mod migration;
@@ -23,6 +22,7 @@ mod tests;
 
 pub use cache::CACHED_BUCKETS_MAX;
 
+use super::admission::Fences;
 use super::system::SystemObjects;
 use super::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::{Bucket, BucketLock, Error, Versioning};
@@ -43,6 +43,7 @@ use uuid::Uuid;
 
 /// The buckets of a store: their system objects, and a cache of them.
 pub struct Buckets {
+    pub(crate) fences: Arc<Fences>,
     system: Arc<SystemObjects>,
     cache: BucketCache,
     unconfigured: Unconfigured,
@@ -52,7 +53,7 @@ pub struct Buckets {
 impl Buckets {
     pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
         let (cache, unconfigured, lifecycles) = Default::default();
-        Buckets { system, cache, unconfigured, lifecycles }
+        Buckets { fences: Arc::default(), system, cache, unconfigured, lifecycles }
     }
 
     /// Creates a bucket.

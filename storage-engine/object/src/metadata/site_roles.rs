@@ -18,7 +18,6 @@ use crate::{Error, Fences};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
@@ -82,22 +81,16 @@ pub struct FailoverRoles {
     sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     feed: Arc<Feed>,
-    /// Whether the store is known to have no group in use.
-    is_unused: AtomicBool,
+    fences: Arc<Fences>,
     /// `None` until the groups have been read.
     saved: watch::Sender<Option<BTreeMap<String, Saved>>>,
     /// Held during a change. A state whose write failed may be on the drives, so it stays here and is written before any other.
     unsaved: Mutex<Option<(String, Group)>>,
-    /// Counts the writes that have passed the fence.
-    admitted: Fences,
-    /// Each write that began while no group was in use holds a reference.
-    unchecked: Arc<()>,
 }
 
 impl FailoverRoles {
-    pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, feed: Arc<Feed>) -> Self {
-        let (is_unused, saved, unsaved, admitted, unchecked) = Default::default();
-        FailoverRoles { sets, system, feed, is_unused, saved, unsaved, admitted, unchecked }
+    pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, feed: Arc<Feed>, fences: Arc<Fences>) -> Self {
+        FailoverRoles { sets, system, feed, fences, saved: watch::Sender::default(), unsaved: Mutex::default() }
     }
 
     /// Executes a replicator's request.
@@ -250,7 +243,7 @@ impl FailoverRoles {
         self.saved.send_modify(|all| {
             let all = all.get_or_insert_default();
             change(all);
-            self.is_unused.store(!all.values().any(|saved| saved.group.is_in_use()), Ordering::SeqCst);
+            self.fences.skip_roles(!all.values().any(|saved| saved.group.is_in_use()));
         });
     }
 }

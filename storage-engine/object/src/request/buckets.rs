@@ -8,7 +8,7 @@ use crate::metadata::feed::Feed;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::system::document::{DocumentContent, RACES_MAX, is_race};
 use crate::pool::Sets;
-use crate::{Bucket, BucketLock, Error, Fences, ListQuery, Versioning};
+use crate::{Bucket, BucketLock, Error, ListQuery, Versioning};
 use std::sync::Arc;
 use storage_model::record::BucketId;
 
@@ -17,7 +17,6 @@ pub(crate) struct BucketAdmin {
     pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
     pub(crate) buckets: Arc<Buckets>,
-    pub(crate) fences: Arc<Fences>,
     pub(crate) feed: Arc<Feed>,
     pub(crate) encryptor: Arc<Encryptor>,
 }
@@ -50,7 +49,7 @@ impl BucketAdmin {
                 // As when a bucket is deleted, a write clears this mark before it is acknowledged.
                 let marked = held.content(true);
                 let mark = buckets.swap_bucket(name, Some(&held.order), Some(&marked)).await.map_err(busy)?;
-                if !self.fences.drain_writes(name).await {
+                if !buckets.fences.drain_writes(name).await {
                     return Err(changed());
                 }
                 self.check_empty(&held.bucket).await?;

@@ -84,7 +84,7 @@ impl Coordinator {
         replicas: Arc<Replicas>,
     ) -> Self {
         let (links, waiters, roles, queue) = Default::default();
-        let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone());
+        let site_roles = FailoverRoles::new(sets.clone(), system.clone(), feed.clone(), buckets.fences.clone());
         Coordinator {
             site_roles,
             sets,

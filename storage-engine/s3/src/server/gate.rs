@@ -123,13 +123,11 @@ impl RequestGate {
         // An admin request has no bucket or key.
         let path = if is_admin { "/".to_owned() } else { path };
         let traffic = request_metrics::Traffic::of(&parts);
-        let _writing = is_write(&parts.method).then(|| {
+        let writing = is_write(&parts.method).then(|| {
             Account::begin_write();
-            self.objects.fences().write(&bucket_of(&path))
+            self.objects.fences().enter(&bucket_of(&path), !is_admin)
         });
-        let may_change_bucket = is_write(&parts.method) && !is_admin;
-        let unchecked = if may_change_bucket { self.objects.site_roles().unchecked_write() } else { None };
-        let is_guarded = may_change_bucket && unchecked.is_none();
+        let is_guarded = matches!(writing, Some((_, true)));
         let mut audited = self.audit.as_deref().map(|log| {
             let request = AuditedRequest::new(from, &access_key, &path, &parts.uri);
             let request = request.with_console_event(&parts.uri, &self.minio.accounts, self.objects.now_millis());

@@ -3,6 +3,7 @@ use super::Migrations;
 use super::client::{OldClient, OldRequest, Payload};
 use super::reply::{self, ForwardError, LOOP_HEADER, Reply};
 use super::traffic::{Traffic, WriteInFlight};
+use crate::metadata::admission::{self, Fence, Reason};
 use crate::metadata::bucket::migration::{Migration, OldBucket, require};
 use crate::metadata::system::secret;
 use crate::{Body, Bucket, Error};
@@ -14,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 const LOG_TARGET: &str = "storage_engine::object::migration::upstream";
 
@@ -111,21 +112,25 @@ impl Upstream {
         if self.traffic.receipts.is_full() {
             self.save_receipts().await?;
         }
+        admission::admit(&self.bucket, self.migrations.buckets.changes(), || self.attempt(&keys, begins_upload)).await
+    }
+
+    async fn attempt(&self, keys: &[String], begins_upload: bool) -> Result<Result<Option<Upstream>, Fence>, Error> {
         loop {
-            let mut changes = self.migrations.buckets.changes();
             let current = self.reload().await?;
             if !current.state.is_active() {
-                return Ok(None);
+                return Ok(Ok(None));
             }
             if !current.state.holds(begins_upload) {
                 // The write is counted before the second look, so a hold either stops it or waits for it.
                 let mut write = WriteInFlight::begin(&current.traffic);
                 if self.reload().await?.state.revision == current.state.revision {
-                    write.keys = keys;
-                    return Ok(Some(Upstream { write: Some(Arc::new(write)), ..current }));
+                    write.keys = keys.to_vec();
+                    return Ok(Ok(Some(Upstream { write: Some(Arc::new(write)), ..current })));
                 }
             } else if let Some(left @ 1..) = current.hold_left_millis() {
-                _ = timeout(Duration::from_millis(left), changes.changed()).await;
+                let until = Some(Instant::now() + Duration::from_millis(left));
+                return Ok(Err(Fence { reason: Reason::Cutover, until }));
             } else {
                 let _turn = current.traffic.turn.lock().await;
                 current.release_expired().await?;
