@@ -12,6 +12,7 @@ pub mod provision;
 pub(super) mod public;
 pub(super) mod replication;
 pub(super) mod request_metrics;
+mod setting;
 pub(super) mod sharing;
 
 use super::handler::{S3Handler, owner, timestamp};

@@ -1,6 +1,6 @@
 //! The methods of [`Objects`] for buckets, their configurations and their migrations.
 use crate::lifecycle::{Forecast, LifecycleState, Place};
-use crate::metadata::bucket::document::EditText;
+use crate::metadata::bucket::document::{EditText, StoredDocument};
 use crate::metadata::bucket::sharing::StoredName;
 use crate::metadata::bucket::state::{DefaultEncryption, Sharing, StoredBucket};
 use crate::migration::{
@@ -12,6 +12,7 @@ use crate::{
     Quota, Versioning,
 };
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_core::lifecycle::Lifecycle;
@@ -91,7 +92,7 @@ impl Objects {
         pub async fn swap_shared_bucket(bucket: &Bucket, sharing: &Sharing, seen: Option<&Order>)
             -> Result<(), Error>;
         #[doc(hidden)]
-        pub async fn swap_shared_document(bucket: &Bucket, document: &BucketDocument, as_sent: Option<&Register>,
+        pub async fn swap_bucket_document(bucket: &Bucket, document: &BucketDocument, as_sent: Option<&Register>,
             seen: Option<&Order>) -> Result<(), Error>;
         /// Names the Bucket resource that declares a bucket's quota, if any does.
         ///
@@ -110,7 +111,7 @@ impl Objects {
         #[doc(hidden)]
         pub async fn buckets_that_may_have(kind: DocumentKind) -> Result<Vec<Bucket>, Error>;
         #[doc(hidden)]
-        pub async fn stored_kinds(bucket: &Bucket) -> Result<Vec<DocumentKind>, Error>;
+        pub async fn stored_documents(bucket: BucketId) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error>;
         #[doc(hidden)]
         pub async fn stamped_document(bucket: &str, kind: DocumentKind) -> Result<Option<BucketDocument>, Error>;
         #[doc(hidden)]

@@ -1,35 +1,74 @@
-//! Validates replicated bucket configurations. One is stored only if this store would also accept it from an S3 client.
-use super::{cors, lifecycle};
+//! Validates copied bucket configurations. One is stored only if this store would also accept it from an S3 client.
+use super::{cors, lifecycle, policy};
+use crate::handler::S3Handler;
 use crate::minio::unsupported;
 use crate::object::tag;
 use crate::request::text::{self, from_xml};
+use crate::security::rules::read_policy;
+use anyhow::{anyhow, bail, ensure};
+use s3s::dto::PublicAccessBlockConfiguration;
 use s3s::{S3Error, S3Result};
+use storage_core::access::{Acl, Ownership};
 use storage_object::DocumentKind;
+
+/// Where a configuration comes from, with the bucket that it is for.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    /// A rule's link, which may not carry access settings.
+    Link,
+    /// A site that shares the bucket. The users that it names need not exist here.
+    Member(&'a str),
+    /// Provisioning or a migration. The users and tiers that it names must exist in this store.
+    Operator(&'a S3Handler, &'a str),
+}
 
 /// Checks that this store would accept the bucket configuration from an S3 client.
 ///
 /// # Errors
 /// The S3 error code and message for what is wrong.
 pub fn check_document(kind: DocumentKind, document: &str) -> Result<(), String> {
+    check(kind, document, Source::Link).map_err(|why| why.to_string())
+}
+
+pub(super) fn check(kind: DocumentKind, text: &str, source: Source<'_>) -> anyhow::Result<()> {
     let said =
-        |e: S3Error| format!("{}: {}", e.code().as_str(), e.message().unwrap_or("the bucket configuration is invalid"));
+        |e: S3Error| anyhow!("{}: {}", e.code().as_str(), e.message().unwrap_or("the bucket configuration is invalid"));
     // For a stored configuration that cannot be parsed, `s3s` reports an internal error.
-    let unread = |_| "MalformedXML: the XML does not match its schema".to_string();
-    match kind {
-        DocumentKind::Tags => tags(document).map_err(said),
-        DocumentKind::Cors => cors::check(&from_xml(document).map_err(unread)?).map_err(said),
-        DocumentKind::Lifecycle => {
-            unsupported::check_lifecycle(document).map_err(said)?;
-            lifecycle::check(&from_xml(document).map_err(unread)?).map_err(said)
+    let unread = |_| anyhow!("MalformedXML: the XML does not match its schema");
+    let block = || from_xml::<PublicAccessBlockConfiguration>(text).map(drop);
+    match (kind, source) {
+        (DocumentKind::Tags, _) => tags(text).map_err(said)?,
+        (DocumentKind::Cors, _) => cors::check(&from_xml(text).map_err(unread)?).map_err(said)?,
+        (DocumentKind::Lifecycle, _) => {
+            unsupported::check_lifecycle(text).map_err(said)?;
+            let rules = from_xml(text).map_err(unread)?;
+            lifecycle::check(&rules).map_err(said)?;
+            if let Source::Operator(handler, _) = source {
+                lifecycle::check_new(handler, &rules).map_err(message)?;
+            }
         }
-        DocumentKind::Policy | DocumentKind::PublicAccess | DocumentKind::Acl | DocumentKind::Ownership => {
-            Err("access settings are not accepted from another site".into())
+        (DocumentKind::Inventories | DocumentKind::RequestMetrics, _) => {
+            bail!("inventory and request metrics configurations are not replicated")
         }
-        DocumentKind::Inventories | DocumentKind::RequestMetrics => {
-            Err("inventory and request metrics configurations are not replicated".into())
+        (DocumentKind::Notifications, _) => bail!("notification configurations are not replicated"),
+        (_, Source::Link) => bail!("access settings are not accepted from another site"),
+        (DocumentKind::Policy, Source::Member(bucket)) => drop(read_policy(text, bucket)?),
+        (DocumentKind::Policy, Source::Operator(handler, bucket)) => {
+            policy::check(text, bucket, &handler.accounts.now().users).map_err(message)?;
         }
-        DocumentKind::Notifications => Err("notification configurations are not replicated".into()),
+        (DocumentKind::Acl, _) => drop(serde_json::from_str::<Acl>(text)?),
+        (DocumentKind::Ownership, _) => {
+            ensure!(text.is_empty() || Ownership::named(text).is_some(), "the value is unknown")
+        }
+        (DocumentKind::PublicAccess, Source::Member(_)) => ensure!(block().is_ok(), "the XML is invalid"),
+        (DocumentKind::PublicAccess, Source::Operator(..)) => block().map_err(message)?,
     }
+    Ok(())
+}
+
+/// Returns why the S3 API refuses a configuration, without the error code.
+pub(super) fn message(error: S3Error) -> anyhow::Error {
+    anyhow!("{}", error.message().unwrap_or("the XML does not match its schema"))
 }
 
 /// Returns a message that names the first element of a lifecycle configuration that only MinIO supports, if there is one.

@@ -63,7 +63,7 @@ pub(super) fn check(text: &str, bucket: &str, users: &Users) -> S3Result<bool> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(malformed("Policies must not be larger than 20 KiB."));
     }
-    let policy = read_policy(text, bucket).map_err(|why| malformed(&why))?;
+    let policy = read_policy(text, bucket).map_err(|why| malformed(&why.to_string()))?;
     if let Some(claim) = policy.claims().next() {
         return Err(malformed(&format!("A bucket policy cannot read {claim}; use it in a user policy.")));
     }

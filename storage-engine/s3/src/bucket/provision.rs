@@ -9,26 +9,18 @@ pub mod endpoint;
 mod mirror;
 pub mod settings;
 
-use super::form::check_document;
+use super::form::{self, Source};
 use super::sharing::BucketSharing;
-use super::{inventory, lifecycle, policy};
+use super::{inventory, setting};
 use crate::handler::S3Handler;
-use crate::request::text::from_xml;
-use s3s::S3Error;
+use crate::security::rules::read_policy;
 use serde_json::json;
-use settings::{
-    BucketChange, BucketOwner, BucketSettings, Copyable, EncryptionSetting, Fingerprint, ProvisionAnswer,
-    ProvisionRequest, RetentionSetting,
-};
+use settings::{BucketChange, BucketOwner, BucketSettings, Fingerprint, ProvisionAnswer, ProvisionRequest};
 use std::collections::BTreeMap;
 use storage_core::lifecycle::TransitionMinimum;
 use storage_core::shared_buckets;
 use storage_core::team_buckets;
-use storage_model::version::guard::RetentionMode;
-use storage_model::version::{Encryption, EncryptionMethod};
-use storage_object::bucket::lock::{DefaultRetention, Period};
-use storage_object::bucket::state::DefaultEncryption;
-use storage_object::{Bucket, BucketLock, DocumentKind, Error, Quota, Versioning};
+use storage_object::{Bucket, DocumentKind, Error, Quota, Versioning};
 use storage_services::account::AccountRequest;
 
 /// The number of buckets whose inventory configurations are read concurrently.
@@ -70,7 +62,9 @@ impl Provisioner {
                     answer.settings = self.describe(&change.bucket).await?;
                 }
             }
-            ProvisionRequest::Mirror(wanted) => answer.skipped = Box::pin(mirror::apply(self, &wanted)).await?,
+            ProvisionRequest::Mirror(wanted) => {
+                answer.skipped = Box::pin(mirror::apply(&self.handler, &wanted)).await?
+            }
             ProvisionRequest::Fingerprints { salt } => answer.fingerprints = self.fingerprints(&salt).await?,
         }
         Ok(answer)
@@ -113,8 +107,8 @@ impl Provisioner {
             versioned: bucket.versioning == Versioning::Enabled,
             object_lock: bucket.lock.is_some(),
             owner: Some(self.owner(&bucket)),
-            default_retention: bucket.lock.and_then(|lock| lock.default_retention).map(retention_setting),
-            default_encryption: bucket.encryption.as_ref().map(encryption_setting).transpose()?,
+            default_retention: setting::retention_of(&bucket),
+            default_encryption: setting::encryption_of(&bucket).transpose()?,
             restricts_public_policy: self.handler.book.of(objects, name).await?.block.restrict_public_buckets
                 == Some(true),
             ..BucketSettings::default()
@@ -128,16 +122,14 @@ impl Provisioner {
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
         let recreated = self.handler.accounts.now().recreated.clone();
-        for kind in objects.stored_kinds(&bucket).await? {
-            let Some(text) = recreated.read(objects, name, kind).await? else { continue };
+        for (kind, stored) in objects.stored_documents(bucket.id).await? {
+            let Some(text) = recreated.text_of(stored.document) else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
             if kind == DocumentKind::Lifecycle {
                 let minimum = TransitionMinimum::read(&text).ok();
                 settings.transition_minimum = minimum.map(|minimum| minimum.map_or("", TransitionMinimum::name).into());
             }
-            if let Some(copyable) = Copyable::ALL.into_iter().find(|copyable| kind_of(*copyable) == kind) {
-                settings.texts.insert(copyable, text);
-            }
+            settings.texts.extend(setting::copyable().find(|it| it.1 == kind).map(|(copyable, _)| (copyable, text)));
         }
         Ok(Some(settings))
     }
@@ -180,48 +172,29 @@ impl Provisioner {
     /// Validates the whole change before it writes anything.
     async fn change(&self, change: &BucketChange) -> Result<(), Error> {
         let BucketChange { bucket: name, source, .. } = change;
-        let objects = &self.handler.objects;
-        for (kind, text) in &source.texts {
-            let checked = self.check_text(change, *kind, text).await?;
-            checked.map_err(|why| Error::Invalid(format!("cannot set the {} of bucket {name}: {why}", kind.name())))?;
-        }
-        match &change.existing_id {
-            None => {
-                let (lock, encryption) = (lock_of(source)?, self.encryption_of(name, source)?);
-                if !change.is_dry_run {
-                    objects.make_bucket(name, Versioning::Enabled, lock, self.new_owner(source), encryption).await?;
-                }
+        let handler = &self.handler;
+        let mut documents = Vec::new();
+        for (copyable, kind) in setting::copyable() {
+            let Some(text) = source.texts.get(&copyable) else { continue };
+            let what = copyable.name();
+            let invalid = |why: &str| Error::Invalid(format!("cannot set the {what} of bucket {name}: {why}"));
+            form::check(kind, text, Source::Operator(handler, name)).map_err(|why| invalid(&why.to_string()))?;
+            if kind == DocumentKind::Policy && read_policy(text, name).is_ok_and(|policy| policy.is_public()) {
+                self.check_public_policy(change).await?.map_err(invalid)?;
             }
+            documents.push((kind, Some(text.clone())));
+        }
+        let (held, wanted) = match &change.existing_id {
+            None => (None, Bucket { owner: self.new_owner(source), ..setting::new_bucket(handler, name, source)? }),
             Some(id) => {
-                let bucket = objects.bucket(name).await?;
-                if id_of(&bucket) != *id {
+                let held = handler.objects.bucket(name).await?;
+                if id_of(&held) != *id {
                     return Err(Error::Conflict(format!("bucket {name} was deleted and created again; try again")));
                 }
-                if !change.is_dry_run && bucket.versioning != Versioning::Enabled {
-                    objects.set_versioning(name, Versioning::Enabled).await?;
-                }
+                (Some(held.clone()), Bucket { versioning: Versioning::Enabled, ..held })
             }
-        }
-        for (kind, text) in source.texts.iter().filter(|_| !change.is_dry_run) {
-            self.handler.book.change(objects, name, kind_of(*kind), &|_| Some(text.clone())).await?;
-        }
-        Ok(())
-    }
-
-    /// The inner error says why the S3 API would refuse the text.
-    async fn check_text(&self, change: &BucketChange, kind: Copyable, text: &str) -> Result<Result<(), String>, Error> {
-        let message = |error: S3Error| error.message().unwrap_or(error.code().as_str()).to_owned();
-        Ok(match kind {
-            Copyable::Cors | Copyable::Tags => check_document(kind_of(kind), text),
-            Copyable::Lifecycle => check_document(DocumentKind::Lifecycle, text).and_then(|()| {
-                let parsed = from_xml(text);
-                parsed.and_then(|parsed| lifecycle::check_new(&self.handler, &parsed)).map_err(message)
-            }),
-            Copyable::Policy => match policy::check(text, &change.bucket, &self.handler.accounts.now().users) {
-                Ok(true) => self.check_public_policy(change).await?.map_err(str::to_owned),
-                checked => checked.map(drop).map_err(message),
-            },
-        })
+        };
+        if change.is_dry_run { Ok(()) } else { Box::pin(setting::write(handler, held, wanted, documents)).await }
     }
 
     /// A copied policy must not admit anonymous clients that either bucket keeps out.
@@ -247,16 +220,6 @@ impl Provisioner {
         Some(if is_renamed { self.handler.first_user.to_string() } else { owner.name.clone() })
     }
 
-    fn encryption_of(&self, bucket: &str, source: &BucketSettings) -> Result<Option<DefaultEncryption>, Error> {
-        let Some(EncryptionSetting { key, uses_bucket_key }) = &source.default_encryption else { return Ok(None) };
-        let keys = self.handler.objects.keys();
-        let checked = keys.check().and_then(|()| key.as_deref().map_or(Ok(()), |key| keys.check_name(key)));
-        checked
-            .map_err(|why| Error::Invalid(format!("cannot set the default encryption of bucket {bucket}: {why}")))?;
-        let encryption = key.as_deref().map_or_else(Encryption::by_store, Encryption::by_key);
-        Ok(Some(DefaultEncryption { encryption, uses_bucket_key: *uses_bucket_key }))
-    }
-
     async fn fingerprints(&self, salt: &str) -> Result<Vec<Fingerprint>, Error> {
         let S3Handler { objects, accounts, .. } = &self.handler;
         let list = accounts.carry_out(AccountRequest::List).await?.accounts.unwrap_or_default();
@@ -267,42 +230,4 @@ impl Provisioner {
 
 fn id_of(bucket: &Bucket) -> String {
     bucket.id.0.as_simple().to_string()
-}
-
-fn kind_of(copyable: Copyable) -> DocumentKind {
-    match copyable {
-        Copyable::Policy => DocumentKind::Policy,
-        Copyable::Lifecycle => DocumentKind::Lifecycle,
-        Copyable::Cors => DocumentKind::Cors,
-        Copyable::Tags => DocumentKind::Tags,
-    }
-}
-
-fn retention_setting(DefaultRetention { mode, period }: DefaultRetention) -> RetentionSetting {
-    let (Period::Days(count) | Period::Years(count)) = period;
-    RetentionSetting { mode: mode.name().into(), period: count, is_in_years: matches!(period, Period::Years(_)) }
-}
-
-fn lock_of(source: &BucketSettings) -> Result<Option<BucketLock>, Error> {
-    let parse = |setting: &RetentionSetting| {
-        let period = if setting.is_in_years { Period::Years(setting.period) } else { Period::Days(setting.period) };
-        let mode = RetentionMode::named(&setting.mode).filter(|_| period.is_valid());
-        let mode = mode.ok_or_else(|| Error::Invalid(format!("invalid default retention: {setting:?}")))?;
-        Ok::<_, Error>(DefaultRetention { mode, period })
-    };
-    let default_retention = source.default_retention.as_ref().map(parse).transpose()?;
-    Ok(source.object_lock.then_some(BucketLock { default_retention }))
-}
-
-fn encryption_setting(default: &DefaultEncryption) -> Result<EncryptionSetting, Error> {
-    let key = match &default.encryption.method {
-        EncryptionMethod::Store => None,
-        EncryptionMethod::Named(name) => Some(name.clone()),
-        EncryptionMethod::Customer(_) | EncryptionMethod::Later(_) => {
-            return Err(Error::Invalid(
-                "the bucket's default encryption was set by a newer release; upgrade this store".into(),
-            ));
-        }
-    };
-    Ok(EncryptionSetting { key, uses_bucket_key: default.uses_bucket_key })
 }

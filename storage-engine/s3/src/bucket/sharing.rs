@@ -2,7 +2,7 @@
 //!
 //! It has no task of its own, and works only while a replicator asks. `rounds` finds the names that need work, `local` reads
 //! one, `follow` brings it up to date with the peers, and `write` stores the result. It is part of `s3` because settings are
-//! validated as a client's are (`values`), and must pass through the cache that authorizes requests.
+//! validated as a client's are (`form`), and must pass through the cache that authorizes requests.
 //! `claims` and `bind` apply the claims of teams through the same reads and writes.
 mod bind;
 mod bindings;

@@ -140,8 +140,12 @@ impl KnownRules {
             None => HeldPolicy::None,
             Some(Ok(policy)) => HeldPolicy::Policy(policy),
             Some(Err(why)) => {
-                storage_core::warn!(bucket = name, why, "The stored bucket policy is invalid. Replace it.");
-                HeldPolicy::Unusable(why)
+                storage_core::warn!(
+                    bucket = name,
+                    why = why.to_string(),
+                    "The stored bucket policy is invalid. Replace it."
+                );
+                HeldPolicy::Unusable(why.to_string())
             }
         };
         self.log_warnings(bucket.id, name, &policy);
@@ -237,7 +241,7 @@ impl Known {
 ///
 /// # Errors
 /// A message that says which part is invalid or unsupported.
-pub fn read_policy(text: &str, bucket: &str) -> Result<Policy, String> {
-    let document: Value = serde_json::from_str(text).map_err(|_| "Policies must be valid JSON.")?;
-    Policy::parse(&document, Owner::Bucket(bucket))
+pub fn read_policy(text: &str, bucket: &str) -> anyhow::Result<Policy> {
+    let document: Value = serde_json::from_str(text).map_err(|_| anyhow::anyhow!("Policies must be valid JSON."))?;
+    Policy::parse(&document, Owner::Bucket(bucket)).map_err(anyhow::Error::msg)
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use storage_core::access::Acl;
 use storage_core::access::acl::Grantee;
 use storage_model::version::{AccessList, Hlc};
-use storage_object::{Bucket, DocumentKind, Error, Objects};
+use storage_object::{Bucket, BucketDocument, DocumentKind, Error, Objects};
 
 /// Appended to the name of an earlier user. The CLI and resources do not allow parentheses in names.
 const DELETED: &str = "(deleted)";
@@ -91,14 +91,18 @@ impl RecreatedUsers {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn read(&self, objects: &Objects, bucket: &str, kind: DocumentKind) -> Result<Option<String>, Error> {
-        let Some(document) = objects.stamped_document(bucket, kind).await? else { return Ok(None) };
-        let written = document.stamp.hlc;
-        Ok(document.text.map(|text| match kind {
+        Ok(objects.stamped_document(bucket, kind).await?.and_then(|document| self.text_of(document)))
+    }
+
+    /// Like [`Self::read`], for a configuration that was already read.
+    pub fn text_of(&self, BucketDocument { kind, stamp, text }: BucketDocument) -> Option<String> {
+        let written = stamp.hlc;
+        text.map(|text| match kind {
             _ if self.since.is_empty() => text,
             DocumentKind::Acl => self.acl(&text, written).to_text(),
             DocumentKind::Policy => self.policy(&text, written).unwrap_or(text),
             _ => text,
-        }))
+        })
     }
 
     /// A bucket policy without what it grants to earlier users, or `None` if it is unchanged. What it denies to a name

@@ -190,9 +190,6 @@ impl Buckets {
         change: &(dyn Fn(Option<&BucketDocument>) -> Option<BucketDocument> + Sync),
     ) -> Result<bool, Error> {
         let bucket = self.bucket_by_name(name).await?;
-        if kind.is_replicated() {
-            self.unconfigured.set(bucket.id, false);
-        }
         for _ in 0..RACES_MAX {
             let held = self.stored_document(&bucket, kind).await?;
             let Some(document) = change(held.as_ref().map(|(document, _)| document)) else { return Ok(false) };
@@ -203,17 +200,11 @@ impl Buckets {
                 let why = format!("the bucket's {} exceeds the limit of {TEXT_BYTES_MAX} bytes", kind.name());
                 return Err(Error::Invalid(why));
             }
-            let _changing = self.system.sets.activity.changing(name);
             let seen = held.map(|(_, order)| order);
-            let swapped =
-                self.system.swap_document(&key(bucket.id, kind), seen.as_ref(), Some(&write(&document))).await;
-            if kind == DocumentKind::Lifecycle {
-                self.lifecycles.forget(bucket.id);
-            }
-            match swapped {
+            match self.swap_bucket_document(&bucket, &document, None, seen.as_ref()).await {
                 Err(err) if is_race(&err) => {}
                 Err(err) => return Err(err),
-                Ok(_) => return self.confirm_bucket(&bucket).await.map(|()| true),
+                Ok(()) => return self.confirm_bucket(&bucket).await.map(|()| true),
             }
         }
         Err(Error::Unavailable(format!(
@@ -234,13 +225,8 @@ impl Buckets {
         Ok(self.stored_document(bucket, kind).await?.map(|(document, _)| document))
     }
 
-    /// Returns the kinds of configuration that were ever set for a bucket.
-    pub(crate) async fn stored_kinds(&self, bucket: &Bucket) -> Result<Vec<DocumentKind>, Error> {
-        Ok(self.stored_documents(bucket.id).await?.into_keys().collect())
-    }
-
     /// Reads all configurations of a bucket in one scan.
-    pub(super) async fn stored_documents(
+    pub(crate) async fn stored_documents(
         &self,
         bucket: BucketId,
     ) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error> {
@@ -256,8 +242,8 @@ impl Buckets {
         Ok(all)
     }
 
-    /// Writes a peer's configuration, if the stored one is still in the state `seen`. The bucket need not exist yet.
-    pub(crate) async fn swap_shared_document(
+    /// Writes a configuration, if the stored one is still in the state `seen`. The bucket need not exist yet.
+    pub(crate) async fn swap_bucket_document(
         &self,
         bucket: &Bucket,
         document: &BucketDocument,

@@ -2,28 +2,24 @@
 //!
 //! A setting that protects data is applied or fails the request. Lifecycle and notification rules that need a tier or a
 //! target that this store lacks are left out and reported.
-use super::settings::{BucketMirror, Copyable};
-use super::{Provisioner, kind_of, lock_of};
-use crate::bucket::form::check_document;
-use crate::bucket::{lifecycle, notification, policy};
+use super::settings::BucketMirror;
+use crate::bucket::form::{self, Source, message};
+use crate::bucket::{lifecycle, notification, setting};
 use crate::handler::S3Handler;
 use crate::request::text::{from_xml, to_xml};
 use anyhow::anyhow;
-use s3s::S3Error;
-use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, PublicAccessBlockConfiguration};
+use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
 use storage_core::lifecycle::TransitionMinimum;
 use storage_object::{Bucket, DocumentKind, Error, Quota, Versioning};
 use storage_services::event::{Notifications, RuleError, SendRule};
 
 /// Validates all settings, and then writes those that differ. Returns one message for each part that was left out.
-pub(super) async fn apply(provisioner: &Provisioner, wanted: &BucketMirror) -> Result<Vec<String>, Error> {
-    let handler = &provisioner.handler;
+pub(super) async fn apply(handler: &S3Handler, wanted: &BucketMirror) -> Result<Vec<String>, Error> {
     let objects = &handler.objects;
     let name = wanted.bucket.as_str();
     let invalid = |why: anyhow::Error| Error::Invalid(format!("cannot copy the settings of bucket {name}: {why}"));
     let mut skipped = Vec::new();
-    let lock = lock_of(&wanted.source)?;
-    let encryption = provisioner.encryption_of(name, &wanted.source)?;
+    let bucket = setting::new_bucket(handler, name, &wanted.source)?;
     let documents = documents(handler, wanted, &mut skipped).map_err(invalid)?;
     let notifications = notifications(handler, wanted, &mut skipped).map_err(invalid)?;
     let existing = match objects.bucket(name).await {
@@ -35,28 +31,15 @@ pub(super) async fn apply(provisioner: &Provisioner, wanted: &BucketMirror) -> R
         return Ok(skipped);
     }
 
-    let bucket = match existing {
-        Some(bucket) => bucket,
-        None => objects.make_bucket(name, wanted.versioning(), lock, None, encryption.clone()).await?,
-    };
-    if bucket.versioning != wanted.versioning() {
-        objects.set_versioning(name, wanted.versioning()).await?;
-    }
-    if let Some(lock) = lock.filter(|lock| bucket.lock != Some(*lock)) {
-        objects.set_lock(name, lock).await?;
-    }
-    if bucket.encryption != encryption {
-        objects.set_encryption(name, encryption).await?;
-    }
-    let bytes = wanted.quota_bytes.map_or(bucket.quota.bytes, |bytes| (bytes > 0).then_some(bytes));
-    if bucket.quota.bytes != bytes {
-        objects.set_quota(name, Quota { bytes, ..bucket.quota }).await?;
-    }
+    let quota = existing.as_ref().unwrap_or(&bucket).quota;
+    let bytes = wanted.quota_bytes.map_or(quota.bytes, |bytes| (bytes > 0).then_some(bytes));
+    let bucket = Bucket { versioning: wanted.versioning(), quota: Quota { bytes, ..quota }, ..bucket };
+    let mut changed = Vec::new();
     for (kind, text) in documents {
-        if objects.bucket_document(name, kind).await? != text {
-            handler.book.change(objects, name, kind, &|_| text.clone()).await?;
-        }
+        let held = if existing.is_some() { objects.bucket_document(name, kind).await? } else { None };
+        changed.extend((held != text).then_some((kind, text)));
     }
+    setting::write(handler, existing, bucket, changed).await?;
     if handler.events.rules(objects, name).await? != notifications {
         handler.events.set_rules(objects, name, &notifications).await?;
     }
@@ -88,38 +71,24 @@ fn check_existing(bucket: &Bucket, wanted: &BucketMirror) -> anyhow::Result<()> 
     Err(anyhow!("it has {setting} here but not at the old store; enable {setting} there"))
 }
 
-fn message(error: S3Error) -> anyhow::Error {
-    anyhow!("{}", error.message().unwrap_or("the XML does not match its schema"))
-}
-
-/// Returns the validated bucket configurations in the order in which they must be written.
+/// Returns the validated bucket configurations.
 fn documents(
     handler: &S3Handler,
     wanted: &BucketMirror,
     skipped: &mut Vec<String>,
 ) -> anyhow::Result<Vec<(DocumentKind, Option<String>)>> {
+    let BucketMirror { bucket, source, public_access_block, .. } = wanted;
+    let copied = setting::copyable().map(|(copyable, kind)| (copyable.name(), kind, source.texts.get(&copyable)));
     let mut all = Vec::new();
-    for kind in Copyable::ALL {
-        let checked = match (kind, wanted.source.texts.get(&kind)) {
-            (_, None) => Ok(None),
-            (Copyable::Lifecycle, Some(text)) => {
-                usable_lifecycle(handler, text, wanted.source.transition_minimum.as_deref(), skipped)
-            }
-            (Copyable::Policy, Some(text)) => policy::check(text, &wanted.bucket, &handler.accounts.now().users)
-                .map(|_| Some(text.clone()))
-                .map_err(message),
-            (Copyable::Cors | Copyable::Tags, Some(text)) => {
-                check_document(kind_of(kind), text).map(|()| Some(text.clone())).map_err(anyhow::Error::msg)
-            }
-        };
-        all.push((kind_of(kind), checked.map_err(|why| anyhow!("{}: {why}", kind.name()))?));
+    for (name, kind, text) in
+        copied.chain([("public access block", DocumentKind::PublicAccess, public_access_block.as_ref())])
+    {
+        let checked = text.map_or(Ok(None), |text| match kind {
+            DocumentKind::Lifecycle => usable_lifecycle(handler, text, source.transition_minimum.as_deref(), skipped),
+            _ => form::check(kind, text, Source::Operator(handler, bucket)).map(|()| Some(text.clone())),
+        });
+        all.push((kind, checked.map_err(|why| anyhow!("{name}: {why}"))?));
     }
-    let block = wanted.public_access_block.as_deref().map(from_xml::<PublicAccessBlockConfiguration>).transpose();
-    let block = block.map_err(|error| anyhow!("public access block: {}", message(error)))?;
-    // A public policy must never be active without the block that restricts it.
-    let restricts = block.is_some_and(|block| block.restrict_public_buckets == Some(true));
-    let position = if restricts { 0 } else { all.len() };
-    all.insert(position, (DocumentKind::PublicAccess, wanted.public_access_block.clone()));
     Ok(all)
 }
 

@@ -2,6 +2,7 @@
 use super::local::{self, Local};
 use super::values;
 use super::write::Change;
+use crate::bucket::setting;
 use crate::handler::S3Handler;
 use anyhow::{Context, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +120,7 @@ impl Case {
 
     /// Returns the obstacle of a bucket whose default encryption needs a master key that the store was not given.
     fn lacking_key(&self, handler: &S3Handler) -> Option<Obstacle> {
-        let why = values::check_keys(handler, &self.local.stored.held.as_ref()?.bucket).err()?;
+        let why = setting::check_keys(handler, &self.local.stored.held.as_ref()?.bucket).err()?;
         (!matches!(why, KeyError::Missing(_))).then(|| Obstacle::LacksKey(why.to_string()))
     }
 

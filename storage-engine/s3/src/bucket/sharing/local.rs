@@ -1,6 +1,6 @@
 //! Reads one bucket name of this store as a notice, and reads a peer's notice in terms of this store's users.
 use super::{expiry, values};
-use crate::bucket::inventory;
+use crate::bucket::{inventory, setting};
 use crate::handler::S3Handler;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -69,12 +69,10 @@ fn shared_bucket(handler: &S3Handler, held: &StoredBucket, stored: &StoredName, 
         text,
         ..Register::default()
     };
-    for setting in
-        [Setting::Owner, Setting::Team, Setting::Lock, Setting::Retention, Setting::Encryption, Setting::Quota]
-    {
+    for setting in setting::FIELDS {
         let text = match setting {
             Setting::Team => held.team().map(|team| json!(team).to_string()),
-            _ => values::field(handler, &held.bucket, setting),
+            _ => setting::field(handler, &held.bucket, setting),
         };
         let stamp = sharing.stamps.get(&setting).cloned();
         if text.is_some() || stamp.is_some() {
@@ -82,7 +80,7 @@ fn shared_bucket(handler: &S3Handler, held: &StoredBucket, stored: &StoredName, 
         }
     }
     bucket.settings.extend(sharing.owner.clone().map(|owner| (Setting::Owner, owner)));
-    for (setting, kind) in values::DOCUMENTS {
+    for (setting, kind, _) in setting::DOCUMENTS {
         let Some(found) = stored.documents.get(&kind) else { continue };
         let text = match found.document.text.clone() {
             Some(text) if setting == Setting::Expiry => expiry::without_transitions(&text).unwrap_or(Some(text)),

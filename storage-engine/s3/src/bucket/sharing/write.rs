@@ -4,17 +4,15 @@
 //! crash leaves nothing that a client can see. Every write is a compare-and-set, so a client's concurrent change is kept.
 use super::local::Local;
 use super::values;
+use crate::bucket::setting;
 use crate::handler::S3Handler;
-use crate::request::text::from_xml;
 use futures::future::join_all;
-use s3s::dto::PublicAccessBlockConfiguration;
-use storage_core::access::{Acl, Ownership};
 use storage_core::seal::KeyError;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::team_buckets::Team;
 use storage_model::version::{Hlc, Origin, Stamp};
 use storage_object::bucket::state::Sharing;
-use storage_object::{Bucket, BucketDocument, DocumentKind, Error, Quota};
+use storage_object::{Bucket, BucketDocument, Error, Quota};
 
 /// The validated writes that give a bucket its wanted state.
 pub struct Change {
@@ -50,17 +48,17 @@ impl Change {
                 change.refused = Some(format!("the {}: {why}", setting.name()));
             }
         }
-        change.documents.sort_by_key(|(document, _)| write_order(document));
+        change.documents.sort_by_key(|(document, _)| setting::write_order(document.kind, document.text.as_deref()));
         change
     }
 
     fn set(&mut self, handler: &S3Handler, local: &Local, setting: Setting, value: &Register) -> anyhow::Result<()> {
         values::check_register(setting, value, handler.objects.now_millis())?;
-        let Some((_, kind)) = values::DOCUMENTS.into_iter().find(|(it, _)| *it == setting) else {
+        let Some(kind) = setting::kind_of(setting) else {
             if setting == Setting::Team {
                 self.set_team(handler, value.text.as_deref().map(values::team).transpose()?);
             } else {
-                values::set_field(handler, &mut self.bucket, setting, value)?;
+                setting::set_field(handler, &mut self.bucket, setting, value)?;
             }
             if setting == Setting::Owner {
                 self.sharing.owner = Some(value.clone());
@@ -92,7 +90,7 @@ impl Change {
 
     /// Checks that the store can encrypt the objects of the changed bucket.
     pub fn check_keys(&self, handler: &S3Handler) -> Result<(), KeyError> {
-        values::check_keys(handler, &self.bucket)
+        setting::check_keys(handler, &self.bucket)
     }
 
     fn changes_record(&self, local: &Local) -> bool {
@@ -111,7 +109,7 @@ impl Change {
         let mut writes = Vec::new();
         for (document, as_sent) in &self.documents {
             let seen = local.stored.documents.get(&document.kind).map(|held| &held.order);
-            writes.push(Box::pin(objects.swap_shared_document(&self.bucket, document, as_sent.as_ref(), seen)));
+            writes.push(Box::pin(objects.swap_bucket_document(&self.bucket, document, as_sent.as_ref(), seen)));
         }
         let held = local.stored.held.as_ref();
         if held.is_none() {
@@ -133,25 +131,5 @@ impl Change {
             return handler.book.changing(self.bucket.id, write).await;
         }
         write.await
-    }
-}
-
-/// Sorts a restriction before the policy and the ACL that it restricts, and the end of a restriction after them.
-fn write_order(document: &BucketDocument) -> u8 {
-    let text = document.text.as_deref();
-    match document.kind {
-        DocumentKind::PublicAccess => {
-            let block: PublicAccessBlockConfiguration = text.and_then(|text| from_xml(text).ok()).unwrap_or_default();
-            match (block.restrict_public_buckets == Some(true), block.ignore_public_acls == Some(true)) {
-                (true, true) => 0,
-                (true, false) => 2,
-                (false, _) => 4,
-            }
-        }
-        DocumentKind::Ownership if text.is_none_or(|text| text == Ownership::Enforced.name()) => 0,
-        DocumentKind::Acl if text.is_none_or(|text| !Acl::of_text(text).is_public()) => 1,
-        DocumentKind::Policy => 3,
-        DocumentKind::Acl => 5,
-        _ => 6,
     }
 }
