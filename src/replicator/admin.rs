@@ -194,7 +194,8 @@ struct LostQuery {
 }
 
 async fn lost(State(replicator): State<Arc<Replicator>>, Query(query): Query<LostQuery>) -> impl IntoResponse {
-    RouteGroup::Store.respond(replicator.restorer.report(query.after.as_deref()).await.map_err(AdminError::Unavailable))
+    let report = replicator.restorer.report(query.after.as_deref()).await;
+    RouteGroup::Store.respond(report.map_err(|why| AdminError::Unavailable(why.to_string())))
 }
 
 /// The query parameters of a verify request.

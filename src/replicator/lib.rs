@@ -520,7 +520,7 @@ impl Replicator {
         let links = self.status.reports();
         let (store, store_unknown) = match self.health.store() {
             Ok(store) => (store, None),
-            Err(why) => (None, Some(why)),
+            Err(why) => (None, Some(why.to_string())),
         };
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
@@ -632,7 +632,7 @@ impl Replicator {
     /// # Errors
     /// Returns a message that says why there is nothing to compare.
     pub fn job_report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
-        self.jobs.report(job)
+        Some(self.jobs.report(job)?.map_err(|why| why.to_string()))
     }
 
     /// Stops every job for which `stays` returns false and deletes its progress. Completed repairs remain.

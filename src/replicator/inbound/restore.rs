@@ -64,11 +64,9 @@ impl Restorer {
     ///
     /// # Errors
     /// A message that says why the list is unknown.
-    pub async fn report(&self, after: Option<&str>) -> Result<LostReport, String> {
-        if self.store.external().is_some() {
-            return Err("an external store does not report lost data; use its own tools".into());
-        }
-        let page = self.store.lost_versions(after).await.map_err(|e| e.to_string())?.ok_or(OLDER_STORE)?;
+    pub async fn report(&self, after: Option<&str>) -> anyhow::Result<LostReport> {
+        ensure!(self.store.external().is_none(), "an external store does not report lost data; use its own tools");
+        let page = self.store.lost_versions(after).await?.context(OLDER_STORE)?;
         let attempts = self.attempts.lock();
         let report = |lost: LostEntry| LostVersionReport {
             reason: attempts.failure(&lost).map(String::from),

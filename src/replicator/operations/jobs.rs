@@ -68,7 +68,7 @@ impl Jobs {
     ///
     /// # Errors
     /// Returns a message that says why there is nothing to compare.
-    pub fn report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
+    pub fn report(&self, job: &str) -> Option<anyhow::Result<VerifyReport>> {
         let request = self.request(job)?;
         let now = self.clock.now_millis();
         Some(self.links(&request).map(|links| self.entries.borrow().report(job, &request, &links, now)))
@@ -93,7 +93,7 @@ impl Jobs {
     ///
     /// # Errors
     /// Returns a message that says why no link matches.
-    pub fn links(&self, request: &JobRequest) -> Result<Vec<(LinkName, LinkView)>, String> {
+    pub fn links(&self, request: &JobRequest) -> anyhow::Result<Vec<(LinkName, LinkView)>> {
         let is_meant = |peer: &str| request.peer.as_ref().is_none_or(|wanted| wanted == peer);
         let mut links = Vec::new();
         for ActiveLink { name, mut view, .. } in self.links.active() {
@@ -101,12 +101,12 @@ impl Jobs {
                 continue;
             }
             let own = &mut view.rule.filter.prefix;
-            *own = narrow_prefix(own, &request.prefix)?;
+            *own = narrow_prefix(own, &request.prefix).map_err(anyhow::Error::msg)?;
             links.push((name, view));
         }
         if links.is_empty() {
             let peer = request.peer.as_ref().map(|p| format!(" to Peer {p}")).unwrap_or_default();
-            return Err(format!("rule {} has no running link{peer} at this site", request.rule));
+            anyhow::bail!("rule {} has no running link{peer} at this site", request.rule);
         }
         Ok(links)
     }

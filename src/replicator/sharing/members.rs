@@ -202,14 +202,14 @@ impl Members {
     }
 
     /// Records the result of an exchange of accounts. `Ok` has the milliseconds for which the member has lacked a change.
-    pub fn note_accounts(&self, peer: &str, result: Result<Option<u64>, String>) {
+    pub fn note_accounts(&self, peer: &str, result: anyhow::Result<Option<u64>>) {
         let now = self.clock.now_millis();
         self.with(peer, |_, known| {
             if let Ok(lag_millis) = result {
                 known.accounts_alike_at = Some(now.saturating_sub(lag_millis.map_or(0, |lag| lag.max(1))));
                 known.are_accounts_behind = lag_millis.is_some();
             }
-            known.accounts_error = result.err();
+            known.accounts_error = result.err().map(|why| why.to_string());
         });
     }
 

@@ -196,10 +196,10 @@ impl SharedAccounts {
                 match self.status(&peer, error.is_none()).await {
                     Ok(status) => {
                         let conflicts = (!status.problems.is_empty()).then(|| status.problems.join("; "));
-                        let error = error.or(status.error).or(conflicts);
+                        let error = error.or(status.error).or(conflicts).map(anyhow::Error::msg);
                         self.members.note_accounts(&peer, error.map_or(Ok(status.lag_millis), Err));
                     }
-                    Err(error) => self.members.note_accounts(&peer, Err(error.to_string())),
+                    Err(error) => self.members.note_accounts(&peer, Err(error)),
                 }
                 if is_asked {
                     checks.end(begun);

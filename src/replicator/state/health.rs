@@ -53,7 +53,19 @@ impl<T: Clone> LastSeen<T> {
 }
 
 /// The health of the store, or why it is unknown. `Ok(None)` is a kind of store that does not report its health.
-type StoreState = Result<Option<StoreReport>, String>;
+type StoreState = Result<Option<StoreReport>, Unknown>;
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub(crate) enum Unknown {
+    #[error("the store has not reported its health yet")]
+    NotYet,
+    #[error("the last report of the store is {0} s old")]
+    Outdated(u64),
+    #[error("the store did not answer within {} s", STORE_TIMEOUT.as_secs())]
+    Silent,
+    #[error("{0}")]
+    Failed(String),
+}
 
 /// Whether the store has answered, but does not know its redundancy yet.
 fn is_comparing(state: &StoreState) -> bool {
@@ -78,9 +90,9 @@ impl Health {
     /// Returns the result of the latest check of the store, unless it is too old.
     pub(crate) fn store(&self) -> StoreState {
         match self.store.get() {
-            None => Err("the store has not reported its health yet".into()),
+            None => Err(Unknown::NotYet),
             Some((asked_at, _)) if asked_at.elapsed() > STORE_AGE_MAX => {
-                Err(format!("the last report of the store is {} s old", asked_at.elapsed().as_secs()))
+                Err(Unknown::Outdated(asked_at.elapsed().as_secs()))
             }
             Some((_, state)) => state,
         }
@@ -107,8 +119,8 @@ impl Health {
         let asked_at = Instant::now();
         let state = match timeout(STORE_TIMEOUT, request).await {
             Ok(Ok(health)) => Ok(health.map(StoreReport::from)),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("the store did not answer within {} s", STORE_TIMEOUT.as_secs())),
+            Ok(Err(error)) => Err(Unknown::Failed(error.to_string())),
+            Err(_) => Err(Unknown::Silent),
         };
         let mut cached = self.store.lock();
         if cached.as_ref().is_none_or(|(cached_at, _)| *cached_at <= asked_at) {
@@ -176,10 +188,10 @@ mod tests {
         sleep(STORE_EVERY + STORE_TIMEOUT).await;
         assert!(health.store().is_ok(), "a slow regular check leaves no gap");
         sleep(STORE_AGE_MAX).await;
-        assert!(health.store().is_err_and(|why| why.ends_with("s old")));
+        assert!(health.store().is_err_and(|why| why.to_string().ends_with("s old")));
         health.check_store(answer(Duration::ZERO, 3)).await.unwrap();
         health.check_store(pending()).await.unwrap_err();
-        assert!(health.store().is_err_and(|why| why.contains("did not answer")));
+        assert!(health.store().is_err_and(|why| why.to_string().contains("did not answer")));
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,9 +6,10 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The most calls in a batch, and the most that wait for the next one.
 const BATCH_MAX: usize = 512;
+const REASON: &str = "JournalUnavailable";
 
 /// Runs one batch at a time in its own task, so that a cancelled caller does not affect the others.
-pub struct Batcher<I, O>(mpsc::Sender<(I, oneshot::Sender<Result<O, String>>)>);
+pub struct Batcher<I, O>(mpsc::Sender<(I, oneshot::Sender<Result<O, Error>>)>);
 
 impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     /// Starts the task, which ends when the batcher is dropped. `run` returns one output for each input.
@@ -16,7 +17,7 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     where
         F: Future<Output = Result<Vec<O>, journal::Error>> + Send + 'static,
     {
-        let (sender, mut receiver) = mpsc::channel::<(I, oneshot::Sender<Result<O, String>>)>(BATCH_MAX);
+        let (sender, mut receiver) = mpsc::channel::<(I, oneshot::Sender<Result<O, Error>>)>(BATCH_MAX);
         tokio::spawn(async move {
             let mut calls = Vec::new();
             while receiver.recv_many(&mut calls, BATCH_MAX).await > 0 {
@@ -24,7 +25,9 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
                 let batch = run(inputs);
                 match batch.await {
                     Ok(outputs) => replies.into_iter().zip(outputs).for_each(|(reply, out)| _ = reply.send(Ok(out))),
-                    Err(error) => replies.into_iter().for_each(|reply| _ = reply.send(Err(error.to_string()))),
+                    Err(error) => {
+                        replies.into_iter().for_each(|reply| _ = reply.send(Err(unavailable(REASON, &error))))
+                    }
                 }
             }
         });
@@ -36,7 +39,6 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
         let (reply, result) = oneshot::channel();
         // If the task has ended, the reply is dropped, which the next line reports.
         let _ = self.0.send((input, reply)).await;
-        let result = result.await.unwrap_or_else(|_| Err("the process is stopping".into()));
-        result.map_err(|message| unavailable("JournalUnavailable", message))
+        result.await.unwrap_or_else(|_| Err(unavailable(REASON, "the process is stopping")))
     }
 }

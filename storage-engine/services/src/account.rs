@@ -223,7 +223,7 @@ impl Accounts {
         if parts.declared == declared {
             return Ok(false);
         }
-        self.activate(&mut parts, declared, self.moment())?;
+        self.activate(&mut parts, declared, self.moment()).map_err(|error| error.to_string())?;
         Ok(true)
     }
 

@@ -138,7 +138,7 @@ impl Loader {
             }
             let was_open = std::mem::replace(&mut is_open, loaded.is_ok());
             if !was_open || !matches!(loaded, Ok((_, false))) {
-                remote.store.send_replace(Some(loaded.map(|(store, _)| store).map_err(|error| error.to_string())));
+                remote.store.send_replace(Some(loaded.map(|(store, _)| store).map_err(Arc::new)));
             }
             let _ = tokio::time::timeout(RELOAD_INTERVAL, readers.changed()).await;
         }

@@ -8,32 +8,31 @@ use isthmus_store::s3::{Endpoint, Keys};
 /// # Errors
 /// Returns a message that names the file that cannot be read.
 pub async fn endpoint(refs: &Refs, doc: &ForeignDoc) -> Result<Endpoint, String> {
+    let message = |error: anyhow::Error| error.to_string();
     let mut keys = None;
     if let Some(secret) = &doc.credentials_secret {
         let file = |key: &str| FileRef { is_secret: true, name: secret.clone(), key: key.into() };
         keys = Some(Keys {
-            access_key_id: read(refs, &file(CREDENTIALS[0])).await?,
-            secret_access_key: read(refs, &file(CREDENTIALS[1])).await?,
+            access_key_id: read(refs, &file(CREDENTIALS[0])).await.map_err(message)?,
+            secret_access_key: read(refs, &file(CREDENTIALS[1])).await.map_err(message)?,
             // Only temporary credentials have one.
             session_token: read(refs, &file("sessionToken")).await.ok(),
         });
     }
     let ca = match &doc.ca {
-        Some(reference) => Some(read(refs, reference).await?.into_bytes()),
+        Some(reference) => Some(read(refs, reference).await.map_err(message)?.into_bytes()),
         None => None,
     };
     Ok(Endpoint { url: doc.endpoint.clone(), region: doc.region.clone(), path_style: doc.path_style, keys, ca })
 }
 
-async fn read(refs: &Refs, reference: &FileRef) -> Result<String, String> {
-    let path = refs.file(reference).map_err(|error| error.to_string())?;
-    match tokio::fs::read_to_string(&path).await {
-        Ok(text) => match text.trim_start_matches('\u{feff}').trim() {
-            "" => Err(format!("{} is empty; write the value into it", path.display())),
-            value => Ok(value.into()),
-        },
-        Err(error) => Err(format!("cannot read {}: {error}; create the file", path.display())),
-    }
+async fn read(refs: &Refs, reference: &FileRef) -> anyhow::Result<String> {
+    let path = refs.file(reference)?;
+    let text = tokio::fs::read_to_string(&path).await;
+    let text = text.map_err(|error| anyhow::anyhow!("cannot read {}: {error}; create the file", path.display()))?;
+    let value = text.trim_start_matches('\u{feff}').trim();
+    anyhow::ensure!(!value.is_empty(), "{} is empty; write the value into it", path.display());
+    Ok(value.into())
 }
 
 #[cfg(test)]
@@ -50,6 +49,6 @@ mod tests {
         std::fs::write(&path, "\u{feff}key\r\n").unwrap();
         assert_eq!(read(&refs, &file).await.unwrap(), "key");
         std::fs::write(&path, "\n").unwrap();
-        assert!(read(&refs, &file).await.unwrap_err().contains("accessKeyId is empty"));
+        assert!(read(&refs, &file).await.unwrap_err().to_string().contains("accessKeyId is empty"));
     }
 }

@@ -124,7 +124,7 @@ pub(super) struct Links {
     pub is_for_shards: bool,
     pub members: Arc<TermMembers>,
     /// By node, the current session, or why there is none.
-    pub current: watch::Sender<Vec<Result<Arc<Link>, String>>>,
+    pub current: watch::Sender<Vec<Result<Arc<Link>, Arc<io::Error>>>>,
     /// The fence of a later primary, once a node has reported one.
     pub deposed_by: watch::Sender<Option<Fence>>,
     pub slots: OnceLock<Vec<Weak<DriveSlot>>>,
@@ -132,7 +132,8 @@ pub(super) struct Links {
 
 impl Links {
     pub fn new(placement: Placement, fence: Option<Fence>) -> Links {
-        let current = watch::Sender::new(vec![Err("it is not connected".to_owned()); placement.layout.nodes]);
+        let unconnected = Arc::new(io::Error::other("it is not connected"));
+        let current = watch::Sender::new(vec![Err(unconnected); placement.layout.nodes]);
         let (members, deposed_by, slots) = Default::default();
         Links { placement, fence, is_for_shards: false, members, current, deposed_by, slots }
     }
@@ -163,12 +164,12 @@ impl Links {
                         link.close(&why);
                         self.check_slots(node);
                     }
-                    why
+                    io::Error::other(why)
                 }
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "it does not answer".to_owned(),
+                Ok(Err(error)) => error,
+                Err(_) => io::Error::other("it does not answer"),
             };
-            self.current.send_modify(|links| links[node] = Err(why));
+            self.current.send_modify(|links| links[node] = Err(why.into()));
             sleep(TICK).await;
         }
     }

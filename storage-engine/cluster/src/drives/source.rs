@@ -32,7 +32,8 @@ impl NodeSource {
     }
 
     async fn ask(&self, op: SourceOp) -> Result<(Arc<Link>, Reply), OpenError> {
-        let link = self.links.current.borrow()[self.node()].clone().map_err(|why| self.error(Reply::Gone(why)))?;
+        let link = self.links.current.borrow()[self.node()].clone();
+        let link = link.map_err(|why| self.error(Reply::Gone(why.to_string())))?;
         // A drive saves the member list together with its new epoch.
         link.send_members();
         let reply = timeout(OPERATION_MAX, link.ask(Request::Source { slot: self.slot, op })).await;

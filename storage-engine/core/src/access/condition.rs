@@ -6,6 +6,7 @@
 //! values"; Service Authorization Reference, "Condition keys for Amazon S3".
 use super::Facts;
 use super::pattern::Pattern;
+use anyhow::{anyhow, bail, ensure};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use std::net::IpAddr;
@@ -148,11 +149,9 @@ impl Condition {
     ///
     /// # Errors
     /// A message that names the unsupported or invalid operator, key or value.
-    pub fn parse(operator: &str, name: &str, values: &[String], has_variables: bool) -> Result<Condition, String> {
+    pub fn parse(operator: &str, name: &str, values: &[String], has_variables: bool) -> anyhow::Result<Condition> {
         let name = name.to_ascii_lowercase();
-        if !is_known(&name) {
-            return Err(format!("unsupported condition key {name:?}"));
-        }
+        ensure!(is_known(&name), "unsupported condition key {name:?}");
         let (quantifier, plain) = match operator.split_once(':') {
             None => (Quantifier::Only, operator),
             Some(("ForAllValues", plain)) => (Quantifier::Every, plain),
@@ -160,7 +159,7 @@ impl Condition {
             Some(_) => return Err(unknown(operator)),
         };
         if plain == "Null" {
-            let [value] = values else { return Err("the Null operator takes exactly one value".into()) };
+            let [value] = values else { bail!("the Null operator takes exactly one value") };
             let is_absent = Some(boolean(value)?);
             let (tests, is_negated, if_exists) = (Vec::new(), false, false);
             return Ok(Condition { name, is_absent, tests, is_negated, if_exists, quantifier });
@@ -174,7 +173,7 @@ impl Condition {
         let prefix = if name == KMS_KEY { "arn:aws:kms:" } else { "" };
         let values = values.iter().map(|value| value.strip_prefix(prefix).unwrap_or(value));
         let tests = values.map(|value| test(&kind, value, has_variables).ok_or_else(|| unknown(operator))?);
-        let tests = tests.collect::<Result<_, String>>()?;
+        let tests = tests.collect::<anyhow::Result<_>>()?;
         Ok(Condition { name, is_absent: None, tests, is_negated, if_exists, quantifier })
     }
 
@@ -270,8 +269,8 @@ impl Condition {
     }
 }
 
-fn unknown(operator: &str) -> String {
-    format!("unsupported condition operator {operator:?}")
+fn unknown(operator: &str) -> anyhow::Error {
+    anyhow!("unsupported condition operator {operator:?}")
 }
 
 /// The operator of which this one is the opposite, and whether it is one.
@@ -282,7 +281,7 @@ fn positive(operator: &str) -> (String, bool) {
 }
 
 /// `None`: there is no such operator.
-fn test(kind: &str, value: &str, has_variables: bool) -> Option<Result<Test, String>> {
+fn test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<Test>> {
     let comparison = |of: &str| match kind.strip_prefix(of)? {
         "Equals" => Some(Comparison::Equal),
         "LessThan" => Some(Comparison::Less),
@@ -293,14 +292,11 @@ fn test(kind: &str, value: &str, has_variables: bool) -> Option<Result<Test, Str
     };
     if let Some(comparison) = comparison("Numeric") {
         let number = value.parse::<f64>().ok().filter(|number| number.is_finite());
-        return Some(number.map(|n| Test::Number(comparison, n)).ok_or_else(|| format!("{value:?} is not a number")));
+        return Some(number.map(|n| Test::Number(comparison, n)).ok_or_else(|| anyhow!("{value:?} is not a number")));
     }
     if let Some(comparison) = comparison("Date") {
-        return Some(
-            date(value)
-                .map(|d| Test::Date(comparison, d))
-                .ok_or_else(|| format!("{value:?} is not an ISO 8601 date or a Unix time")),
-        );
+        let date = date(value).ok_or_else(|| anyhow!("{value:?} is not an ISO 8601 date or a Unix time"));
+        return Some(date.map(|date| Test::Date(comparison, date)));
     }
     Some(match kind {
         "StringEquals" if !has_variables || !value.contains("${") => Ok(Test::Text(Pattern::exact(value))),
@@ -314,7 +310,7 @@ fn test(kind: &str, value: &str, has_variables: bool) -> Option<Result<Test, Str
         "Bool" => boolean(value).map(Test::Bool),
         "IpAddress" => {
             let network = value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from));
-            network.map(Test::Address).map_err(|_| format!("{value:?} is not an IP address or a CIDR range"))
+            network.map(Test::Address).map_err(|_| anyhow!("{value:?} is not an IP address or a CIDR range"))
         }
         _ => return None,
     })
@@ -334,8 +330,8 @@ fn literal(value: &str) -> String {
     out
 }
 
-fn boolean(value: &str) -> Result<bool, String> {
-    value.to_ascii_lowercase().parse().map_err(|_| format!("{value:?} is neither true nor false"))
+fn boolean(value: &str) -> anyhow::Result<bool> {
+    value.to_ascii_lowercase().parse().map_err(|_| anyhow!("{value:?} is neither true nor false"))
 }
 
 /// A date as ISO 8601 or as seconds since 1970.
@@ -445,7 +441,7 @@ mod tests {
             ("DateEquals", "aws:CurrentTime", "today", "today"),
             ("Bool", "aws:SecureTransport", "yes", "yes"),
         ] {
-            let refused = Condition::parse(operator, name, &[value.to_owned()], true).expect_err(operator);
+            let refused = Condition::parse(operator, name, &[value.to_owned()], true).expect_err(operator).to_string();
             assert!(refused.contains(said), "{refused}");
         }
     }

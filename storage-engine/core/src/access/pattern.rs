@@ -5,6 +5,7 @@
 //!
 //! Source: IAM User Guide, "IAM policy elements: Variables and tags".
 use super::Facts;
+use anyhow::{anyhow, ensure};
 use std::fmt;
 
 /// One part of a pattern.
@@ -28,13 +29,13 @@ impl Pattern {
     ///
     /// # Errors
     /// A message that describes the invalid variable.
-    pub fn parse(text: &str, has_variables: bool) -> Result<Pattern, String> {
+    pub fn parse(text: &str, has_variables: bool) -> anyhow::Result<Pattern> {
         let mut pieces = Vec::new();
         let mut rest = text;
         while let Some(first) = rest.chars().next() {
             if let Some(inner) = rest.strip_prefix("${").filter(|_| has_variables) {
                 let (name, after) =
-                    inner.split_once('}').ok_or_else(|| format!("the variable in {text:?} has no closing brace"))?;
+                    inner.split_once('}').ok_or_else(|| anyhow!("the variable in {text:?} has no closing brace"))?;
                 pieces.push(variable(name)?);
                 rest = after;
                 continue;
@@ -126,7 +127,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-fn variable(name: &str) -> Result<Piece, String> {
+fn variable(name: &str) -> anyhow::Result<Piece> {
     if let "*" | "?" | "$" = name {
         return Ok(Piece::Text(name.into()));
     }
@@ -134,19 +135,13 @@ fn variable(name: &str) -> Result<Piece, String> {
         None => (name, None),
         Some((name, text)) => {
             let text = text.trim().strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
-            (
-                name,
-                Some(
-                    text.ok_or_else(|| format!("the default value of the variable {name:?} must be in single quotes"))?,
-                ),
-            )
+            let unquoted = || anyhow!("the default value of the variable {name:?} must be in single quotes");
+            (name, Some(text.ok_or_else(unquoted)?))
         }
     };
     let name = name.trim().to_ascii_lowercase();
-    match super::condition::is_variable(&name) {
-        true => Ok(Piece::Variable(name, otherwise.map(str::to_owned))),
-        false => Err(format!("unsupported policy variable {name:?}")),
-    }
+    ensure!(super::condition::is_variable(&name), "unsupported policy variable {name:?}");
+    Ok(Piece::Variable(name, otherwise.map(str::to_owned)))
 }
 
 /// Goes back to the last `*` where a piece does not fit, which is enough to find every match.

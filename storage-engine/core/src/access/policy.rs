@@ -7,6 +7,7 @@ mod warnings;
 use super::condition::{CLAIM, Condition};
 use super::pattern::Pattern;
 use super::{AccessRequest, Facts, Nothing, TeamScope, action};
+use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -92,7 +93,7 @@ impl Policy {
     /// A message that says which part is invalid or unsupported.
     pub fn parse(document: &Value, owner: Owner<'_>) -> Result<Policy, String> {
         let document = document.as_object().ok_or("A policy must be a JSON object.")?;
-        only_fields(document, &["Version", "Id", "ID", "Statement"])?;
+        only_fields(document, &["Version", "Id", "ID", "Statement"]).map_err(|why| why.to_string())?;
         let has_variables = match document.get("Version").map(Value::as_str) {
             None => false,
             Some(Some(WITHOUT_VARIABLES)) => false,
@@ -108,10 +109,11 @@ impl Policy {
             return Err(format!("A policy can have at most {STATEMENTS_MAX} statements."));
         }
         let read = |(index, statement): (usize, &Value)| {
-            let statement = statement.as_object().ok_or("A statement must be a JSON object.")?;
+            let statement = statement.as_object().context("A statement must be a JSON object.")?;
             Statement::parse(statement, index, owner, has_variables)
         };
-        let statements = statements.into_iter().enumerate().map(read).collect::<Result<Vec<_>, String>>()?;
+        let statements = statements.into_iter().enumerate().map(read).collect::<anyhow::Result<Vec<_>>>();
+        let statements = statements.map_err(|why| why.to_string())?;
         let reads_tags = statements.iter().any(|statement| statement.conditions.iter().any(Condition::reads_tags));
         Ok(Policy { statements, reads_tags, team_scope: None })
     }
@@ -164,7 +166,7 @@ impl Statement {
         index: usize,
         owner: Owner<'_>,
         has_variables: bool,
-    ) -> Result<Statement, String> {
+    ) -> anyhow::Result<Statement> {
         const FIELDS: [&str; 9] = [
             "Sid",
             "Effect",
@@ -181,24 +183,23 @@ impl Statement {
             None => format!("statement {}", index + 1),
             Some(Value::String(sid)) if sid.is_empty() => format!("statement {}", index + 1),
             Some(Value::String(sid)) => sid.clone(),
-            Some(_) => return Err("Sid must be a string.".into()),
+            Some(_) => bail!("Sid must be a string."),
         };
         let effect = match fields.get("Effect").and_then(Value::as_str) {
             Some("Allow") => Effect::Allow,
             Some("Deny") => Effect::Deny,
-            _ => return Err("Effect must be Allow or Deny.".into()),
+            _ => bail!("Effect must be Allow or Deny."),
         };
         // MinIO ignores the Principal of a user policy, which is harmless only if it is everybody.
-        let names_users = fields.get("Principal").is_some_and(|named| principals(named) != Ok(Principals::Everybody));
+        let names_users =
+            fields.get("Principal").is_some_and(|named| principals(named).ok() != Some(Principals::Everybody));
         let principals = match owner {
             Owner::Bucket(_) => {
                 let Except { named, is_negated } = one_of(fields, "Principal", "NotPrincipal")?;
                 Some(Except { named: principals(named)?, is_negated })
             }
             Owner::Users if names_users || fields.contains_key("NotPrincipal") => {
-                return Err(
-                    "A user policy must not have a Principal: it applies to the users it is attached to.".into()
-                );
+                bail!("A user policy must not have a Principal: it applies to the users it is attached to.");
             }
             Owner::Users => None,
         };
@@ -207,11 +208,10 @@ impl Statement {
         let mut listed_actions = BTreeSet::new();
         let mut other_actions = Vec::new();
         let mut has_every_action = false;
-        for text in words(named).ok_or("Policy has invalid action")? {
+        for text in words(named).context("Policy has invalid action")? {
             let meant = action::named(text);
-            if meant.is_empty() && !action::is_known_elsewhere(text) {
-                return Err(format!("Policy has invalid action: {text:?} is not an S3 action"));
-            }
+            let is_known = !meant.is_empty() || action::is_known_elsewhere(text);
+            ensure!(is_known, "Policy has invalid action: {text:?} is not an S3 action");
             if meant.is_empty() && !is_negated {
                 other_actions.push(text.to_owned());
             }
@@ -231,7 +231,7 @@ impl Statement {
             Except { named: Vec::new(), is_negated: false }
         } else {
             let Except { named, is_negated } = one_of(fields, "Resource", "NotResource")?;
-            let named = words(named).ok_or("Policy has invalid resource")?;
+            let named = words(named).context("Policy has invalid resource")?;
             let named = named.into_iter().map(|text| resource(text, owner, has_variables)).collect::<Result<_, _>>()?;
             Except { named, is_negated }
         };
@@ -303,20 +303,20 @@ fn selects_buckets(fields: &Map<String, Value>) -> bool {
         || named.iter().any(|text| text.starts_with(BUCKET_ARN)) && !named.iter().any(is_all)
 }
 
-fn only_fields(given: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
+fn only_fields(given: &Map<String, Value>, known: &[&str]) -> anyhow::Result<()> {
     match given.keys().find(|name| !known.contains(&name.as_str())) {
-        Some(unknown) => Err(format!("Unknown field {}", unknown.escape_debug())),
+        Some(unknown) => bail!("Unknown field {}", unknown.escape_debug()),
         None => Ok(()),
     }
 }
 
 /// The value of the one field of two that is there.
-fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> Result<Except<&'v Value>, String> {
+fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyhow::Result<Except<&'v Value>> {
     match (fields.get(name), fields.get(negated)) {
         (Some(named), None) => Ok(Except { named, is_negated: false }),
         (None, Some(named)) => Ok(Except { named, is_negated: true }),
-        (None, None) => Err(format!("Missing required field {name}")),
-        (Some(_), Some(_)) => Err(format!("A statement must not have both {name} and {negated}.")),
+        (None, None) => bail!("Missing required field {name}"),
+        (Some(_), Some(_)) => bail!("A statement must not have both {name} and {negated}."),
     }
 }
 
@@ -329,9 +329,9 @@ fn words(value: &Value) -> Option<Vec<&str>> {
     }
 }
 
-fn principals(value: &Value) -> Result<Principals, String> {
+fn principals(value: &Value) -> anyhow::Result<Principals> {
     let invalid = |what: &str| {
-        format!("Invalid principal in policy: {what}; write \"*\" or {{\"AWS\": \"{USER_ARN}<name of the user>\"}}")
+        anyhow!("Invalid principal in policy: {what}; write \"*\" or {{\"AWS\": \"{USER_ARN}<name of the user>\"}}")
     };
     let named = match value {
         Value::String(all) if all == "*" => return Ok(Principals::Everybody),
@@ -349,8 +349,8 @@ fn principals(value: &Value) -> Result<Principals, String> {
     Ok(Principals::Users(users))
 }
 
-fn resource(text: &str, owner: Owner<'_>, has_variables: bool) -> Result<Pattern, String> {
-    let invalid = |why: &str| format!("Policy has invalid resource: {text:?} {why}");
+fn resource(text: &str, owner: Owner<'_>, has_variables: bool) -> anyhow::Result<Pattern> {
+    let invalid = |why: &str| anyhow!("Policy has invalid resource: {text:?} {why}");
     let named = text.strip_prefix(BUCKET_ARN);
     match (owner, named) {
         (Owner::Users, None) if text != "*" => return Err(invalid(&format!("does not begin with {BUCKET_ARN}"))),
@@ -366,8 +366,8 @@ fn resource(text: &str, owner: Owner<'_>, has_variables: bool) -> Result<Pattern
     Pattern::parse(text, has_variables).map_err(|why| invalid(&format!("cannot be parsed: {why}")))
 }
 
-fn conditions(block: &Value, has_variables: bool) -> Result<Vec<Condition>, String> {
-    let invalid = |why: &str| format!("Policy has invalid condition: {why}");
+fn conditions(block: &Value, has_variables: bool) -> anyhow::Result<Vec<Condition>> {
+    let invalid = |why: &str| anyhow!("Policy has invalid condition: {why}");
     let mut conditions = Vec::new();
     for (operator, lines) in block.as_object().ok_or_else(|| invalid("Condition must be a JSON object"))? {
         for (name, values) in lines
@@ -379,7 +379,9 @@ fn conditions(block: &Value, has_variables: bool) -> Result<Vec<Condition>, Stri
                 one => scalar(one).map(|one| vec![one]),
             };
             let values = values.ok_or_else(|| invalid(&format!("{name:?} needs a value or a list of values")))?;
-            conditions.push(Condition::parse(operator, name, &values, has_variables).map_err(|why| invalid(&why))?);
+            conditions.push(
+                Condition::parse(operator, name, &values, has_variables).map_err(|why| invalid(&why.to_string()))?,
+            );
         }
     }
     Ok(conditions)

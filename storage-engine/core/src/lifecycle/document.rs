@@ -1,5 +1,6 @@
 //! Parses lifecycle rules from the S3 XML in which they are set and stored.
 use super::{Covered, Expires, Lifecycle, LifecycleRule, Noncurrent, TransitionMinimum};
+use anyhow::{anyhow, bail};
 use s3s::dto::{self, BucketLifecycleConfiguration, ExpirationStatus, TimestampFormat};
 use s3s::xml::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ impl Lifecycle {
     /// # Errors
     /// The configuration is invalid. None of its rules may be applied then.
     pub fn parse(text: &str) -> Result<Lifecycle, String> {
-        let mut lifecycle = Lifecycle::of(deserialize(text)?)?;
+        let mut lifecycle = Lifecycle::of(deserialize(text).map_err(|why| why.to_string())?)?;
         let minimum = TransitionMinimum::read(text)?;
         lifecycle.rules.iter_mut().for_each(|rule| rule.transition_minimum = minimum);
         Ok(lifecycle)
@@ -21,7 +22,7 @@ impl Lifecycle {
     /// # Errors
     /// A message if the configuration is invalid, or if a filter names a tag key twice.
     pub fn parse_new(text: &str) -> Result<Lifecycle, String> {
-        check_unique_tags(&deserialize(text)?)?;
+        deserialize(text).and_then(|document| check_unique_tags(&document)).map_err(|why| why.to_string())?;
         Lifecycle::parse(text)
     }
 
@@ -31,47 +32,41 @@ impl Lifecycle {
     /// A message that names the invalid rule and value.
     pub fn of(document: BucketLifecycleConfiguration) -> Result<Lifecycle, String> {
         let enabled = document.rules.into_iter().filter(|rule| rule.status.as_str() == ExpirationStatus::ENABLED);
-        Ok(Lifecycle { rules: enabled.map(rule).collect::<Result<_, _>>()? })
+        Ok(Lifecycle { rules: enabled.map(rule).collect::<Result<_, _>>().map_err(|why| why.to_string())? })
     }
 }
 
-fn deserialize(text: &str) -> Result<BucketLifecycleConfiguration, String> {
+fn deserialize(text: &str) -> anyhow::Result<BucketLifecycleConfiguration> {
     let mut deserializer = Deserializer::new(text.as_bytes());
     let document = BucketLifecycleConfiguration::deserialize(&mut deserializer);
     let document = document.and_then(|document| deserializer.expect_eof().map(|()| document));
-    document.map_err(|error| format!("invalid lifecycle configuration: {error}"))
+    document.map_err(|error| anyhow!("invalid lifecycle configuration: {error}"))
 }
 
 /// Checks that no filter names a tag key twice. Stored and replicated configurations skip this check, because earlier
 /// releases accepted such filters. In those configurations the key's last value applies.
-pub fn check_unique_tags(document: &BucketLifecycleConfiguration) -> Result<(), String> {
+pub fn check_unique_tags(document: &BucketLifecycleConfiguration) -> anyhow::Result<()> {
     for and in document.rules.iter().filter_map(|rule| rule.filter.as_ref()?.and.as_ref()) {
         let mut seen = BTreeSet::new();
         let mut keys = and.tags.iter().flatten().map(|tag| tag.key.as_deref().unwrap_or_default());
         if let Some(key) = keys.find(|key| !seen.insert(*key)) {
-            return Err(format!("Duplicate tag key {key:?} in a lifecycle filter. Use one rule for each value."));
+            bail!("Duplicate tag key {key:?} in a lifecycle filter. Use one rule for each value.");
         }
     }
     Ok(())
 }
 
-fn rule(rule: dto::LifecycleRule) -> Result<LifecycleRule, String> {
+fn rule(rule: dto::LifecycleRule) -> anyhow::Result<LifecycleRule> {
     let id = rule.id.unwrap_or_default();
-    let fault = |what: &str| format!("lifecycle rule {id:?} has {what}");
-    let days = |days: Option<i32>| match days {
-        Some(days) => u32::try_from(days).map(Some).map_err(|_| fault("a negative number of days")),
-        None => Ok(None),
-    };
-    let bytes = |bytes: Option<i64>| match bytes {
-        Some(bytes) => u64::try_from(bytes).map(Some).map_err(|_| fault("a negative size")),
-        None => Ok(None),
-    };
+    let fault = |what: &str| anyhow!("lifecycle rule {id:?} has {what}");
+    let days = |days: Option<i32>| days.map(u32::try_from).transpose().map_err(|_| fault("a negative number of days"));
+    let bytes = |bytes: Option<i64>| bytes.map(u64::try_from).transpose().map_err(|_| fault("a negative size"));
     let when = |after: Option<i32>, date: Option<dto::Timestamp>| {
         let date = date.map(|date| millis(&date).ok_or_else(|| fault("a date before 1970"))).transpose()?;
-        Ok::<_, String>(days(after)?.map(Expires::AfterDays).or(date.map(Expires::At)))
+        anyhow::Ok(days(after)?.map(Expires::AfterDays).or(date.map(Expires::At)))
     };
     let older = |after: Option<i32>, kept: Option<i32>| {
-        Ok::<_, String>(Noncurrent { days: days(after)?.unwrap_or(0), kept: days(kept)?.unwrap_or(0) })
+        anyhow::Ok(Noncurrent { days: days(after)?.unwrap_or(0), kept: days(kept)?.unwrap_or(0) })
     };
     let class = |class: Option<dto::TransitionStorageClass>| class.map(|class| class.as_str().to_owned());
     let expiration = rule.expiration.unwrap_or_default();

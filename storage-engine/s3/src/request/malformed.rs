@@ -92,5 +92,7 @@ fn fuzz_policies_of_buckets() {
         "DateLessThan":{"aws:CurrentTime":"2026-01-01T00:00:00Z"},"NumericLessThan":{"s3:max-keys":10}}}]}"#,
         r#"{"Statement":{"Effect":"Deny","NotPrincipal":{"AWS":["arn:aws:iam:::user/a"]},"NotAction":["s3:*"],"NotResource":"*"}}"#,
     ];
-    fuzz("policy", &policies, |bytes| rules::read_policy(&String::from_utf8_lossy(bytes), "b").map(|_| ()));
+    fuzz("policy", &policies, |bytes| {
+        rules::read_policy(&String::from_utf8_lossy(bytes), "b").err().map(|why| why.to_string())
+    });
 }

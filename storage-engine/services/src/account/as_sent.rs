@@ -52,7 +52,7 @@ impl Transaction<'_> {
     /// [`Error::Invalid`] if there is no such key, or if it has no policy.
     pub fn set_key_policy_as_sent(&mut self, access_key: &str, original: &Value) -> Result<(), Error> {
         let mut part = self.draft.table.part(&scope::of_key(&self.draft.table, access_key));
-        let restriction = part.key(access_key).map_err(Error::Invalid)?.restriction.clone();
+        let restriction = part.key(access_key).map_err(super::commands::rejected)?.restriction.clone();
         let restriction = restriction.ok_or_else(|| Error::Invalid(format!("the key {access_key} has no policy")))?;
         self.set_policy_as_sent(&restriction.policy, Some(original))
     }

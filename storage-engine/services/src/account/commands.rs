@@ -5,6 +5,7 @@ use super::managed::{ManagedAccounts, ManagedGroup, ManagedKey, ManagedUser, Sec
 use super::roster::Declaration;
 use super::source::Source;
 use crate::config::SECRET_BYTES_MIN;
+use anyhow::{Context, anyhow, bail, ensure};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -157,7 +158,7 @@ pub struct Dice {
 
 impl GivenKey {
     /// Validates the secret and the expiry time, and fills in what is missing. Returns the key as stored and as shown.
-    pub(super) fn complete(self, user: &str, dice: Dice, now_millis: u64) -> Result<(ManagedKey, NewKey), String> {
+    pub(super) fn complete(self, user: &str, dice: Dice, now_millis: u64) -> anyhow::Result<(ManagedKey, NewKey)> {
         let access_key = self.access_key.unwrap_or(dice.access_key);
         let secret_key = self.secret_key.unwrap_or(Secret(dice.secret_key));
         check_key(Some(&secret_key), self.ends_millis, now_millis)?;
@@ -173,12 +174,12 @@ impl GivenKey {
 }
 
 /// Validates a new secret key and a new expiry time.
-pub(super) fn check_key(secret_key: Option<&Secret>, ends_millis: Option<u64>, now_millis: u64) -> Result<(), String> {
+pub(super) fn check_key(secret_key: Option<&Secret>, ends_millis: Option<u64>, now_millis: u64) -> anyhow::Result<()> {
     if secret_key.is_some_and(|secret| secret.0.len() < SECRET_BYTES_MIN) {
-        return Err(format!("a secret key must have at least {SECRET_BYTES_MIN} bytes"));
+        bail!("a secret key must have at least {SECRET_BYTES_MIN} bytes");
     }
     if ends_millis.is_some_and(|ends| ends <= now_millis) {
-        return Err("the key's expiry time is in the past; choose a later one".into());
+        bail!("the key's expiry time is in the past; choose a later one");
     }
     Ok(())
 }
@@ -190,7 +191,7 @@ impl ManagedAccounts {
     /// # Errors
     /// A message for the operator that says why the request was rejected.
     pub fn change(&mut self, request: AccountRequest, dice: Dice, now_millis: u64) -> Result<Option<NewKey>, String> {
-        self.change_with(&Declaration::default(), request, dice, now_millis)
+        self.change_with(&Declaration::default(), request, dice, now_millis).map_err(|why| why.to_string())
     }
 
     /// Like [`ManagedAccounts::change`], and keeps the accounts of other sites apart from those in `declared`.
@@ -200,7 +201,7 @@ impl ManagedAccounts {
         request: AccountRequest,
         dice: Dice,
         now_millis: u64,
-    ) -> Result<Option<NewKey>, String> {
+    ) -> anyhow::Result<Option<NewKey>> {
         match request {
             AccountRequest::List | AccountRequest::Export => {}
             AccountRequest::Replace { from, mut accounts, kept } => {
@@ -215,7 +216,7 @@ impl ManagedAccounts {
             AccountRequest::AddUser { user, policies, groups, key } => {
                 is_name("user", &user)?;
                 if self.users.contains_key(&user) {
-                    return Err(format!("user {user:?} already exists; change it with `user attach` or `key add`"));
+                    bail!("user {user:?} already exists; change it with `user attach` or `key add`");
                 }
                 let id = Some(dice.user_id.clone());
                 self.users.insert(user.clone(), ManagedUser { policies, groups, id, ..ManagedUser::default() });
@@ -227,7 +228,7 @@ impl ManagedAccounts {
             }
             AccountRequest::DisableUser { user, disabled } => self.user(&user)?.disabled = disabled,
             AccountRequest::Inherit { user } => {
-                let unknown = || format!("no earlier user named {user:?} is recorded, so there is nothing to inherit");
+                let unknown = || anyhow!("no earlier user named {user:?} is recorded, so there is nothing to inherit");
                 // The namesakes that only the marks of object ACLs reveal are not recorded anywhere.
                 let exists = declared.has_user(&user) || self.users.contains_key(&user);
                 (self.history.inherit(&user) || exists).then_some(()).ok_or_else(unknown)?;
@@ -238,7 +239,7 @@ impl ManagedAccounts {
             AccountRequest::AddGroup { group, policies } => {
                 is_name("group", &group)?;
                 if self.groups.contains_key(&group) {
-                    return Err(format!("group {group:?} already exists; change it with `group attach`"));
+                    bail!("group {group:?} already exists; change it with `group attach`");
                 }
                 self.groups.insert(group, ManagedGroup { policies, ..ManagedGroup::default() });
             }
@@ -251,19 +252,17 @@ impl ManagedAccounts {
                 if let Some(held) = self.policies.get(&policy) {
                     is_own("policy", &policy, &held.from)?;
                     if held.is_generated {
-                        return Err(format!(
-                            "policy {policy:?} belongs to a key or a disabled group; change that instead"
-                        ));
+                        bail!("policy {policy:?} belongs to a key or a disabled group; change that instead");
                     }
                 }
                 if self.policies.contains_key(&policy) && !replace {
-                    return Err(format!("policy {policy:?} already exists; pass --replace to overwrite it"));
+                    bail!("policy {policy:?} already exists; pass --replace to overwrite it");
                 }
                 self.policies.entry(policy).or_default().document = document;
             }
             AccountRequest::RemovePolicy { policy } => {
                 let unknown = none("policy", &policy, self.policies.keys());
-                is_own("policy", &policy, &self.policies.get(&policy).ok_or(unknown)?.from)?;
+                is_own("policy", &policy, &self.policies.get(&policy).context(unknown)?.from)?;
                 self.policies.remove(&policy);
             }
             AccountRequest::Attach { to, policies, groups } => {
@@ -272,7 +271,7 @@ impl ManagedAccounts {
                 match held_groups {
                     Some(held) => add(held, groups),
                     None if groups.is_empty() => {}
-                    None => return Err("groups cannot be nested; attach policies to the group instead".into()),
+                    None => bail!("groups cannot be nested; attach policies to the group instead"),
                 }
             }
             AccountRequest::Detach { from, policies, groups } => {
@@ -312,7 +311,7 @@ impl ManagedAccounts {
         }
     }
 
-    fn replace(&mut self, from: &str, mut accounts: ManagedAccounts, kept: Option<Vec<String>>) -> Result<(), String> {
+    fn replace(&mut self, from: &str, mut accounts: ManagedAccounts, kept: Option<Vec<String>>) -> anyhow::Result<()> {
         let source = Some(from.to_owned());
         let is_kept = |user: &String| kept.as_ref().is_some_and(|kept| kept.contains(user));
         let kept_policies: BTreeSet<String> =
@@ -328,17 +327,14 @@ impl ManagedAccounts {
         if !wins
             && let Some(key) = of_new_users.flat_map(|(_, user)| &user.keys).find(|key| keys.contains(&key.access_key))
         {
-            return Err(format!(
-                "the access key {} is already in use; remove it here or at the source",
-                key.access_key
-            ));
+            bail!("the access key {} is already in use; remove it here or at the source", key.access_key);
         }
         merge("user", &mut self.users, users, wins)?;
         merge("group", &mut self.groups, groups, wins)?;
         merge("policy", &mut self.policies, policies, wins)
     }
 
-    fn add_key(&mut self, user: String, given: GivenKey, dice: Dice, now_millis: u64) -> Result<NewKey, String> {
+    fn add_key(&mut self, user: String, given: GivenKey, dice: Dice, now_millis: u64) -> anyhow::Result<NewKey> {
         let (key, shown) = given.complete(&user, dice, now_millis)?;
         self.user(&user)?.keys.push(key);
         Ok(shown)
@@ -349,19 +345,19 @@ impl ManagedAccounts {
         self.keys().any(|key| key.access_key == access_key)
     }
 
-    pub(super) fn user(&mut self, name: &str) -> Result<&mut ManagedUser, String> {
+    pub(super) fn user(&mut self, name: &str) -> anyhow::Result<&mut ManagedUser> {
         let unknown = none("user", name, self.users.keys());
-        let user = self.users.get_mut(name).ok_or(unknown)?;
+        let user = self.users.get_mut(name).context(unknown)?;
         is_own("user", name, &user.from).map(|()| user)
     }
 
-    fn group(&mut self, name: &str) -> Result<&mut ManagedGroup, String> {
+    fn group(&mut self, name: &str) -> anyhow::Result<&mut ManagedGroup> {
         let unknown = none("group", name, self.groups.keys());
-        let group = self.groups.get_mut(name).ok_or(unknown)?;
+        let group = self.groups.get_mut(name).context(unknown)?;
         is_own("group", name, &group.from).map(|()| group)
     }
 
-    pub(super) fn key(&mut self, access_key: &str) -> Result<&mut ManagedKey, String> {
+    pub(super) fn key(&mut self, access_key: &str) -> anyhow::Result<&mut ManagedKey> {
         let mut added = self.added_keys.values_mut().flat_map(|added| &mut added.keys);
         if let Some(key) = added.find(|key| key.access_key == access_key) {
             return Ok(key);
@@ -371,11 +367,11 @@ impl ManagedAccounts {
                 return is_own("user", name, &user.from).map(|()| key);
             }
         }
-        Err(format!("access key {access_key:?} not found among the keys created with the CLI"))
+        bail!("access key {access_key:?} not found among the keys created with the CLI")
     }
 
     /// The policies and groups that somebody has; groups have no groups.
-    fn held(&mut self, holder: &Holder) -> Result<(&mut Vec<String>, Option<&mut Vec<String>>), String> {
+    fn held(&mut self, holder: &Holder) -> anyhow::Result<(&mut Vec<String>, Option<&mut Vec<String>>)> {
         match holder {
             Holder::User(name) => self.user(name).map(|user| (&mut user.policies, Some(&mut user.groups))),
             Holder::Group(name) => self.group(name).map(|group| (&mut group.policies, None)),
@@ -383,14 +379,19 @@ impl ManagedAccounts {
     }
 }
 
+/// Returns the error for a request that was rejected.
+pub(super) fn rejected(why: anyhow::Error) -> storage_object::Error {
+    storage_object::Error::Invalid(why.to_string())
+}
+
 /// The entries that nothing brought.
 fn own<T: Clone>(all: &BTreeMap<String, T>, from: fn(&T) -> &Option<String>) -> BTreeMap<String, T> {
     all.iter().filter(|(_, one)| from(one).is_none()).map(|(name, one)| (name.clone(), one.clone())).collect()
 }
 
-fn is_own(what: &str, name: &str, from: &Option<String>) -> Result<(), String> {
+fn is_own(what: &str, name: &str, from: &Option<String>) -> anyhow::Result<()> {
     match from {
-        Some(from) => Err(format!("the {what} {name} comes from {from}; change it there")),
+        Some(from) => bail!("the {what} {name} comes from {from}; change it there"),
         None => Ok(()),
     }
 }
@@ -401,11 +402,11 @@ fn merge<T>(
     held: &mut BTreeMap<String, T>,
     brought: BTreeMap<String, T>,
     wins: bool,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     for (name, one) in brought {
         is_name(what, &name)?;
         if held.contains_key(&name) && !wins {
-            return Err(format!("{what} {name:?} already exists at this site; remove it here or at the source"));
+            bail!("{what} {name:?} already exists at this site; remove it here or at the source");
         }
         held.insert(name, one);
     }
@@ -420,14 +421,12 @@ fn add(held: &mut Vec<String>, more: Vec<String>) {
     }
 }
 
-fn take(held: &mut Vec<String>, names: &[String]) -> Result<(), String> {
-    match names.iter().find(|name| !held.contains(name)) {
-        Some(absent) => Err(format!("{absent:?} is not attached; currently attached: [{}]", held.join(", "))),
-        None => {
-            held.retain(|name| !names.contains(name));
-            Ok(())
-        }
+fn take(held: &mut Vec<String>, names: &[String]) -> anyhow::Result<()> {
+    if let Some(absent) = names.iter().find(|name| !held.contains(name)) {
+        bail!("{absent:?} is not attached; currently attached: [{}]", held.join(", "));
     }
+    held.retain(|name| !names.contains(name));
+    Ok(())
 }
 
 fn none<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> String {
@@ -447,9 +446,7 @@ pub fn is_valid_name(name: &str) -> bool {
     (1..=128).contains(&name.len()) && name.bytes().all(fits)
 }
 
-fn is_name(what: &str, name: &str) -> Result<(), String> {
-    match is_valid_name(name) {
-        true => Ok(()),
-        false => Err(format!("invalid {what} name {name:?}: use 1 to 128 letters, digits and + = , . @ _ -")),
-    }
+fn is_name(what: &str, name: &str) -> anyhow::Result<()> {
+    ensure!(is_valid_name(name), "invalid {what} name {name:?}: use 1 to 128 letters, digits and + = , . @ _ -");
+    Ok(())
 }

@@ -130,12 +130,12 @@ impl Accounts {
     }
 
     fn rebuild(&self, parts: &mut Parts) -> Result<(), Error> {
-        self.activate(parts, parts.declared.clone(), parts.declared_at).map_err(Error::Invalid)
+        self.activate(parts, parts.declared.clone(), parts.declared_at)
     }
 
     /// Builds a new roster. A configuration takes effect at once, with the history that is stored shortly afterwards.
-    pub(super) fn activate(&self, parts: &mut Parts, declared: Declaration, since: Moment) -> Result<(), String> {
-        let configured = Roster::of_configuration(&declared).map_err(|problems| problems.join("; "))?;
+    pub(super) fn activate(&self, parts: &mut Parts, declared: Declaration, since: Moment) -> Result<(), Error> {
+        let configured = Roster::of_configuration(&declared).map_err(|problems| Error::Invalid(problems.join("; ")))?;
         let mut active = Draft::of(parts.made.clone().unwrap_or_default().table.clone());
         active.edit(active.table.ids(), |all| all.record_configuration(&declared, since));
         let mut roster = configured.updated(&active.table, active.table.ids());

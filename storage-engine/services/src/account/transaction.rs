@@ -2,7 +2,7 @@
 //!
 //! The policy of a key and the disabling of a group are stored as ordinary policies with generated names. An older release,
 //! here or at a peer that follows these accounts, therefore enforces them too.
-use super::commands::check_key;
+use super::commands::{check_key, rejected};
 use super::entry::{Entry, Id, Kind};
 use super::history::REMOVED_MAX;
 use super::reconcile::{self, membership::Membership};
@@ -131,7 +131,7 @@ impl Transaction<'_> {
         let ids = scope::of_request(&self.draft.table, &request);
         let Transaction { place, now, .. } = *self;
         self.edit(ids, |part, declared| {
-            declared.forbids(&request, part, place).map_or(Ok(()), Err)?;
+            declared.forbids(&request, part, place).map(anyhow::Error::msg).map_or(Ok(()), Err)?;
             let before = part.clone();
             let key = part.change_with(declared, request, dice(), now.millis)?;
             part.record_changes(&before, now);
@@ -143,10 +143,10 @@ impl Transaction<'_> {
     fn edit(
         &mut self,
         ids: BTreeSet<Id>,
-        change: impl FnOnce(&mut ManagedAccounts, &Declaration) -> Result<Option<NewKey>, String>,
+        change: impl FnOnce(&mut ManagedAccounts, &Declaration) -> anyhow::Result<Option<NewKey>>,
     ) -> Result<Option<NewKey>, Error> {
         let mut part = self.draft.table.part(&ids);
-        let key = change(&mut part, &self.declared).map_err(Error::Invalid)?;
+        let key = change(&mut part, &self.declared).map_err(rejected)?;
         if let Some(NewKey { access_key, .. }) = &key {
             config::check_access_key(access_key).map_err(Error::Invalid)?;
             let holders = Vec::from_iter(self.draft.table.referring_to(Kind::AccessKey, access_key));
@@ -168,7 +168,7 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`], also if any user has the key already.
     pub fn add_key(&mut self, user: &str, given: GivenKey) -> Result<NewKey, Error> {
-        let (key, shown) = given.complete(user, dice(), self.now.millis).map_err(Error::Invalid)?;
+        let (key, shown) = given.complete(user, dice(), self.now.millis).map_err(rejected)?;
         let ids = [Kind::User, Kind::ConfiguredUser, Kind::History].map(|kind| Id::new(kind, user));
         self.edit(ids.into(), |part, declared| {
             if declared.has_user(user) {
@@ -187,7 +187,7 @@ impl Transaction<'_> {
     /// [`Error::Invalid`].
     pub fn change_key(&mut self, access_key: &str, change: KeyChange) -> Result<(), Error> {
         let KeyChange { secret_key, disabled, ends_millis, policy, name, description } = change;
-        check_key(secret_key.as_ref(), ends_millis.flatten(), self.now.millis).map_err(Error::Invalid)?;
+        check_key(secret_key.as_ref(), ends_millis.flatten(), self.now.millis).map_err(rejected)?;
         if name.iter().chain(&description).any(|text| text.len() > LABEL_BYTES_MAX || text.contains(char::is_control)) {
             let why = format!("a key's name and description must each be one line of at most {LABEL_BYTES_MAX} bytes");
             return Err(Error::Invalid(why));
@@ -196,7 +196,7 @@ impl Transaction<'_> {
         let policy = policy.flatten().map(|document| self.generate_policy("key-", document)).transpose()?;
         let ids = scope::of_key(&self.draft.table, access_key);
         let mut part = self.draft.table.part(&ids);
-        let key = part.key(access_key).map_err(Error::Invalid)?;
+        let key = part.key(access_key).map_err(rejected)?;
         let disabled = disabled.unwrap_or(key.is_disabled());
         if replaces_policy {
             key.restriction = policy.map(|policy| KeyRestriction { policy, disabled });

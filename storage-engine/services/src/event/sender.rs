@@ -202,7 +202,7 @@ impl Sender {
                         Err(why) => {
                             worker::fail_quietly(&why);
                             is_refused.store(true, Ordering::Relaxed);
-                            refused.lock().get_or_insert(why);
+                            refused.lock().get_or_insert(why.to_string());
                         }
                     }
                 }
@@ -229,7 +229,7 @@ impl Sender {
         true
     }
 
-    async fn tell_one(&self, version: &Version, news: &VersionChange) -> Result<(), String> {
+    async fn tell_one(&self, version: &Version, news: &VersionChange) -> anyhow::Result<()> {
         let rules = self.rules.borrow().clone();
         let matched = self.receiver.minio_format.names(news.name).find_map(|name| {
             let rule = rules.rule(&self.receiver.name, name, &version.key)?;
@@ -246,6 +246,6 @@ impl Sender {
         };
         let taken = self.receiver.connection.take(&message(&context, &rule.id, version, &news, format)).await;
         self.objects.metrics().event(&self.receiver.name, taken.is_ok());
-        taken
+        taken.map_err(anyhow::Error::msg)
     }
 }

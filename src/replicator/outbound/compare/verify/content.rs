@@ -86,7 +86,7 @@ impl Comparison {
         let here = async {
             let mut here = Vec::with_capacity(spans.len());
             for span in &spans {
-                here.push(content::read(&*self.store, &self.bucket, span).await.map_err(|e| e.to_string()));
+                here.push(content::read(&*self.store, &self.bucket, span).await);
             }
             here
         };
@@ -122,7 +122,7 @@ impl Comparison {
 }
 
 /// What is wrong with the bytes of a span; `None` if nothing is.
-fn verdict(here: Result<[u8; 32], String>, there: Content) -> Option<String> {
+fn verdict(here: Result<[u8; 32], isthmus_store::Error>, there: Content) -> Option<String> {
     match (here, there) {
         (Ok(here), Content::Hash(there)) if here == there => None,
         // Deleted at the peer in the meantime; the next comparison of records will show it.
@@ -153,6 +153,9 @@ mod tests {
         assert_eq!(verdict(Ok(one), Content::Absent), None);
         assert!(verdict(Ok(one), Content::Hash(two)).is_some_and(|why| why.contains("differs at the peer")));
         assert!(verdict(Ok(one), lost()).is_some_and(|why| why.contains("at the peer: too few shards")));
-        assert!(verdict(Err("gone".into()), Content::Hash(one)).is_some_and(|why| why.contains("at this site")));
+        assert!(
+            verdict(Err(isthmus_store::Error::NoSuchVersion), Content::Hash(one))
+                .is_some_and(|why| why.contains("at this site"))
+        );
     }
 }

@@ -21,7 +21,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Remote {
     /// The store, or why its credentials cannot be loaded. `None` until the first attempt has ended.
-    pub(crate) store: watch::Sender<Option<Result<Arc<ExternalStore>, String>>>,
+    pub(crate) store: watch::Sender<Option<Result<Arc<ExternalStore>, Arc<anyhow::Error>>>>,
     /// The bucket and the prefix that each rule reads, by the rule's UID.
     pub(crate) readers: watch::Sender<BTreeMap<String, (String, String)>>,
 }
@@ -38,7 +38,8 @@ impl Remote {
             let _ = tokio::time::timeout(OPEN_TIMEOUT, self.store.subscribe().wait_for(Option::is_some)).await;
         }
         let store = self.store.borrow().clone();
-        store.unwrap_or_else(|| Err("the source has not been reached yet".into())).map_err(Error::Unavailable)
+        let store = store.ok_or_else(|| Error::Unavailable("the source has not been reached yet".into()))?;
+        store.map_err(|why| Error::Unavailable(why.to_string()))
     }
 }
 

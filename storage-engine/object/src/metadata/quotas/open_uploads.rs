@@ -21,11 +21,11 @@ pub(super) struct OpenUploads {
     /// The key and ID of each upload that changed since it was read.
     changed: Mutex<BTreeSet<(String, String)>>,
     /// The result of the last complete count. Until there is one, the error of the last attempt, if any.
-    last_bytes: watch::Sender<Option<Result<u64, String>>>,
+    last_bytes: watch::Sender<Option<Result<u64, NotCounted>>>,
 }
 
 /// Why the size of a bucket's open uploads is unknown.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum NotCounted {
     #[error("are still being counted")]
     Running,
@@ -46,7 +46,7 @@ impl OpenUploads {
         let mut last_bytes = self.last_bytes.subscribe();
         let counted = timeout_at(deadline, last_bytes.wait_for(Option::is_some)).await;
         let counted = counted.ok().and_then(|counted| counted.ok()?.clone());
-        counted.ok_or(NotCounted::Running)?.map_err(NotCounted::Failed)
+        counted.ok_or(NotCounted::Running)?
     }
 
     /// Whether the last count is missing or outdated, and no other count is running.
@@ -83,7 +83,7 @@ impl OpenUploads {
     fn note_failure(&self, error: &Error) {
         self.last_bytes.send_modify(|last| {
             if !matches!(last, Some(Ok(_))) {
-                *last = Some(Err(error.to_string()));
+                *last = Some(Err(NotCounted::Failed(error.to_string())));
             }
         });
     }

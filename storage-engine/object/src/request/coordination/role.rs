@@ -7,6 +7,7 @@
 //! for the sites that it excuses.
 use super::message::{RoleStatus, RoleTerm, RoleView};
 use super::planted::{self, Planted};
+use anyhow::bail;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,9 +119,9 @@ impl Role {
         to: &str,
         is_forced: bool,
         now: u64,
-    ) -> Result<RoleTerm, String> {
+    ) -> anyhow::Result<RoleTerm> {
         if to != members.own && (is_forced || !members.peers.contains(to)) {
-            return Err(format!("site {to} cannot take the role from here; run the command at {to}"));
+            bail!("site {to} cannot take the role from here; run the command at {to}");
         }
         let mut term = self.next_term(to, members);
         let voters = self.voters(members);
@@ -129,12 +130,10 @@ impl Role {
             term.excused = voters.into_iter().filter(|site| self.is_silent(site, now)).collect();
             if term.excused.is_empty() {
                 let seconds = SILENT_AFTER_MILLIS / 1000;
-                return Err(format!(
-                    "no site has been unreachable for {seconds} s; move the role without force, or try again later"
-                ));
+                bail!("no site has been unreachable for {seconds} s; move the role without force, or try again later");
             }
         } else if let Some(site) = voters.iter().find(|site| self.recent_view(site, now).is_none()) {
-            return Err(format!("site {site} is unreachable or has no deciding site, and a handover needs all sites"));
+            bail!("site {site} is unreachable or has no deciding site, and a handover needs all sites");
         }
         self.adopt(term.clone(), members);
         self.advance(members, now);

@@ -169,7 +169,7 @@ impl Coordinator {
         let missing = || Error::Conflict(format!("prefix {prefix:?} of bucket {bucket} has no deciding site"));
         let scope = self.scope(bucket, prefix).await?.ok_or_else(missing)?;
         let command = |role: &mut Role, members: &Members, loaded: &Loaded| {
-            role.move_to(members, to, is_forced, loaded.now()).map_err(Error::Conflict)
+            role.move_to(members, to, is_forced, loaded.now()).map_err(|why| Error::Conflict(why.to_string()))
         };
         self.change_role(&scope, command).await
     }

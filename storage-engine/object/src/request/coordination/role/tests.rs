@@ -49,7 +49,7 @@ impl Mesh {
         self.talk(sites);
     }
 
-    fn command(&mut self, at: usize, to: &str, is_forced: bool) -> Result<RoleTerm, String> {
+    fn command(&mut self, at: usize, to: &str, is_forced: bool) -> anyhow::Result<RoleTerm> {
         self.roles[at].move_to(&self.members[at], to, is_forced, self.now)
     }
 
@@ -97,10 +97,10 @@ fn a_command_overrides_the_resources_until_they_have_followed_it() {
 #[test]
 fn only_force_passes_over_a_silent_site_which_stops_when_it_returns() {
     let mut mesh = Mesh::new();
-    assert!(mesh.command(1, "ams", true).unwrap_err().contains("no site has been unreachable"));
+    assert!(mesh.command(1, "ams", true).unwrap_err().to_string().contains("no site has been unreachable"));
     mesh.now += SILENT_AFTER_MILLIS;
     mesh.talk(&[1, 2]);
-    assert!(mesh.command(1, "ams", false).unwrap_err().contains("site fra is unreachable"));
+    assert!(mesh.command(1, "ams", false).unwrap_err().to_string().contains("site fra is unreachable"));
     assert_eq!(mesh.command(1, "ams", true).unwrap().excused, ["fra".into()].into());
     mesh.settle(&[1, 2]);
     assert_eq!(mesh.deciders(), ["fra", "ams"], "this is the risk of force");
