@@ -42,8 +42,8 @@ struct HostState {
 /// One directory of the node.
 pub(super) struct HostedSlot {
     pub source: Arc<dyn LocalSource>,
-    /// The running drive and its handle.
-    content: Mutex<Result<(u64, LocalDrive), Vacancy>>,
+    /// The running drive and its handle, or `None` while it is being opened.
+    content: Mutex<Option<Result<(u64, LocalDrive), Vacancy>>>,
     /// Held while a thread uses the source, so that a hung directory takes only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -59,7 +59,7 @@ const OPENING: &str = "the drive is being opened; if that lasts, check its disk"
 
 impl HostedSlot {
     pub fn content(&self) -> Result<(u64, LocalDrive), Vacancy> {
-        self.content.lock().clone()
+        self.content.lock().clone().unwrap_or_else(|| Err(Vacancy { why: OPENING.into(), can_be_filled: false }))
     }
 
     /// Runs `work` on a thread that may block, after all earlier work on the slot. Once started, it runs to its end.
@@ -85,13 +85,12 @@ impl HostedSlot {
 
     fn fill(&self, opened: Result<LocalDrive, OpenError>) {
         let handle = u64::from_le_bytes(entropy::secret());
-        *self.content.lock() = opened.map(|drive| (handle, drive)).map_err(Vacancy::from);
+        *self.content.lock() = Some(opened.map(|drive| (handle, drive)).map_err(Vacancy::from));
     }
 
     async fn close(&self) {
-        let vacancy = Vacancy { why: OPENING.into(), can_be_filled: false };
-        let content = std::mem::replace(&mut *self.content.lock(), Err(vacancy));
-        if let Ok((_, drive)) = content {
+        let content = self.content.lock().take();
+        if let Some(Ok((_, drive))) = content {
             drop(timeout(DISK_WAIT_MAX, drive.close()).await);
         }
     }
@@ -101,10 +100,7 @@ impl DriveHost {
     /// Reads the superblocks of a node's drives, the first of which belongs in `first_slot`. `members` must be the list that
     /// the sources share.
     pub async fn new(first_slot: usize, sources: Vec<Arc<dyn LocalSource>>, members: Members) -> Arc<DriveHost> {
-        let slot = |source| {
-            let content = Mutex::new(Err(Vacancy { why: OPENING.into(), can_be_filled: false }));
-            Arc::new(HostedSlot { source, content, turn: Arc::default() })
-        };
+        let slot = |source| Arc::new(HostedSlot { source, content: Mutex::default(), turn: Arc::default() });
         let slots = sources.into_iter().map(slot).collect();
         let host = Arc::new(DriveHost { first_slot, slots, saved_members: members, state: Mutex::default() });
         let mut reads = Vec::new();
@@ -206,7 +202,7 @@ impl DriveHost {
 
     pub(super) fn drive(&self, handle: u64) -> Option<LocalDrive> {
         self.slots.iter().find_map(|slot| match &*slot.content.lock() {
-            Ok((own, drive)) if *own == handle => Some(drive.clone()),
+            Some(Ok((own, drive))) if *own == handle => Some(drive.clone()),
             _ => None,
         })
     }
@@ -222,9 +218,10 @@ impl DriveHost {
 
     /// Whether every drive that can be used is among the handles that the primary reports as `in_sync`.
     pub(crate) fn has_caught_up(&self, in_sync: &[u64]) -> bool {
-        self.slots.iter().all(|slot| match slot.content() {
-            Ok((handle, drive)) => in_sync.contains(&handle) || !drive.takes_writes(),
-            Err(vacancy) => !vacancy.can_be_filled && vacancy.why != OPENING,
+        self.slots.iter().all(|slot| match &*slot.content.lock() {
+            Some(Ok((handle, drive))) => in_sync.contains(handle) || !drive.takes_writes(),
+            Some(Err(vacancy)) => !vacancy.can_be_filled,
+            None => false,
         })
     }
 

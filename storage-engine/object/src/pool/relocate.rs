@@ -140,7 +140,7 @@ async fn evict(set: &ErasureSet, record: &Record) -> Result<(), Error> {
         return Ok(());
     }
     match write_quietly(set, (record.version.to_stub(), BlobSet::default()), record, &Elsewhere::default()).await {
-        Err(Error::PreconditionFailed(CHANGED)) => Ok(()),
+        Err(Error::PreconditionFailed(_)) => Ok(()),
         written => written,
     }
 }
@@ -223,7 +223,7 @@ impl Sets {
             return Ok(false);
         }
         match commit_copy(at, &target, record, data).await {
-            Err(Error::PreconditionFailed(CHANGED)) => return Ok(false),
+            Err(Error::PreconditionFailed(_)) => return Ok(false),
             committed => committed?,
         }
         if record.version.is_live() {

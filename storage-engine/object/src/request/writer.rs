@@ -135,7 +135,7 @@ impl VersionWriter {
         };
         match self.sets.rewrite(draft).await {
             Ok(_) => Ok(true),
-            Err(Error::PreconditionFailed(RACE)) => Ok(false),
+            Err(Error::PreconditionFailed(_)) => Ok(false),
             Err(err) => Err(err),
         }
     }

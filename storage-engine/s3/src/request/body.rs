@@ -3,7 +3,6 @@
 use crate::error;
 use crate::server::budget::{self, Account, Need, NoMemory, SMALL_BYTES};
 use crate::server::download::Download;
-use crate::server::pace;
 use crate::server::rates::throttled;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -108,23 +107,19 @@ impl IncomingBody {
     }
 }
 
-/// Classifies an error of a request body. The error types of s3s are private, so only their text tells them apart.
+/// Classifies an error of a request body. The error types of s3s are private, so only a code in the text tells them apart.
 pub fn classify(source: &(dyn std::error::Error + Send + Sync)) -> io::Error {
     let text = source.to_string();
-    let kind = if text.contains(pace::TOO_SLOW) {
-        io::ErrorKind::TimedOut
-    } else if text.contains(&NoMemory.to_string()) {
-        io::ErrorKind::OutOfMemory
-    } else if text.contains("SignatureMismatch") {
-        io::ErrorKind::PermissionDenied
-    } else if text.contains("Sha256Mismatch") {
-        io::ErrorKind::InvalidData
-    } else if ["FormatError", "TooLarge", "TooMany", "LengthMismatch"].iter().any(|what| text.contains(what)) {
-        io::ErrorKind::InvalidInput
-    } else {
-        io::ErrorKind::UnexpectedEof
-    };
-    io::Error::new(kind, text)
+    let codes = [
+        ("BodyTooSlow", io::ErrorKind::TimedOut),
+        ("NoMemory", io::ErrorKind::OutOfMemory),
+        ("SignatureMismatch", io::ErrorKind::PermissionDenied),
+        ("Sha256Mismatch", io::ErrorKind::InvalidData),
+    ];
+    let malformed =
+        ["FormatError", "TooLarge", "TooMany", "LengthMismatch"].map(|it| (it, io::ErrorKind::InvalidInput));
+    let found = codes.into_iter().chain(malformed).find(|(code, _)| text.contains(code));
+    io::Error::new(found.map_or(io::ErrorKind::UnexpectedEof, |(_, kind)| kind), text)
 }
 
 fn invalid(why: &str) -> io::Error {
@@ -187,6 +182,7 @@ fn unreadable(source: io::Error) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::pace;
 
     fn blob(chunks: &[&'static str]) -> Option<StreamingBlob> {
         let chunks: Vec<_> = chunks.iter().map(|c| Ok::<_, io::Error>(Bytes::from_static(c.as_bytes()))).collect();
@@ -201,7 +197,7 @@ mod tests {
     fn the_errors_of_s3s_are_classified_by_their_text() {
         for (text, kind) in [
             (format!("AwsChunkedStreamError: Underlying: {}", pace::TOO_SLOW), io::ErrorKind::TimedOut),
-            (format!("AwsChunkedStreamError: Underlying: {NoMemory}"), io::ErrorKind::OutOfMemory),
+            (format!("AwsChunkedStreamError: Underlying: {}", io::Error::from(NoMemory)), io::ErrorKind::OutOfMemory),
             ("AwsChunkedStreamError: SignatureMismatch".into(), io::ErrorKind::PermissionDenied),
             ("AwsChunkedStreamError: FormatError".into(), io::ErrorKind::InvalidInput),
             ("AwsChunkedStreamError: Incomplete".into(), io::ErrorKind::UnexpectedEof),

@@ -124,7 +124,8 @@ impl From<NoMemory> for S3Error {
 
 impl From<NoMemory> for io::Error {
     fn from(error: NoMemory) -> io::Error {
-        io::Error::new(io::ErrorKind::OutOfMemory, error)
+        // `body::classify` recognises the error by its code.
+        io::Error::new(io::ErrorKind::OutOfMemory, format!("NoMemory: {error}"))
     }
 }
 

@@ -169,9 +169,8 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for TimedBody<B>
     }
 }
 
-/// The error text for a request body that is too slow. `s3s` wraps the error in private types, so only this text identifies
-/// it.
-pub const TOO_SLOW: &str = "the request body arrived too slowly";
+/// The error for a request body that is too slow. `body::classify` recognises it by its code.
+pub const TOO_SLOW: &str = "BodyTooSlow: the request body arrived too slowly";
 
 #[cfg(test)]
 mod tests {

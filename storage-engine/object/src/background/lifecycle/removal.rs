@@ -73,7 +73,7 @@ impl Remover<'_> {
         due: &'d Due,
     ) -> (&'d Due, Removed) {
         let removed = self.try_to_remove(bucket, rules, floors, due).await.unwrap_or_else(|err| match err {
-            Error::PreconditionFailed(RACE) => Removed::Changed,
+            Error::PreconditionFailed(_) => Removed::Changed,
             Error::Guarded(_) => Removed::Guarded,
             err => {
                 worker::fail(
@@ -133,7 +133,7 @@ impl Remover<'_> {
                     });
                 }
                 // Somebody had removed this marker, so it is due at another time.
-                Err(Error::PreconditionFailed(RACE)) => {
+                Err(Error::PreconditionFailed(_)) => {
                     let now = due_now.into_inner();
                     match now.filter(|now| *now != at && now.millis() <= self.sets.clock.now_millis()) {
                         Some(now) => at = now,

@@ -6,6 +6,7 @@
 //! that compare-and-set also works on its absence.
 use super::SystemObjects;
 use crate::Error;
+use crate::metadata::condition;
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
 use crate::set::scan::Depth;
@@ -70,9 +71,9 @@ impl SystemDocument {
     }
 }
 
-/// Whether an error means that compare-and-set lost against a concurrent change.
+/// Whether an error means that compare-and-set lost a race: a precondition failed that no client had set.
 pub fn is_race(err: &Error) -> bool {
-    matches!(err, Error::PreconditionFailed(RACE))
+    matches!(err, Error::PreconditionFailed(name) if !condition::HEADERS.contains(name))
 }
 const RACE: &str = "system object unchanged since it was read";
 

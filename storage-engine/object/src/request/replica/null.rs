@@ -71,7 +71,7 @@ impl Replicas {
             };
             let replica = self.with_default_retention(bucket, version.clone(), &version);
             match self.store_replica(bucket, &replica, data, Some(&unchanged), traceparent.clone()).await {
-                Err(Error::PreconditionFailed(RACE)) => {}
+                Err(Error::PreconditionFailed(_)) => {}
                 stored => return stored.map(|()| Applied::Applied),
             }
         }
