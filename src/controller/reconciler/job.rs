@@ -66,7 +66,7 @@ impl JobReconciler {
         let request =
             JobRequest { bytes_per_second: limit, is_suspended: spec.suspend, ..request::build_request(spec) };
         if let Err(why) = self.jobs.links(&request) {
-            return Stage::Pending("NothingToCompare", why);
+            return Stage::Pending("NothingToCompare", why.to_string());
         }
         if let Err(e) = self.jobs.submit(&object.uid, request).await {
             worker::fail("Cannot save a job in the journal; will retry.", &e);
@@ -76,7 +76,7 @@ impl JobReconciler {
             _ if spec.suspend => Stage::Suspended,
             Some(Ok(report)) if report.is_running() => Stage::Running(report),
             Some(Ok(report)) => Stage::Ended(report),
-            Some(Err(why)) => Stage::Pending("NothingToCompare", why),
+            Some(Err(why)) => Stage::Pending("NothingToCompare", why.to_string()),
             None => Stage::Pending("NothingToCompare", "the job was just stopped and will restart".into()),
         }
     }

@@ -36,7 +36,8 @@ pub struct Keys {
 /// # Errors
 /// Returns a message that names the invalid setting.
 pub async fn client(endpoint: &Endpoint) -> Result<Client, String> {
-    Ok(client_of(endpoint, &shared_config(endpoint, http::Hyper::new(endpoint.ca.as_deref())?).await))
+    let http = http::Hyper::new(endpoint.ca.as_deref()).map_err(|why| why.to_string())?;
+    Ok(client_of(endpoint, &shared_config(endpoint, http).await))
 }
 
 /// Loads the SDK's settings, including the provider of the endpoint's credentials.

@@ -74,7 +74,7 @@ impl Rest {
     pub async fn new(endpoint: &Endpoint) -> Result<Rest, String> {
         let url = endpoint.url.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
         let url = url.ok_or("the endpoint must be an http or https URL")?;
-        let http = Hyper::new(endpoint.ca.as_deref())?.metered(&endpoint.url);
+        let http = Hyper::new(endpoint.ca.as_deref()).map_err(|why| why.to_string())?.metered(&endpoint.url);
         let config = shared_config(endpoint, http.for_other_hosts()).await;
         // The credential providers keep the client that they were built with.
         let config = config.into_builder().http_client(http.clone()).build();
