@@ -12,6 +12,8 @@ use isthmus_admin::api::PREFIX;
 use isthmus_store::s3;
 use isthmus_support::https::signing::{Keys, REGION};
 use isthmus_support::https::transport::Transport;
+use rustls::CertificateError::UnknownIssuer;
+use rustls::InvalidMessage;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
@@ -32,6 +34,11 @@ pub(super) struct Remote {
 struct ErrorBody {
     code: String,
     message: String,
+}
+
+/// Finds a TLS error inside I/O errors, which do not return it as their source.
+fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
+    error.downcast_ref().or_else(|| tls_error(error.downcast_ref::<std::io::Error>()?.get_ref()?))
 }
 
 impl Remote {
@@ -102,12 +109,15 @@ impl Remote {
         let mut request = request.body(Full::new(body.clone()))?;
         self.profile.keys.sign(&mut request, Some(&body))?;
         let response = self.transport.send(request).await.map_err(|error| {
-            let cause = anyhow::Error::from_boxed(error).root_cause().to_string();
-            if cause.contains("InvalidContentType") {
-                return anyhow!("{endpoint} does not use TLS; try {}", endpoint.replacen("https", "http", 1));
-            }
-            let hint = if cause.contains("UnknownIssuer") { "; name the site's CA with --endpoint-ca" } else { "" };
-            anyhow!("the request to {endpoint} failed: {cause}{hint}")
+            let error = anyhow::Error::from_boxed(error);
+            let hint = match error.chain().find_map(tls_error) {
+                Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+                    return anyhow!("{endpoint} does not use TLS; try {}", endpoint.replacen("https", "http", 1));
+                }
+                Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => "; name the site's CA with --endpoint-ca",
+                _ => "",
+            };
+            anyhow!("the request to {endpoint} failed: {}{hint}", error.root_cause())
         })?;
         let status = response.status();
         let body =

@@ -1,6 +1,6 @@
 //! The S3 client with which a store forwards the requests of a migrating bucket to its old store.
 use super::s3::rest::Rest;
-use super::s3::{Endpoint, Error, Keys};
+use super::s3::{Endpoint, Keys};
 use async_trait::async_trait;
 use hyper::Method;
 use std::sync::Arc;
@@ -64,19 +64,9 @@ impl OldClient for RestClient {
             Payload::Bytes(bytes) if matches!(head.method, Method::PUT | Method::POST) => request.bytes(bytes),
             Payload::Bytes(_) => request,
         };
-        let sent = request.send_unchecked().await;
-        let mut response =
-            sent.map_err(|error| SendError { message: error.to_string(), is_unsent: is_unsent(&error) })?;
+        let sent = request.attempt().await;
+        let mut response = sent.map_err(|(error, is_unsent)| SendError { message: error.to_string(), is_unsent })?;
         let headers = std::mem::take(&mut response.headers);
         Ok(OldResponse { status: response.status, headers, body: response.stream() })
-    }
-}
-
-/// Whether a request has failed before it had a connection.
-fn is_unsent(error: &Error) -> bool {
-    match error {
-        Error::Unreachable(why) => why.contains("Connection refused") || why.contains("failed to lookup address"),
-        Error::Unfit { .. } | Error::Refused(_) => true,
-        _ => false,
     }
 }

@@ -22,6 +22,16 @@ pub struct BucketReach {
     pub site: String,
 }
 
+/// Returns how a list of changes names a new bucket. Peers compare these names, so they are part of the protocol.
+pub(super) fn creation_change(bucket: &str) -> String {
+    format!("bucket {bucket}")
+}
+
+/// Returns how a list of changes says that a bucket's versioning was enabled.
+pub(super) fn versioning_change(bucket: &str) -> String {
+    format!("versioning of bucket {bucket}")
+}
+
 /// Returns how a list of changes names a bucket's history window.
 pub fn history_change(bucket: &str) -> String {
     format!("history window of bucket {bucket}")
@@ -66,7 +76,7 @@ impl Joining {
         };
         let days = request["offer"][HISTORY_FIELD].as_u64().and_then(|days| u32::try_from(days).ok());
         // A peer may not expire the history of a bucket that was here before. It sees in `files` whether the window was set.
-        if let Some(days) = days.filter(|days| *days > 0 && files.contains(&format!("bucket {bucket}"))) {
+        if let Some(days) = days.filter(|days| *days > 0 && files.contains(&creation_change(bucket))) {
             files.extend(self.set_history(bucket, days).await.ok());
         }
         let relays = self.complete_relays(bucket).await;

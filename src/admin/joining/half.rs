@@ -5,6 +5,7 @@ use super::Joining;
 use super::consent::{Consent, Consents};
 use super::documents::{Mode, RuleChange};
 use super::error::Error;
+use super::finish::{creation_change, versioning_change};
 use super::side::{self, Side};
 use super::terms::Terms;
 use isthmus_drill::is_canary;
@@ -183,8 +184,8 @@ impl Half<'_> {
     pub async fn change_bucket(&self, here: &Side, source: &BucketSettings, mode: Mode) -> Result<Vec<String>, Error> {
         let bucket = self.bucket;
         let mut changed = match &here.bucket {
-            None => vec![format!("bucket {bucket}")],
-            Some(own) if !own.versioned => vec![format!("versioning of bucket {bucket}")],
+            None => vec![creation_change(bucket)],
+            Some(own) if !own.versioned => vec![versioning_change(bucket)],
             Some(_) => Vec::new(),
         };
         changed.extend(source.texts.keys().map(|setting| format!("{} of bucket {bucket}", setting.name())));

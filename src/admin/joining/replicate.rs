@@ -11,7 +11,7 @@ use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
 use super::documents::Mode;
 use super::error::Error;
-use super::finish::HISTORY_FIELD;
+use super::finish::{HISTORY_FIELD, creation_change, versioning_change};
 use super::half::Half;
 use super::message::{Answer, Proposal, Question, is_resource_name};
 use super::requests::Replicated;
@@ -325,9 +325,9 @@ enum PeerBucket {
 impl PeerBucket {
     /// Reads the list of changes that an older peer sends for display, which is all that it reports about its bucket.
     fn of_changes(changes: &[String], bucket: &str) -> PeerBucket {
-        if changes.contains(&format!("bucket {bucket}")) {
+        if changes.contains(&creation_change(bucket)) {
             PeerBucket::Created
-        } else if changes.contains(&format!("versioning of bucket {bucket}")) {
+        } else if changes.contains(&versioning_change(bucket)) {
             PeerBucket::VersioningEnabled
         } else {
             PeerBucket::Unchanged

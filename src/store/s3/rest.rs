@@ -15,6 +15,7 @@ use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
+use hyper_util::client::legacy::Error as ClientError;
 use isthmus_support::https::signing::signature;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -240,12 +241,18 @@ impl Request {
     /// # Errors
     /// The credentials are missing, a header is invalid, or the connection failed.
     pub async fn send_unchecked(self) -> Result<Response, Error> {
+        self.attempt().await.map_err(|(error, _)| error)
+    }
+
+    /// Sends the request. An error comes with `true` if the request failed before it had a connection.
+    pub(crate) async fn attempt(self) -> Result<Response, (Error, bool)> {
         let rest = self.rest.clone();
         let patience = self.patience;
-        let request = self.signed(rest.credentials().await?);
-        let request = request.map_err(|error| Error::Refused(format!("cannot build the request: {error}")))?;
+        let request = self.signed(rest.credentials().await.map_err(|error| (error, true))?);
+        let request = request.map_err(|error| (Error::Refused(format!("cannot build the request: {error}")), true))?;
         let response = rest.0.http.send(request, patience).await.map_err(|error| {
-            if error.is_timeout() { Error::Silent(root(&error)) } else { Error::Unreachable(root(&error)) }
+            let is_unsent = anyhow::Chain::new(&error).any(|it| it.downcast_ref().is_some_and(ClientError::is_connect));
+            (if error.is_timeout() { Error::Silent(root(&error)) } else { Error::Unreachable(root(&error)) }, is_unsent)
         })?;
         let (head, body) = response.into_parts();
         if rest.vendor().is_none()
@@ -334,6 +341,22 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_is_unsent_only_if_it_had_no_connection() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        let keys = crate::s3::Keys { access_key_id: "a".into(), secret_access_key: "b".into(), session_token: None };
+        let endpoint = Endpoint { url, region: "us-east-1".into(), path_style: true, keys: Some(keys), ca: None };
+        let rest = Rest::new(&endpoint).await.unwrap();
+        let attempt = || rest.object(Method::DELETE, "logs", "a").attempt();
+        assert!(matches!(attempt().await, Err((Error::Unreachable(_), true))));
+
+        let listener = socket.listen(1).unwrap();
+        let hang_up = async { listener.accept().await.unwrap().0.readable().await.unwrap() };
+        assert!(matches!(tokio::join!(attempt(), hang_up).0, Err((Error::Unreachable(_), false))));
+    }
 
     #[test]
     fn a_bucket_is_in_the_host_name_only_where_that_can_work() {
