@@ -7,9 +7,9 @@ use super::output::{self, Format};
 use super::status;
 use super::unchecked::UncheckedSections;
 use super::watch::Watch;
-use isthmus_report::health::node_reasons;
+use isthmus_report::health::node_findings;
 use isthmus_report::redundancy::Safety;
-use isthmus_report::{DriveReport, StoreReport, locations};
+use isthmus_report::{Code, DriveReport, StoreReport, locations};
 use isthmus_support::exit;
 
 /// Arguments of the commands that show a state and support `--watch`.
@@ -111,7 +111,7 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         Safety::Lost { .. } => format!("DEGRADED  {drives}{details}"),
         _ => format!("HEALING  {drives}{details}"),
     };
-    let down = store.cluster.iter().flat_map(node_reasons).find(|reason| reason.word == "NodeDown");
+    let down = store.cluster.iter().flat_map(node_findings).find(|reason| reason.code == Code::NodeDown);
     let cause = down.map_or("  ".into(), |down| format!("  {}; ", down.message));
     (exit::DEGRADED, headline.replacen("  ", &cause, 1))
 }

@@ -9,7 +9,7 @@ use super::target::{SiteArgs, is_remote};
 use isthmus_config as config;
 use isthmus_config::setup::CONFIGURATION;
 use isthmus_config::setup::node::STORE;
-use isthmus_report::health::node_reasons;
+use isthmus_report::health::node_findings;
 use isthmus_support::exit;
 use serde::Serialize;
 use std::fs;
@@ -65,7 +65,7 @@ struct Status<'a> {
 /// Prints the state of the nodes. Exit code: 0 if healthy, 1 if degraded, 2 if the node does not answer.
 pub async fn status(args: &Args) -> u8 {
     match send(args, Command::Status).await {
-        Ok(report) if node_reasons(&report).is_empty() => exit::OK,
+        Ok(report) if node_findings(&report).is_empty() => exit::OK,
         Ok(_) => exit::DEGRADED,
         Err(code) => code,
     }
@@ -81,7 +81,7 @@ pub async fn show(StatusArgs { request }: &StatusArgs) -> u8 {
     match store.map(|store| store.cluster) {
         Ok(Some(report)) => {
             print(&report, request.output);
-            if node_reasons(&report).is_empty() { exit::OK } else { exit::DEGRADED }
+            if node_findings(&report).is_empty() { exit::OK } else { exit::DEGRADED }
         }
         Ok(None) => socket::Error::Refused("this store runs on one machine, so it has no nodes".into()).report(),
         Err(error) => error.report(),
@@ -137,7 +137,7 @@ async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
 }
 
 fn print(report: &ClusterReport, format: Format) {
-    let reasons: Vec<String> = node_reasons(report).into_iter().map(|reason| reason.message).collect();
+    let reasons: Vec<String> = node_findings(report).into_iter().map(|reason| reason.message).collect();
     let verdict = if reasons.is_empty() { "HEALTHY" } else { "DEGRADED" };
     if format.is_data() {
         return output::data(format, &Status { verdict, report });

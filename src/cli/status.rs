@@ -7,7 +7,7 @@ pub(super) mod pools;
 mod scans;
 pub(super) mod sites;
 
-use super::client::{api, call, fresh_status};
+use super::client::{api, call};
 use super::long_list;
 use super::output::{self, Format};
 use super::socket::Error;
@@ -17,18 +17,18 @@ use super::watch::Watch;
 use isthmus_admin::joining::access::PeerAccess;
 use isthmus_admin::joining::group::Detour;
 use isthmus_report::failover::GroupReport;
-use isthmus_report::health::node_reasons;
+use isthmus_report::health::node_findings;
 use isthmus_report::locations::{shared_disks, zones};
-use isthmus_report::protection::{NOT_RELAYED, ProtectionReport};
+use isthmus_report::protection::ProtectionReport;
 use isthmus_report::received::ReceivedReport;
 use isthmus_report::requests::RequestRate;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::sites::SitesReport;
 use isthmus_report::software::SoftwareReport;
-use isthmus_report::verdict::{verdict, why};
+use isthmus_report::verdict::{headline, why};
 use isthmus_report::{
-    ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
-    SiteReport, StoreReport, forecast,
+    Code, ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
+    SiteReport, SiteSnapshot, StoreReport, forecast,
 };
 use isthmus_support::exit;
 use isthmus_support::words::{printable, some_of};
@@ -78,9 +78,9 @@ impl StatusArgs {
 
 /// What the command prints as JSON or YAML.
 #[derive(Serialize)]
-struct Status<'a> {
+struct Status {
     #[serde(flatten)]
-    report: &'a SiteReport,
+    snapshot: SiteSnapshot,
     /// `None` if the process does not say.
     peer_access: Option<Vec<PeerAccess>>,
     /// `None` if the process does not say.
@@ -99,8 +99,8 @@ struct Status<'a> {
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
 pub async fn run(path: &Path, format: Format) -> u8 {
-    let mut report = match fresh_status(path).read().await {
-        Ok(report) => report,
+    let mut snapshot = match call(path, api::GET_SNAPSHOT).query(&[("fresh", "true")]).read().await {
+        Ok(snapshot) => snapshot,
         Err(error) => return without_replicator(path, format, &error).await,
     };
     let peer_access = call(path, api::GET_PEER_ACCESS).read().await.ok();
@@ -113,16 +113,16 @@ pub async fn run(path: &Path, format: Format) -> u8 {
     let view = sites::ask(path, &[("local", "true")]).await;
     if !view.sites.is_empty() {
         // The search has just been repeated.
-        report.problems.retain(|problem| problem.reason != NOT_RELAYED);
-        report.problems.extend(view.protection.conditions());
+        snapshot.conditions.retain(|condition| condition.code() != Code::NotRelayed);
+        snapshot.conditions.extend(view.protection.conditions());
     }
-    let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
+    let code = if snapshot.findings().is_empty() { exit::OK } else { exit::DEGRADED };
     if format.is_data() {
         let SitesReport { protection, received, groups: failover_groups, .. } = view;
         output::data(
             format,
             &Status {
-                report: &report,
+                snapshot,
                 peer_access,
                 software,
                 site_replication,
@@ -140,13 +140,14 @@ pub async fn run(path: &Path, format: Format) -> u8 {
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
         let teams = unchecked.read("teams", call(path, api::GET_TEAMS)).await;
         let releases = software.map_or("unknown".into(), |software| releases_line(&output::escaped(&software)));
-        // Copying thousands of links is slow. Tables escape their own cells, and the verdict uses only the peers' names.
-        let mut links = std::mem::take(&mut report.links);
+        // Copying thousands of links is slow. Only their peers' names are printed without being escaped later.
+        let mut links = std::mem::take(&mut snapshot.report.links);
         links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
-        let report = SiteReport { links, ..output::escaped(&report) };
+        let mut snapshot = output::escaped(&snapshot);
+        snapshot.report.links = links;
         let remarks: String = view.protection.remarks().iter().map(|remark| format_escaped!("; {remark}")).collect();
         say_all!(
-            render(&report, format).replacen('\n', &(remarks + "\n"), 1)
+            render(&snapshot, format).replacen('\n', &(remarks + "\n"), 1)
                 + &members::text(&site_replication, format)
                 + &super::suspend::detour_lines(&detours, format)
                 + &sites::details(&view, format)
@@ -172,7 +173,7 @@ fn request_lines(rates: &[RequestRate]) -> String {
 /// Prints why the replicator has not answered, and the state of the store if that is known. Returns the exit code.
 async fn without_replicator(site: &Path, format: Format, error: &anyhow::Error) -> u8 {
     let store = store_alone(site).await;
-    let is_degraded = store.iter().flat_map(|store| &store.cluster).any(|cluster| !node_reasons(cluster).is_empty());
+    let is_degraded = store.iter().flat_map(|store| &store.cluster).any(|cluster| !node_findings(cluster).is_empty());
     let why = format!("{error:#}");
     match (is_degraded, format.is_data()) {
         (true, true) => output::data(format, &serde_json::json!({ "store": store, "replication_unknown": why })),
@@ -201,7 +202,7 @@ fn location_lines(places: &Locations) -> String {
 
 /// Formats the report as text, with the verdict first.
 pub fn text(report: &SiteReport) -> String {
-    render(report, Format::Table)
+    render(&SiteSnapshot::of(report), Format::Table)
 }
 
 /// The releases of this site and its peers in one line.
@@ -325,9 +326,10 @@ fn guarantee_lines(report: &SiteReport) -> Vec<String> {
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
-fn render(report: &SiteReport, format: Format) -> String {
+fn render(snapshot: &SiteSnapshot, format: Format) -> String {
+    let report = &snapshot.report;
     let is_wide = format == Format::Wide;
-    let mut out = verdict(report);
+    let mut out = headline(snapshot);
     let peers = report.peers.iter().map(|p| {
         let more = if is_wide { wide_peer_cells(p).to_vec() } else { Vec::new() };
         let first = vec![
@@ -390,8 +392,7 @@ fn render(report: &SiteReport, format: Format) -> String {
             report.site
         );
     }
-    let rejected = report.problems.iter().filter(|p| !p.is_condition());
-    let problems = rejected.map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
+    let problems = report.problems.iter().map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
     for line in long_list::lines(format, problems.collect()) {
         out += &format!("\n{line}");
     }
@@ -468,7 +469,7 @@ mod tests {
             "{}",
             text(&report)
         );
-        let wide = render(&report, Format::Wide);
+        let wide = render(&SiteSnapshot::of(&report), Format::Wide);
         assert!(
             WIDE_LINK_COLUMNS.iter().all(|column| wide.contains(column) && !text(&report).contains(column)),
             "{wide}"

@@ -26,7 +26,8 @@ pub mod guarantee {
     };
 }
 pub mod health {
-    pub use isthmus_report::health::{CLOCK_OFF_MAX_MS, HealthReason, node_reasons};
+    pub use isthmus_report::compat::{HealthReason, node_reasons};
+    pub use isthmus_report::health::CLOCK_OFF_MAX_MS;
 }
 pub mod job {
     pub use isthmus_report::job::JobRequest;
@@ -82,7 +83,8 @@ pub mod traffic {
     pub use isthmus_report::traffic::{Level, Traffic};
 }
 pub mod verdict {
-    pub use isthmus_report::verdict::{backlog, lag, verdict, why};
+    pub use isthmus_report::compat::verdict;
+    pub use isthmus_report::verdict::{backlog, lag, why};
 }
 pub mod verification {
     pub use isthmus_report::verification::{LinkVerify, Sample, VerifyReport};

@@ -22,7 +22,7 @@ pub use services::Services;
 pub use teams::TeamController;
 
 use finalizers::Finalizers;
-use isthmus_report::{Leadership, LinkReport, SiteReport};
+use isthmus_report::{Leadership, LinkReport, SiteSnapshot};
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::Objects;
 use reconciler::{Pass, Reconciler};
@@ -106,13 +106,12 @@ impl Controller {
             let snapshot = self.rules.borrow_and_update();
             (snapshot.rules.clone(), snapshot.problems.clone(), snapshot.has_changed())
         };
-        let report = self.report(term).await;
-        let causes = self.services.site.causes();
+        let state = self.state(term).await;
         let view = View {
             site: self.services.site.site_name(),
             rules: &rules,
             problems: &problems,
-            report: &report,
+            report: &state.report,
             leader: &leader.holder,
             leader_epoch: leader.transitions,
             now,
@@ -120,7 +119,7 @@ impl Controller {
         self.writer.retain(objects);
         let mut pass = Pass {
             view,
-            causes,
+            state: &state,
             snapshots: &self.rules,
             objects,
             writer: &mut self.writer,
@@ -133,18 +132,18 @@ impl Controller {
         let Pass { due, is_busy, .. } = pass;
         self.writer.write_due(due).await;
         let is_busy = term.finalizers.update(objects, &term.reconcilers, &self.writer).await || is_busy;
-        term.idle_ticks = if is_busy { 0 } else { (report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) };
+        term.idle_ticks = if is_busy { 0 } else { (state.report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) };
     }
 
-    /// The report of this process, completed with what is known of links that others push.
-    async fn report(&self, term: &mut Term) -> SiteReport {
+    /// The state of the site, completed with what is known of links that others push.
+    async fn state(&self, term: &mut Term) -> SiteSnapshot {
         let interval = if term.lacks_others { UNKNOWN_OTHERS_EVERY } else { OTHERS_EVERY };
         if term.others.0.is_none_or(|at| at.elapsed() >= interval) {
             term.others = (Some(Instant::now()), self.services.site.others().await);
         }
-        let mut report = self.services.site.report();
-        LinkReport::complete_all(&mut report.links, &term.others.1);
-        term.lacks_others = report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
-        report
+        let mut state = self.services.site.snapshot();
+        LinkReport::complete_all(&mut state.report.links, &term.others.1);
+        term.lacks_others = state.report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
+        state
     }
 }

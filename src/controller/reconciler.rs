@@ -8,7 +8,7 @@ use super::status::replication::View;
 use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
 use async_trait::async_trait;
 use isthmus_report::Kind;
-use isthmus_report::cause::Causes;
+use isthmus_report::SiteSnapshot;
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::extension::{self, Extension};
 use isthmus_rule::resource::shared::Duration as Ttl;
@@ -44,9 +44,9 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
     let failover = services.failover.clone();
     let team_watches = services.team_watches.subscribe();
     vec![
-        status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.causes))),
+        status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.state.causes))),
         status_only(Kind::Site, |pass, site| {
-            (site.name == pass.view.site).then(|| pass.view.site_status(site, &pass.causes))
+            (site.name == pass.view.site).then(|| pass.view.site_status(site, pass.state))
         }),
         status_only(Kind::User, move |pass, user| {
             Some(status::user::status(&pass.view, user, &users.as_ref()?.borrow()))
@@ -65,7 +65,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
                     group,
                     &pass.accepted::<SiteGroup>(),
                     &site.members(),
-                    &pass.causes,
+                    pass.state,
                 )
             })
         }),
@@ -86,7 +86,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
 /// The inputs and results of one pass over all resources.
 pub(super) struct Pass<'a> {
     pub view: View<'a>,
-    pub causes: Causes,
+    pub state: &'a SiteSnapshot,
     pub snapshots: &'a watch::Receiver<Snapshot>,
     pub objects: &'a Objects,
     pub writer: &'a mut Writer,

@@ -9,9 +9,8 @@ use isthmus_replicator::operations::failover::Failover;
 use isthmus_replicator::operations::jobs::Jobs;
 use isthmus_replicator::operations::teams::Teams;
 use isthmus_replicator::state::store_users::UserStates;
-use isthmus_report::cause::Causes;
 use isthmus_report::site_replication::SiteReplicationReport;
-use isthmus_report::{Leadership, LinkReport, SiteReport};
+use isthmus_report::{Leadership, LinkReport, SiteSnapshot};
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::Objects;
 use std::sync::Arc;
@@ -49,8 +48,7 @@ impl Services {
 pub(super) trait SiteState: Send + Sync {
     fn site_name(&self) -> &str;
     fn now_millis(&self) -> u64;
-    fn report(&self) -> SiteReport;
-    fn causes(&self) -> Causes;
+    fn snapshot(&self) -> SiteSnapshot;
     fn members(&self) -> SiteReplicationReport;
     async fn others(&self) -> Vec<LinkReport>;
     async fn has_left(&self, rule_uid: &str) -> bool;
@@ -64,11 +62,8 @@ impl SiteState for Replicator {
     fn now_millis(&self) -> u64 {
         Replicator::now_millis(self)
     }
-    fn report(&self) -> SiteReport {
-        Replicator::report(self)
-    }
-    fn causes(&self) -> Causes {
-        Replicator::causes(self)
+    fn snapshot(&self) -> SiteSnapshot {
+        Replicator::snapshot(self)
     }
     fn members(&self) -> SiteReplicationReport {
         self.members.report()

@@ -73,7 +73,7 @@ pub fn public(replicator: Arc<Replicator>) -> Router {
 /// The routes served on the local admin socket, including those that reveal object keys or change state.
 pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
-        .serve(api::GET_STATUS, status)
+        .serve(api::GET_SNAPSHOT, status)
         .serve(api::GET_SOFTWARE, software)
         .serve(api::GET_SITE_REPLICATION, site_replication)
         .serve(api::GET_TEAMS, teams)
@@ -131,11 +131,11 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
         let store = replicator.health.refresh_store(&**replicator.store());
         others = tokio::join!(timeout(OTHERS_TIMEOUT, replicator.others()), store).0.unwrap_or_default();
     }
-    let mut report = if query.measure { replicator.measured_report().await } else { replicator.report() };
+    let mut snapshot = if query.measure { replicator.measured_snapshot().await } else { replicator.snapshot() };
     if query.fresh {
-        LinkReport::complete_all(&mut report.links, &others);
+        LinkReport::complete_all(&mut snapshot.report.links, &others);
     }
-    Json(report)
+    Json(snapshot)
 }
 
 async fn site_replication(

@@ -39,7 +39,7 @@ use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::{Dial, PeerClient};
 use isthmus_report::cause::Causes;
 use isthmus_report::job::JobRequest;
-use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, Validity, VerifyReport};
+use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
 use isthmus_rule::SiteDoc;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_directory::Snapshot;
@@ -514,6 +514,12 @@ impl Replicator {
 
     /// Returns the full status report of this site.
     pub fn report(&self) -> SiteReport {
+        self.snapshot().into_released()
+    }
+
+    /// Returns the state of this site, from memory.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> SiteSnapshot {
         let now = self.shared.clock.now_millis();
         let mut peers: Vec<_> = self.connections.all().iter().map(|peer| peer.report(now)).collect();
         peers.extend(self.links.external_targets());
@@ -524,28 +530,26 @@ impl Replicator {
         };
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
-        let of_data =
-            [self.protection.conditions(), self.resync.conditions(), self.received.conditions(&links)].concat();
-        let guarantees = self.coordination.reports();
-        let of_members = [self.members.report().conditions(), self.members.group_conditions.borrow().clone()].concat();
-        let of_groups = self.failover.reports().into_iter().flat_map(|group| group.conditions());
+        let of_group = self.members.group_conditions.borrow().clone();
+        let conditions = [
+            self.health.crashes(&self.site),
+            self.members.report().conditions(),
+            of_group,
+            self.failover.reports().iter().flat_map(|group| group.conditions()).collect(),
+            self.protection.conditions(),
+            self.resync.conditions(),
+            self.received.conditions(&links),
+        ];
+        let (guarantees, causes) = (self.coordination.reports(), self.causes());
         let snapshot = self.rules.borrow();
-        SiteReport {
+        let report = SiteReport {
             site: self.site_id.clone(),
             peers,
             links,
             blocked_incoming: self.status.observations.blocked_incoming(now),
             migrations: self.migrations.reports(&snapshot.rules),
             guarantees,
-            problems: snapshot
-                .problems
-                .iter()
-                .map(ProblemReport::from)
-                .chain(self.health.crashes(&self.site))
-                .chain(of_members)
-                .chain(of_groups)
-                .chain(of_data)
-                .collect(),
+            problems: snapshot.problems.iter().map(ProblemReport::from).collect(),
             conflicts: self.receive.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.refused.load(Ordering::Relaxed),
             store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),
@@ -564,12 +568,12 @@ impl Replicator {
                 self.health.consumers.get().unwrap_or_default(),
             ),
             last_drill: self.drill_runner.last(),
-        }
+        };
+        SiteSnapshot { report, conditions: conditions.concat(), causes }
     }
 
     /// Returns the causes of the errors that [`Replicator::report`] shows as messages.
-    #[doc(hidden)]
-    pub fn causes(&self) -> Causes {
+    fn causes(&self) -> Causes {
         let mut causes = Causes {
             peers: self.connections.causes(),
             store_tls_failed: self.shared.store.has_tls_failed(),
@@ -582,10 +586,10 @@ impl Replicator {
 
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
-        let report = self.report();
+        let snapshot = self.snapshot();
         self.shared.metrics.encode_with(
-            &report,
-            &monitoring::transport::reports(&self.connections, &self.links, &report.links),
+            &snapshot,
+            &monitoring::transport::reports(&self.connections, &self.links, &snapshot.report.links),
             &self.members.report(),
             |gauges| {
                 isthmus_telemetry::failover::register(gauges, &self.failover.reports());
@@ -651,8 +655,14 @@ impl Replicator {
     /// Returns the status report with new measurements of all links, including those that other processes own. Each known
     /// lag and backlog accounts for every change that was committed before the call.
     pub async fn measured_report(&self) -> SiteReport {
+        self.measured_snapshot().await.into_released()
+    }
+
+    async fn measured_snapshot(&self) -> SiteSnapshot {
         let links = monitoring::measured_links::reports(&self.status, &self.elsewhere).await;
-        SiteReport { links, ..self.report() }
+        let mut snapshot = self.snapshot();
+        snapshot.report.links = links;
+        snapshot
     }
 }
 

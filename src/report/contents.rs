@@ -7,9 +7,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The reason code of a site that lacks data which a peer has, and which no link brings.
-pub const NOT_RECOVERED: &str = "NotRecovered";
-
 /// The progress or result of comparing the current objects of all buckets with one peer, or of restoring from it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

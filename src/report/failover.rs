@@ -1,5 +1,5 @@
 //! The requests and reports of failover groups: which site is active, and how a switch is going.
-use super::ProblemReport;
+use super::{Code, Condition};
 use isthmus_support::words::{some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -219,9 +219,9 @@ impl GroupReport {
     }
 
     /// Returns the conditions that degrade the site.
-    pub fn conditions(&self) -> Vec<ProblemReport> {
+    pub fn conditions(&self) -> Vec<Condition> {
         let resource = format!("FailoverGroup/{}", self.group);
         let messages = self.problems.iter().map(|problem| format!("failover group {}: {problem}", self.group));
-        messages.map(|message| ProblemReport::condition(&resource, "FailoverProblem", message)).collect()
+        messages.map(|message| Condition::new(&resource, Code::FailoverProblem, message)).collect()
     }
 }

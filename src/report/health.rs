@@ -1,12 +1,14 @@
-//! Determines why a site is not healthy. A site with no reasons is healthy.
+//! Derives the findings of a snapshot. A site without findings is healthy.
 //!
-//! The verdict and exit code of `isthmus status`, the status page and the metric `site_degraded` all use this list, so
-//! they cannot disagree.
+//! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
+//! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
+use super::answer::Suspended;
+use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::link::PEER_LOST_DATA;
 use super::redundancy::Safety;
-use super::{DriveReport, HealingReport, LinkReport, PeerReport, ScanReport, SiteReport};
-use isthmus_support::words::{some_of, utc};
+use super::{HealingReport, LinkReport, ScanReport, SiteReport, SiteSnapshot, StoreReport};
+use isthmus_support::words::{count, some_of, utc};
 use std::collections::BTreeSet;
 use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_object::cluster::{ClusterReport, NodeReport, NodeRole};
@@ -15,54 +17,33 @@ use storage_object::cluster::{ClusterReport, NodeReport, NodeRole};
 /// clock follows the faster one.
 pub const CLOCK_OFF_MAX_MS: i64 = SKEW_MAX_MILLIS.cast_signed();
 
-/// The command that shows the state of each drive.
-const HEAL_STATUS: &str = "isthmus storage status";
-
-/// The reason codes of the conditions among a report's problems, and what each counts.
-const CONDITIONS: &[(&str, &str)] = &[
-    ("Crashed", "processes that have crashed within the last hour"),
-    ("FailoverProblem", "problems of failover groups"),
-    (super::protection::NOT_RELAYED, "buckets of which a peer will never get a third site's versions"),
-    (super::contents::NOT_RECOVERED, "recoveries from a peer that are not complete"),
-    ("MemberNotReady", "peers with which site replication is not ready"),
-    ("IntroductionPending", "sites of the group that are not members here"),
-    (super::received::NOT_RECEIVING, "peers whose writes do not reach this archive"),
-    ("MembersDiffer", "sites that only some members have removed"),
-    ("BucketConflict", "peers with conflicting buckets"),
-    ("BucketsPending", "peers with pending buckets or settings"),
-    ("AccountsLate", "peers whose accounts may differ"),
-];
-
-/// One reason why a site is not healthy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthReason {
-    /// The reason code, in CamelCase.
-    pub word: &'static str,
-    pub count: u64,
-    /// A plural noun phrase for the items that `count` counts, such as "failing storage tiers".
-    pub what: &'static str,
-    /// The CLI command that shows the details.
-    pub command: &'static str,
-    /// The full message, including the next step.
-    pub message: String,
-}
-
-/// The reasons found so far.
+/// The findings so far.
 #[derive(Default)]
-struct Reasons(Vec<HealthReason>);
+struct Findings(Vec<Finding>);
 
-impl Reasons {
-    /// Adds a reason that counts something. A count of zero is no reason.
-    fn add(&mut self, word: &'static str, count: usize, what: &'static str, command: &'static str, message: String) {
+impl Findings {
+    /// Adds a finding, unless it counts nothing.
+    fn add(&mut self, code: Code, count: usize, message: String) {
         if count > 0 {
-            self.0.push(HealthReason { word, count: count as u64, what, command, message });
+            self.0.push(Finding { code, count: count as u64, message });
         }
+    }
+
+    /// Adds a finding that has one message for each item.
+    fn list(&mut self, code: Code, messages: impl IntoIterator<Item: AsRef<str>>) {
+        let messages = Vec::from_iter(messages);
+        self.add(code, messages.len(), some_of(&messages, "; "));
+    }
+
+    fn worst_first(mut self) -> Vec<Finding> {
+        self.0.sort_by_key(|finding| finding.code);
+        self.0
     }
 }
 
 /// Says why a store on several nodes has no replicator, beginning with the likely cause.
 pub fn why_paused(cluster: &ClusterReport) -> String {
-    let mut reasons: Vec<String> = node_reasons(cluster).into_iter().map(|reason| reason.message).collect();
+    let mut reasons: Vec<String> = node_findings(cluster).into_iter().map(|reason| reason.message).collect();
     match reasons.first_mut().filter(|_| cluster.nodes.iter().any(|node| node.role == NodeRole::Down)) {
         Some(down) => down.push_str(", and replication is paused"),
         None => reasons.insert(0, "replication is paused".into()),
@@ -74,13 +55,12 @@ pub fn why_paused(cluster: &ClusterReport) -> String {
 }
 
 /// Returns the reasons why the nodes of a store are not healthy. Nodes that are down come first, because they cause the rest.
-pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
-    let mut all = Reasons::default();
-    let command = "isthmus storage nodes";
+pub fn node_findings(cluster: &ClusterReport) -> Vec<Finding> {
+    let mut all = Findings::default();
     let mut problems = cluster.problems.clone();
     if cluster.primary.is_none() {
         let message = if problems.is_empty() { "the store has no primary".into() } else { problems.join("; ") };
-        all.add("NoPrimary", 1, "stores without a primary", command, message);
+        all.add(Code::NoPrimary, 1, message);
         problems.clear();
     }
     let mut down = Vec::new();
@@ -98,280 +78,171 @@ pub fn node_reasons(cluster: &ClusterReport) -> Vec<HealthReason> {
     }
     let verb = if down.len() == 1 { "is" } else { "are" };
     let message = format!("{} {verb} down ({} of {} nodes)", down.join(", "), down.len(), nodes().count());
-    all.add("NodeDown", down.len(), "nodes down", command, message);
-    all.0.reverse();
-    all.add("NodeProblem", problems.len(), "problems with the store's nodes", command, problems.join("; "));
-    all.0
+    all.add(Code::NodeDown, down.len(), message);
+    all.add(Code::NodeProblem, problems.len(), problems.join("; "));
+    all.worst_first()
 }
 
-impl SiteReport {
-    /// All reasons why the site is not healthy, the worst first.
-    pub fn reasons(&self) -> Vec<HealthReason> {
-        let mut all = Reasons::default();
-        let status = "isthmus status";
-        if let Some(error) = &self.store_error {
-            all.add("StoreUnreachable", 1, "unreachable stores", status, error.clone());
+impl SiteSnapshot {
+    /// Returns all reasons why the site is not healthy, the worst first.
+    pub fn findings(&self) -> Vec<Finding> {
+        let (report, mut all) = (&self.report, Findings::default());
+        report.store.iter().for_each(|store| add_store(&mut all, store));
+        for add in [add_safety, add_scans, add_peers, add_links, add_guarantees] {
+            add(&mut all, report);
         }
-        if let Some(refill) = &self.refill {
-            let waits_for = some_of(&refill.waits_for, "; ");
-            let waits_for = if waits_for.is_empty() { waits_for } else { format!("; waiting for: {waits_for}") };
-            let (since, versions) = (utc(refill.since), refill.versions);
-            let message = format!(
-                "this site lost data and has been resyncing from its peers since {since} ({versions} of its own \
-                 versions restored{waits_for})"
-            );
-            all.add("DataLost", 1, "stores resyncing after data loss", status, message);
+        for code in BTreeSet::from_iter(self.conditions.iter().map(Condition::code)) {
+            all.list(code, self.conditions.iter().filter(|it| it.code() == code).map(|it| &it.message));
         }
-        all.0.extend(self.store.iter().flat_map(|store| &store.cluster).flat_map(node_reasons));
-        self.add_write_quorum(&mut all);
-        self.add_redundancy(&mut all);
-        self.add_drives(&mut all);
-        self.add_keys(&mut all);
-        self.add_scans(&mut all);
-        let errors = self.store.as_ref().map(|store| &store.event_troubles[..]).unwrap_or_default();
-        all.add("EventsRefused", errors.len(), "notification targets rejecting events", status, some_of(errors, "; "));
-        let errors = self.store.as_ref().map(|store| &store.tier_troubles[..]).unwrap_or_default();
-        all.add("TierFails", errors.len(), "failing storage tiers", status, some_of(errors, "; "));
-        let errors = self.store.as_ref().map(|store| &store.inventory_troubles[..]).unwrap_or_default();
-        all.add("InventoryFails", errors.len(), "failing inventory reports", status, some_of(errors, "; "));
-        let down: Vec<&str> = self.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
-        if let [first, ..] = down[..] {
-            let (count, of, names) = (down.len(), self.peers.len(), down.join(", "));
-            let message = format!("{count} of {of} peers down ({names}): isthmus peer explain {first}");
-            all.add("PeerDown", count, "peers down", status, message);
-        }
-        self.add_clocks(&mut all);
-        self.add_conditions(&mut all);
-        self.add_links(&mut all);
-        self.add_guarantees(&mut all);
-        let problems: Vec<_> = self.migrations.iter().filter_map(|migration| migration.problems().next()).collect();
-        let message = some_of(&problems.iter().map(ToString::to_string).collect::<Vec<_>>(), "; ");
-        all.add("MigrationProblem", problems.len(), "migrations with a problem", "isthmus migrate status", message);
-        let rejected = self.rejected_documents();
-        let message = format!("{} rejected", isthmus_support::words::count(rejected, "resource"));
-        all.add("DocumentRejected", rejected, "rejected resources", status, message);
-        all.0
+        let problems = report.migrations.iter().filter_map(|migration| migration.problems().next());
+        all.list(Code::MigrationProblem, problems.map(|problem| problem.to_string()));
+        let rejected = report.rejected_documents();
+        all.add(Code::DocumentRejected, rejected, format!("{} rejected", count(rejected, "resource")));
+        all.worst_first()
     }
+}
 
-    fn add_conditions(&self, all: &mut Reasons) {
-        // A later release may report other conditions.
-        let other = ("ResourceDegraded", "resources with a failing condition");
-        let kind_of = |reason: &str| CONDITIONS.iter().copied().find(|(word, _)| *word == reason).unwrap_or(other);
-        for (word, what) in CONDITIONS.iter().copied().chain([other]) {
-            let found = self.problems.iter().filter(|it| it.is_condition() && kind_of(&it.reason).0 == word);
-            let messages = Vec::from_iter(found.map(|it| it.message.as_str()));
-            all.add(word, messages.len(), what, "isthmus status", some_of(&messages, "; "));
-        }
-    }
+fn add_guarantees(all: &mut Findings, report: &SiteReport) {
+    let mut add = |code, option: fn(&GuaranteeReport) -> &Option<OptionState>| {
+        let failing = Vec::from_iter(report.guarantees.iter().filter_map(|rule| {
+            let state = option(rule).as_ref().filter(|state| state.works != Some(true))?;
+            Some(format!("rule {}: {}", rule.rule, state.message))
+        }));
+        all.add(code, failing.len(), failing.first().cloned().unwrap_or_default());
+    };
+    add(Code::NoDecidingSite, |rule| &rule.conditional_writes);
+    add(Code::NotSynchronous, |rule| &rule.synchronous);
+}
 
-    fn add_guarantees(&self, all: &mut Reasons) {
-        let mut add = |word, what, option: fn(&GuaranteeReport) -> &Option<OptionState>| {
-            let failing = self.guarantees.iter().filter_map(|rule| {
-                let state = option(rule).as_ref().filter(|state| state.works != Some(true))?;
-                Some(format!("rule {}: {}", rule.rule, state.message))
-            });
-            let failing: Vec<String> = failing.collect();
-            all.add(word, failing.len(), what, "isthmus status", failing.first().cloned().unwrap_or_default());
-        };
-        add("NoDecidingSite", "rules whose conditional writes cannot be decided", |rule| &rule.conditional_writes);
-        add("NotSynchronous", "rules that cannot replicate synchronously", |rule| &rule.synchronous);
-    }
-
-    fn add_write_quorum(&self, all: &mut Reasons) {
-        let Some(store) = &self.store else { return };
-        if let Some(problem) = &store.pools_problem {
-            let message = format!("the store is unavailable: {problem}");
-            all.add("PoolMissing", 1, "stores that lack a pool", "isthmus status", message);
-        }
-        let (missing, messages): (Vec<usize>, Vec<String>) = store.shortages().into_iter().unzip();
-        let (missing, message) = (missing.iter().sum(), messages.join("; "));
-        all.add("WritesRefused", missing, "drives short of write quorum", "isthmus status", message);
-    }
-
-    fn add_redundancy(&self, all: &mut Reasons) {
-        // An unreachable store already has a reason.
-        let Some(safety) = self.safety().filter(|_| self.store_error.is_none()) else { return };
-        let message = safety.to_string();
-        match safety {
-            Safety::Full { .. } | Safety::NotReported | Safety::External => {}
-            Safety::Lost { versions } => {
-                let command = "isthmus storage lost";
-                all.add("VersionsLost", versions as usize, "lost versions", command, format!("{message}: {command}"));
-            }
-            Safety::Reduced { tolerated, parity } => {
-                let missing = (parity - tolerated) as usize;
-                all.add("RedundancyReduced", missing, "drives short of full redundancy", HEAL_STATUS, message);
-            }
-            Safety::Unknown { .. } => {
-                all.add("RedundancyUnknown", 1, "stores with unknown redundancy", HEAL_STATUS, message);
-            }
-        }
-    }
-
-    fn add_drives(&self, all: &mut Reasons) {
-        let Some(store) = &self.store else { return };
-        let (status, of) = ("isthmus status", store.drives.len());
-        let count = |is: &dyn Fn(&DriveReport) -> bool| store.drives.iter().filter(|d| is(d)).count();
-        let offline = count(&|d| d.offline.is_some() && !d.is_rebuilding());
-        let message = format!("{offline} of {of} drives offline: see the STORE section");
-        all.add("DriveOffline", offline, "drives offline", status, message);
-        let healing = count(&|d| store.healing_of(d).is_some_and(HealingReport::lacks_data));
-        let message = format!("{healing} of {of} drives are rebuilding or catching up: {HEAL_STATUS}");
-        all.add("DriveHealing", healing, "drives rebuilding or catching up", HEAL_STATUS, message);
-        let full = store.full_drives();
-        let message =
-            format!("{full} of {of} drives are full or nearly full: delete objects, enlarge the disks or add a pool");
-        all.add("DriveFull", full, "drives full", status, message);
-        if let Some(last_error) = &store.accounts_trouble {
-            let message = format!("users, groups or policies are invalid or out of date: {last_error}");
-            all.add("AccountsBroken", 1, "invalid user, group or policy configurations", status, message);
-        }
-        // A file that cannot be read causes the same error for accounts and pools.
-        let is_reported =
-            |error: &str| store.accounts_trouble.as_ref().is_some_and(|last_error| last_error.contains(error));
-        if let Some(error) = store.pool_configuration_error.as_ref().filter(|error| !is_reported(error)) {
-            let message = format!("cannot apply the configured pools: {error}");
-            all.add("PoolMisconfigured", 1, "invalid pool configurations", "isthmus storage pool list", message);
-        }
-    }
-
-    fn add_keys(&self, all: &mut Reasons) {
-        let errors = self.store.as_ref().map(|store| &store.key_troubles[..]).unwrap_or_default();
-        all.add("KeyMissing", errors.len(), "missing or unusable master keys", "isthmus status", some_of(errors, "; "));
-    }
-
-    /// The messages omit the store's errors, which may contain object keys.
-    fn add_scans(&self, all: &mut Reasons) {
-        let mut add = |word, what, applies: fn(&ScanReport) -> bool| {
-            let names: Vec<_> = self.scans.iter().filter(|scan| applies(scan)).map(ScanReport::name).collect();
-            let message = format!("{what} ({}): see the SCANS section", some_of(&names, ", "));
-            all.add(word, names.len(), what, "isthmus status", message);
-        };
-        add("ScanFailing", "buckets that cannot be scanned", |scan| scan.error.is_some());
-        add("ScanOverdue", "buckets whose scan is overdue", |scan| scan.error.is_none() && scan.is_overdue);
-        add("EventsFailing", "buckets whose events do not arrive", |scan| scan.events_error.is_some());
-        add("CatalogRebuilt", "buckets with a rebuilt catalog", |scan| scan.recreated_at.or(scan.rebuilt_at).is_some());
-    }
-
-    fn add_clocks(&self, all: &mut Reasons) {
-        if let Some(doubt) = self.store.as_ref().and_then(|store| store.clock_doubt.as_ref()) {
-            let message = format!("{doubt}; correct the clock, for example with `chronyc makestep`");
-            all.add("ClockDoubted", 1, "implausible clocks at this site", "isthmus status", message);
-        }
-        let offset = |p: &PeerReport| Some((p.peer.clone(), p.clock_offset_ms?));
-        let off = self.peers.iter().filter_map(offset).filter(|(_, ms)| ms.abs() > CLOCK_OFF_MAX_MS);
-        let off: Vec<String> = off.map(|(peer, ms)| format!("{peer} {:+}s", ms / 1000)).collect();
+fn add_safety(all: &mut Findings, report: &SiteReport) {
+    if let Some(refill) = &report.refill {
+        let waits_for = some_of(&refill.waits_for, "; ");
+        let waits_for = if waits_for.is_empty() { waits_for } else { format!("; waiting for: {waits_for}") };
+        let (since, versions) = (utc(refill.since), refill.versions);
         let message = format!(
-            "the clocks of {} of {} peers differ from this site's ({}): check time synchronization (NTP) at these \
-             sites",
-            off.len(),
-            self.peers.len(),
-            off.join(", ")
+            "this site lost data and has been resyncing from its peers since {since} ({versions} of its own \
+             versions restored{waits_for})"
         );
-        all.add("ClockOff", off.len(), "peers whose clock differs from this site's", "isthmus status -o wide", message);
+        all.add(Code::DataLost, 1, message);
     }
-
-    fn add_links(&self, all: &mut Reasons) {
-        let of = self.links.len();
-        let sum = |of: fn(&LinkReport) -> u64| self.links.iter().map(of).sum::<u64>() as usize;
-        let count = |is: fn(&LinkReport) -> bool| self.links.iter().filter(|l| is(l)).count();
-
-        let parked = sum(|l| l.parked_versions);
-        let message = format!(
-            "{parked} versions parked: see isthmus rule backlog --parked, fix the cause, then run isthmus rule retry --all"
-        );
-        all.add("VersionsParked", parked, "parked versions", "isthmus rule backlog --parked", message);
-
-        let braked = count(|l| l.braked_since.is_some());
-        let message = format!(
-            "the mass-delete brake is holding deletes on {braked} links: restore the objects, or run isthmus rule \
-             release RULE"
-        );
-        all.add(
-            "MassDelete",
-            braked,
-            "links with deletes held by the mass-delete brake",
-            "isthmus rule backlog --deletes",
-            message,
-        );
-
-        let suspended = count(|l| l.suspended.is_some());
-        let message = format!("{suspended} of {of} links suspended: isthmus rule resume RULE");
-        all.add("Suspended", suspended, "suspended links", "isthmus status", message);
-
-        let resyncing = count(LinkReport::refills_peer);
-        let message = format!("{resyncing} of {of} links are resyncing a peer that lost data: see the WHY column");
-        all.add("PeerLostData", resyncing, "links resyncing a peer", "isthmus status", message);
-
-        let unfit = count(|l| l.conditions.iter().any(|c| c.reason != PEER_LOST_DATA));
-        let message = format!("{unfit} of {of} links need manual action: see the WHY column");
-        all.add("ConditionFailed", unfit, "links that need manual action", "isthmus status", message);
-
-        let blocked = self.blocked_incoming.iter();
-        let blocked: Vec<_> = blocked
-            .map(|l| format!("{} cannot replicate to local bucket {}: {}", l.peer, l.bucket, l.message))
-            .collect();
-        all.add("IncomingBlocked", blocked.len(), "blocked incoming links", "isthmus status", some_of(&blocked, "; "));
-
-        let crowded: BTreeSet<_> = self.links.iter().filter(|l| l.waits_for_room()).map(|l| l.peer.as_str()).collect();
-        let names = crowded.iter().copied().collect::<Vec<_>>().join(", ");
-        let message =
-            format!("replication is waiting for free space at {names}: delete objects or enlarge the disks there");
-        all.add("TargetFull", crowded.len(), "peers without free space", "isthmus rule backlog --failed", message);
-
-        let keyless = self.links.iter().filter(|l| l.waits_for_encryption());
-        let keyless: BTreeSet<_> = keyless.map(|l| l.peer.as_str()).collect();
-        let names = keyless.iter().copied().collect::<Vec<_>>().join(", ");
-        let message = format!(
-            "versions that require encryption are waiting because {names} cannot encrypt them: see isthmus rule \
-                 backlog --failed"
-        );
-        all.add(
-            "PeerCannotEncrypt",
-            keyless.len(),
-            "peers that cannot encrypt",
-            "isthmus rule backlog --failed",
-            message,
-        );
-
-        let ahead = sum(|l| l.clock_ahead_versions);
-        let message = format!(
-            "{ahead} versions are waiting because their timestamps are ahead of a peer's clock: check time \
-             synchronization (NTP) at both sites"
-        );
-        all.add("ClockAhead", ahead, "versions with timestamps ahead of a peer's clock", "isthmus status", message);
-
-        let late = count(LinkReport::is_late);
-        let message = format!("{late} of {of} links exceed their lag objective: isthmus rule lag");
-        all.add("Late", late, "links that exceed their lag objective", "isthmus rule lag", message);
-
-        // Links that are held back or whose peer is down already have a reason above.
-        let unknown = count(|l| (l.is_expected_to_run() && l.lag_seconds.is_none()) || l.is_unknown_elsewhere());
-        let message = format!(
-            "the lag of {unknown} of {of} links is unknown: see the WHY column, and try again in a few seconds"
-        );
-        all.add("LagUnknown", unknown, "links with unknown lag", "isthmus status", message);
+    all.list(Code::StoreUnreachable, &report.store_error);
+    let Some(safety) = report.safety().filter(|_| report.store_error.is_none()) else { return };
+    let text = safety.to_string();
+    match safety {
+        Safety::Full { .. } | Safety::NotReported | Safety::External => {}
+        Safety::Lost { versions } => all.add(Code::VersionsLost, versions as usize, text + ": isthmus storage lost"),
+        Safety::Reduced { tolerated, parity } => all.add(Code::RedundancyReduced, (parity - tolerated) as usize, text),
+        Safety::Unknown { .. } => all.add(Code::RedundancyUnknown, 1, text),
     }
+}
 
-    /// Returns the number of rejected resources. A resource with several problems counts once.
-    pub fn rejected_documents(&self) -> usize {
-        let rejected = self.problems.iter().filter(|problem| !problem.is_condition());
-        rejected.map(|problem| problem.document.as_str()).collect::<BTreeSet<_>>().len()
-    }
+fn add_store(all: &mut Findings, store: &StoreReport) {
+    all.0.extend(store.cluster.iter().flat_map(node_findings));
+    all.list(Code::PoolMissing, store.pools_problem.iter().map(|why| format!("the store is unavailable: {why}")));
+    let (missing, messages): (Vec<usize>, Vec<String>) = store.shortages().into_iter().unzip();
+    all.add(Code::WritesRefused, missing.iter().sum(), messages.join("; "));
 
-    /// Whether the site is healthy, which means that [`reasons`](Self::reasons) is empty.
-    pub fn is_healthy(&self) -> bool {
-        self.reasons().is_empty()
+    let mut drives =
+        |code, count, text| all.add(code, count, format!("{count} of {} drives {text}", store.drives.len()));
+    let offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !drive.is_rebuilding());
+    drives(Code::DriveOffline, offline.count(), "offline: see the STORE section");
+    let healing = store.drives.iter().filter(|drive| store.healing_of(drive).is_some_and(HealingReport::lacks_data));
+    drives(Code::DriveHealing, healing.count(), "are rebuilding or catching up: isthmus storage status");
+    let text = "are full or nearly full: delete objects, enlarge the disks or add a pool";
+    drives(Code::DriveFull, store.full_drives(), text);
+
+    let accounts = store.accounts_trouble.as_ref();
+    let message = accounts.map(|why| format!("users, groups or policies are invalid or out of date: {why}"));
+    all.list(Code::AccountsBroken, message);
+    // A file that cannot be read causes the same error for accounts and pools.
+    let pools = store.pool_configuration_error.as_deref().filter(|why| accounts.is_none_or(|it| !it.contains(why)));
+    all.list(Code::PoolMisconfigured, pools.map(|why| format!("cannot apply the configured pools: {why}")));
+    all.list(Code::KeyMissing, &store.key_troubles);
+    all.list(Code::EventsRefused, &store.event_troubles);
+    all.list(Code::TierFails, &store.tier_troubles);
+    all.list(Code::InventoryFails, &store.inventory_troubles);
+    let remedy = "correct the clock, for example with `chronyc makestep`";
+    all.list(Code::ClockDoubted, store.clock_doubt.iter().map(|doubt| format!("{doubt}; {remedy}")));
+}
+
+/// Adds the findings of scans. The messages omit the store's errors, which may contain object keys.
+fn add_scans(all: &mut Findings, report: &SiteReport) {
+    let mut add = |code: Code, applies: fn(&ScanReport) -> bool| {
+        let names: Vec<_> = report.scans.iter().filter(|scan| applies(scan)).map(ScanReport::name).collect();
+        all.add(code, names.len(), format!("{} ({}): see the SCANS section", code.what(), some_of(&names, ", ")));
+    };
+    add(Code::ScanFailing, |scan| scan.error.is_some());
+    add(Code::ScanOverdue, |scan| scan.error.is_none() && scan.is_overdue);
+    add(Code::EventsFailing, |scan| scan.events_error.is_some());
+    add(Code::CatalogRebuilt, |scan| scan.recreated_at.or(scan.rebuilt_at).is_some());
+}
+
+fn add_peers(all: &mut Findings, report: &SiteReport) {
+    let of = report.peers.len();
+    let down: Vec<&str> = report.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
+    if let [first, ..] = down[..] {
+        let (count, names) = (down.len(), down.join(", "));
+        all.add(Code::PeerDown, count, format!("{count} of {of} peers down ({names}): isthmus peer explain {first}"));
     }
+    let offsets = report.peers.iter().filter_map(|p| Some((&p.peer, p.clock_offset_ms?)));
+    let off = offsets.filter(|(_, ms)| ms.abs() > CLOCK_OFF_MAX_MS);
+    let off: Vec<String> = off.map(|(peer, ms)| format!("{peer} {:+}s", ms / 1000)).collect();
+    let message = format!("the clocks of {} of {of} peers differ from this site's ({})", off.len(), off.join(", "));
+    all.add(Code::ClockOff, off.len(), message + ": check time synchronization (NTP) at these sites");
+    let blocked = report.blocked_incoming.iter();
+    let blocked = blocked.map(|l| format!("{} cannot replicate to local bucket {}: {}", l.peer, l.bucket, l.message));
+    all.list(Code::IncomingBlocked, blocked);
+}
+
+fn add_links(all: &mut Findings, report: &SiteReport) {
+    let (links, of) = (&report.links, report.links.len());
+    let select = |is: fn(&LinkReport) -> bool| links.iter().filter(move |link| is(link));
+    let mut add = |code, is: fn(&LinkReport) -> bool, text: &str| {
+        let count = select(is).count();
+        all.add(code, count, format!("{count} of {of} links {text}"));
+    };
+    let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(Suspended::remedy).unwrap_or_default();
+    add(Code::Suspended, |l| l.suspended.is_some(), &format!("suspended: {remedy}"));
+    add(Code::PeerLostData, LinkReport::refills_peer, "are resyncing a peer that lost data: see the WHY column");
+    let is_unfit = |l: &LinkReport| l.conditions.iter().any(|c| c.reason != PEER_LOST_DATA);
+    add(Code::ConditionFailed, is_unfit, "need manual action: see the WHY column");
+    add(Code::Late, LinkReport::is_late, "exceed their lag objective: isthmus rule lag");
+
+    let braked = select(|l| l.braked_since.is_some()).count();
+    let message = format!("the mass-delete brake is holding deletes on {braked} links");
+    all.add(Code::MassDelete, braked, message + ": restore the objects, or run isthmus rule release RULE");
+
+    // Links that are held back or whose peer is down already have a finding.
+    let unknown = select(|l| (l.is_expected_to_run() && l.lag_seconds.is_none()) || l.is_unknown_elsewhere()).count();
+    let message = format!("the lag of {unknown} of {of} links is unknown");
+    all.add(Code::LagUnknown, unknown, message + ": see the WHY column, and try again in a few seconds");
+
+    let parked = links.iter().map(|l| l.parked_versions as usize).sum();
+    let remedy = "see isthmus rule backlog --parked, fix the cause, then run isthmus rule retry --all";
+    all.add(Code::VersionsParked, parked, format!("{parked} versions parked: {remedy}"));
+
+    let ahead = links.iter().map(|l| l.clock_ahead_versions as usize).sum();
+    let message = format!("{ahead} versions are waiting because their timestamps are ahead of a peer's clock");
+    all.add(Code::ClockAhead, ahead, message + ": check time synchronization (NTP) at both sites");
+
+    let peers = |is: fn(&LinkReport) -> bool| {
+        let names = Vec::from_iter(BTreeSet::from_iter(select(is).map(|l| l.peer.as_str())));
+        (names.len(), names.join(", "))
+    };
+    let (full, names) = peers(LinkReport::waits_for_room);
+    let message = format!("replication is waiting for free space at {names}");
+    all.add(Code::TargetFull, full, message + ": delete objects or enlarge the disks there");
+    let (keyless, names) = peers(LinkReport::waits_for_encryption);
+    let message = format!("versions that require encryption are waiting because {names} cannot encrypt them");
+    all.add(Code::PeerCannotEncrypt, keyless, message + ": see isthmus rule backlog --failed");
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answer::Suspended;
+    use crate::compat::verdict;
     use crate::fixture as redundancy;
-    use crate::verdict::verdict;
-    use crate::{ConditionReport, ProblemReport, RefillReport, StoreReport};
+    use crate::{ConditionReport, DriveReport, PeerReport, ProblemReport, RefillReport};
 
     fn link(change: impl FnOnce(&mut LinkReport)) -> SiteReport {
         let mut link = LinkReport { state: "live".into(), lag_seconds: Some(0.1), ..LinkReport::default() };
@@ -493,12 +364,15 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_has_a_next_step_for_every_reason() {
-        let page =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/troubleshooting.md"))
-                .unwrap();
-        for word in situations().iter().flat_map(|(words, _)| words.split(' ')) {
-            assert!(page.contains(&format!("`{word}`")), "{word}");
+    fn the_remedy_for_a_suspension_undoes_what_caused_it() {
+        for (by, since, remedy) in [
+            ("isthmus suspend --peer ams", Some(1), "isthmus peer resume ams"),
+            ("isthmus suspend --rule suspend", Some(1), "isthmus rule resume suspend"),
+            ("isthmus suspend --rule logs --peer ams", Some(1), "isthmus rule resume logs --peer ams"),
+            ("spec.suspend of Peer ams", None, "change spec.suspend of Peer ams"),
+        ] {
+            let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since }));
+            assert_eq!(report.reasons()[0].message, format!("1 of 1 links suspended: {remedy}"));
         }
     }
 

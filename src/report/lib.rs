@@ -9,10 +9,12 @@ extern crate isthmus_support;
 
 pub mod answer;
 pub mod cause;
+pub mod compat;
 pub mod consumer;
 pub mod contents;
 pub mod coverage;
 pub mod failover;
+pub mod finding;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
 pub mod forecast;
@@ -36,6 +38,7 @@ pub mod scan;
 pub mod site;
 pub mod site_replication;
 pub mod sites;
+pub mod snapshot;
 pub mod software;
 pub mod summary;
 pub mod teams;
@@ -46,6 +49,7 @@ pub mod verification;
 pub mod workers;
 
 pub use consumer::{ConsumerReport, DroppedConsumer};
+pub use finding::{Code, Condition};
 pub use isthmus_link::LinkState;
 pub use link::{BlockedIncoming, ConditionReport, LinkReport, ProofReport};
 pub use redundancy::RedundancyReport;
@@ -55,6 +59,7 @@ pub use site::{
     BucketReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,
     OtherCertificates, PeerReport, ProblemReport, RefillReport, SiteReport, StoreReport, Validity,
 };
+pub use snapshot::SiteSnapshot;
 pub use storage_api::{DrainReport, PoolReport, SetReport};
 pub use verification::{LinkVerify, Sample, VerifyReport};
 pub use workers::WorkersReport;

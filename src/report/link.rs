@@ -15,7 +15,7 @@ use storage_core::feed::Backlog;
 pub const BUCKET_RECREATED: &str = "BucketRecreated";
 
 /// Reason code for a link whose peer lost data and is being resynced.
-pub const PEER_LOST_DATA: &str = "PeerLostData";
+pub const PEER_LOST_DATA: &str = super::Code::PeerLostData.word();
 
 /// How long a link's lag and backlog stay valid, in milliseconds. A link measures them at least once a second, unless it
 /// is waiting for a store that does not respond.
@@ -214,16 +214,11 @@ impl LinkReport {
     }
     /// Whether versions are waiting because the destination has no free space.
     pub fn waits_for_room(&self) -> bool {
-        self.destination_cause() == Some(DestinationCause::Full)
+        DestinationCause::of_link(self) == Some(DestinationCause::Full)
     }
     /// Whether versions are waiting because the destination cannot encrypt them.
     pub fn waits_for_encryption(&self) -> bool {
-        self.destination_cause() == Some(DestinationCause::CannotEncrypt)
-    }
-    /// Why the destination rejected the versions that are waiting, if an operator must act there.
-    fn destination_cause(&self) -> Option<DestinationCause> {
-        let waits = self.retry_versions > 0 || self.parked_versions > 0;
-        DestinationCause::of_message(self.last_error.as_deref().filter(|_| waits)?)
+        DestinationCause::of_link(self) == Some(DestinationCause::CannotEncrypt)
     }
     /// Orders links by lag. An unknown lag sorts as the largest.
     pub fn by_lag(&self, other: &LinkReport) -> std::cmp::Ordering {

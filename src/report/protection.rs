@@ -1,13 +1,10 @@
 //! The report on the data that no link will send: unprotected buckets, and the versions that a bucket's rules leave out.
-use super::ProblemReport;
 use super::site_replication::SiteReplicationReport;
+use super::{Code, Condition};
 use isthmus_support::words::{bytes, count, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// The reason code for an active-active bucket whose sites will never have the same objects.
-pub const NOT_RELAYED: &str = "NotRelayed";
 
 /// What this site holds and does not send. It is empty at a site without peers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -142,9 +139,9 @@ impl ProtectionReport {
     }
 
     /// Returns the conditions that degrade the site.
-    pub fn conditions(&self) -> Vec<ProblemReport> {
+    pub fn conditions(&self) -> Vec<Condition> {
         let condition =
-            |it: &Unsent| ProblemReport::condition(&format!("ReplicationRule/{}", it.rule), NOT_RELAYED, it.message());
+            |it: &Unsent| Condition::new(&format!("ReplicationRule/{}", it.rule), Code::NotRelayed, it.message());
         self.unsent.iter().filter(|it| it.is_fault()).map(condition).collect()
     }
 

@@ -3,8 +3,6 @@ use isthmus_support::words::{count, seconds, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The reason code for an archive that a peer's writes do not reach.
-pub const NOT_RECEIVING: &str = "NotReceiving";
 /// The most buckets of one peer that get a line of their own.
 const BUCKET_LINES_MAX: usize = 10;
 

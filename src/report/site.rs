@@ -55,21 +55,6 @@ pub struct ProblemReport {
     pub message: String,
 }
 
-impl ProblemReport {
-    const CONDITION: &str = "status";
-
-    /// Describes a condition of a valid resource. `report/health.rs` lists the reasons.
-    #[doc(hidden)]
-    pub fn condition(resource: &str, reason: &str, message: String) -> Self {
-        ProblemReport { document: resource.into(), place: Self::CONDITION.into(), reason: reason.into(), message }
-    }
-
-    /// Whether the resource is valid, and this is a condition of it.
-    pub fn is_condition(&self) -> bool {
-        self.place == Self::CONDITION
-    }
-}
-
 /// The last failover drill that this site has completed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LastDrill {

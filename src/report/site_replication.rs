@@ -1,5 +1,5 @@
 //! The report on whole-site replication: what this site shares with each member, and what keeps them apart.
-use super::ProblemReport;
+use super::{Code, Condition};
 use isthmus_support::words::{count, seconds, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -122,7 +122,7 @@ impl SiteReplicationReport {
 
     /// Returns the conditions that degrade the site.
     #[doc(hidden)]
-    pub fn conditions(&self) -> Vec<ProblemReport> {
+    pub fn conditions(&self) -> Vec<Condition> {
         self.members.iter().flat_map(MemberReport::conditions).collect()
     }
 }
@@ -158,7 +158,7 @@ impl MemberReport {
 
     /// Returns the conditions that degrade the site because of this member, the worst first.
     #[doc(hidden)]
-    pub fn conditions(&self) -> Vec<ProblemReport> {
+    pub fn conditions(&self) -> Vec<Condition> {
         let peer = &self.peer;
         let list = |notes: &[BucketNote]| {
             some_of(&Vec::from_iter(notes.iter().map(|note| format!("{}: {}", note.bucket, note.message))), "; ")
@@ -168,29 +168,30 @@ impl MemberReport {
         let mut found = Vec::new();
         if !is_ready {
             let why = self.message.as_deref().unwrap_or("the first exchange has not finished");
-            found.push(("MemberNotReady", format!("site replication with {peer} is not ready: {why}")));
+            found.push((Code::MemberNotReady, format!("site replication with {peer} is not ready: {why}")));
         } else if let Some(fields) = self.unanswered() {
             let message = format!("the SiteReplication at {peer} does not allow {fields}; make both resources agree");
-            found.push(("MemberNotReady", message));
+            found.push((Code::MemberNotReady, message));
         }
         if !self.conflicts.is_empty() {
             let buckets = count(self.conflicts.len(), "bucket");
-            found.push(("BucketConflict", format!("{buckets} in conflict with {peer} ({})", list(&self.conflicts))));
+            found
+                .push((Code::BucketConflict, format!("{buckets} in conflict with {peer} ({})", list(&self.conflicts))));
         }
         if !self.pending.is_empty() && (!is_ready || is_late(self.settings_lag_seconds)) {
             let buckets = count(self.pending.len(), "bucket");
-            found.push(("BucketsPending", format!("{buckets} pending for {peer} ({})", list(&self.pending))));
+            found.push((Code::BucketsPending, format!("{buckets} pending for {peer} ({})", list(&self.pending))));
         }
         if is_ready && self.agreed().accounts && (self.accounts_error.is_some() || is_late(self.accounts_lag_seconds)) {
             let lag = || format!("the lag is {}", self.accounts_lag_seconds.map_or("unknown".into(), seconds));
             let why = self.accounts_error.clone().unwrap_or_else(lag);
-            found.push(("AccountsLate", format!("the accounts may differ from those at {peer}: {why}")));
+            found.push((Code::AccountsLate, format!("the accounts may differ from those at {peer}: {why}")));
         }
         let resource = match self.classes.first().filter(|_| self.resources.is_empty()) {
             Some(class) => format!("BucketClass/{class}"),
             None => format!("SiteReplication/{}", self.resources.join(",")),
         };
-        found.into_iter().map(|(reason, message)| ProblemReport::condition(&resource, reason, message)).collect()
+        found.into_iter().map(|(code, message)| Condition::new(&resource, code, message)).collect()
     }
 
     /// Names what this site wants to send and the peer does not accept.

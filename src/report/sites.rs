@@ -3,7 +3,7 @@ use super::contents::ContentsReport;
 use super::failover::GroupReport;
 use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
-use super::{LinkReport, SiteReport};
+use super::{LinkReport, SiteSnapshot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,11 +145,11 @@ impl Flow {
 }
 
 impl SiteView {
-    pub fn of(report: &SiteReport, groups: &[GroupReport]) -> SiteView {
-        let reasons = Vec::from_iter(report.reasons().iter().map(|reason| reason.word.to_owned()));
+    pub fn of(snapshot: &SiteSnapshot, groups: &[GroupReport]) -> SiteView {
+        let reasons = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code.word().to_owned()));
         let health = if reasons.is_empty() { Health::Healthy } else { Health::Degraded };
         let roles = groups.iter().map(|it| (it.group.clone(), it.role.name().to_owned())).collect();
-        SiteView { site: report.site.clone(), peer: None, health, reasons, roles }
+        SiteView { site: snapshot.report.site.clone(), peer: None, health, reasons, roles }
     }
 
     /// Describes the site's roles, with the names of the groups if there are several.

@@ -2,7 +2,7 @@
 //!
 //! `report/health.rs` determines the reasons. The command line and the status page call these functions.
 use super::redundancy::Safety;
-use super::{LinkReport, SiteReport, StoreReport};
+use super::{LinkReport, SiteSnapshot, StoreReport};
 use isthmus_support::words::{bytes, count, seconds, utc};
 
 /// Formats the lag of a link.
@@ -54,15 +54,16 @@ pub fn why(link: &LinkReport) -> String {
     }
 }
 
-/// The first line of a status report: HEALTHY, or DEGRADED with the reasons.
-pub fn verdict(report: &SiteReport) -> String {
-    let (word, summary) = word_and_summary(report);
+/// The first line of a status report: HEALTHY, or DEGRADED with the findings.
+pub fn headline(snapshot: &SiteSnapshot) -> String {
+    let (word, summary) = word_and_summary(snapshot);
     format!("{word}  {summary}\n\n")
 }
 
-/// The two parts of [`verdict`].
-pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
-    let reasons: Vec<_> = report.reasons().into_iter().map(|reason| reason.message).collect();
+/// The two parts of [`headline`].
+pub fn word_and_summary(snapshot: &SiteSnapshot) -> (&'static str, String) {
+    let report = &snapshot.report;
+    let reasons: Vec<_> = snapshot.findings().into_iter().map(|finding| finding.message).collect();
     let (word, summary) = if reasons.is_empty() {
         ("HEALTHY", format!("site {}, {}", report.site, count(report.links.len(), "link")))
     } else {
@@ -77,7 +78,8 @@ pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::PeerReport;
+    use crate::compat::verdict;
+    use crate::{PeerReport, SiteReport};
 
     #[test]
     fn many_deletes_are_shown_before_a_brake_holds_them() {

@@ -30,7 +30,7 @@ use isthmus_report::software::SoftwareReport;
 use isthmus_report::teams::TeamsReport;
 use isthmus_report::transport::TransportReport;
 use isthmus_report::{
-    ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
+    ConsumerReport, DroppedConsumer, LinkReport, SiteReport, SiteSnapshot, StoreReport, VerifyReport, WorkersReport,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -102,6 +102,7 @@ operations! {
     CANCEL_DRAIN: POST "/pools/cancel" => PoolList;
     REMOVE_POOL: POST "/pools/remove" => PoolList;
     GET_STATUS: GET "/status" => SiteReport;
+    GET_SNAPSHOT: GET "/status" => SiteSnapshot;
     GET_SOFTWARE: GET "/software" => SoftwareReport;
     GET_SITE_REPLICATION: GET "/site-replication" => SiteReplicationReport;
     GET_TEAMS: GET "/teams" => TeamsReport;

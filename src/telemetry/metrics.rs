@@ -15,7 +15,7 @@ use isthmus_report::labels::{LIMITS, LinkLabels};
 use isthmus_report::lateness::IN_TIME_MS;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::transport::TransportReport;
-use isthmus_report::{LinkReport, SiteReport};
+use isthmus_report::{LinkReport, SiteReport, SiteSnapshot};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
@@ -489,18 +489,19 @@ impl Metrics {
 
     /// Encodes all metrics as OpenMetrics text, including those computed from `report`.
     pub fn encode(&self, report: &SiteReport) -> String {
-        self.encode_with(report, &[], &SiteReplicationReport::default(), |_| ())
+        self.encode_with(&SiteSnapshot::of(report), &[], &SiteReplicationReport::default(), |_| ())
     }
 
     /// Encodes all metrics like [`Metrics::encode`], those of the connections to peers, and those that `more` registers.
     #[doc(hidden)]
     pub fn encode_with(
         &self,
-        report: &SiteReport,
+        snapshot: &SiteSnapshot,
         transports: &[(TransportReport, Totals)],
         members: &SiteReplicationReport,
         more: impl FnOnce(&mut Registry),
     ) -> String {
+        let report = &snapshot.report;
         // A link does not know that its external bucket may have older, undetected changes. The report does.
         let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
         let peers: HashSet<&String> = report.scans.iter().filter_map(|scan| scan.peer.as_ref()).collect();
@@ -513,7 +514,7 @@ impl Metrics {
             let member = |link: &LinkReport| Member { unscanned_since: unscanned_since(link), ..Member::of(link) };
             let reported = report.links.iter().map(|link| (link.labels(), member(link))).collect();
             links.register_collector(Box::new(records.scrape(reported)));
-            report_gauges::without_links(report, records.is_compact)
+            report_gauges::without_links(snapshot, records.is_compact)
         } else {
             for link in report.links.iter().filter(|link| link.is_pushed_here()) {
                 // Only the report has the current measurement time of a sleeping link.
@@ -523,7 +524,7 @@ impl Metrics {
                 }
             }
             self.register_families(&mut links);
-            report_gauges::build(report)
+            report_gauges::with_links(snapshot)
         };
         super::transport::register(&mut gauges, transports);
         super::members::register(&mut gauges, members);

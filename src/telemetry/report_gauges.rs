@@ -5,7 +5,7 @@
 use super::compact;
 use super::link_series::{Member, Reported, Row};
 use super::metrics::{PeerLabels, registry};
-use isthmus_report::{BucketReport, LinkReport, SiteReport};
+use isthmus_report::{BucketReport, LinkReport, SiteReport, SiteSnapshot};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -55,17 +55,22 @@ struct ReasonLabels {
 
 /// Builds the gauges of a report.
 pub fn build(report: &SiteReport) -> Registry {
-    let mut all = without_links(report, false);
+    with_links(&SiteSnapshot::of(report))
+}
+
+pub(super) fn with_links(snapshot: &SiteSnapshot) -> Registry {
+    let mut all = without_links(snapshot, false);
     let row = |link: &LinkReport| Row::single(Arc::new(link.labels()), Member::of(link));
-    all.register_collector(Box::new(Reported(report.links.iter().map(row).collect())));
+    all.register_collector(Box::new(Reported(snapshot.report.links.iter().map(row).collect())));
     all
 }
 
 /// Builds the gauges of a report, except those of its links.
-pub(super) fn without_links(report: &SiteReport, is_compact: bool) -> Registry {
+pub(super) fn without_links(snapshot: &SiteSnapshot, is_compact: bool) -> Registry {
+    let report = &snapshot.report;
     let mut all = registry(&report.site);
     add_build_info(&mut all);
-    add_reasons(&mut all, report);
+    add_reasons(&mut all, snapshot);
     add_peers(&mut all, report);
     add_certificates(&mut all, report);
     add_journal(&mut all, report);
@@ -90,10 +95,10 @@ fn add_build_info(all: &mut Registry) {
 }
 
 /// A reason that is gone has no series, because the gauges are built anew for each scrape.
-fn add_reasons(all: &mut Registry, report: &SiteReport) {
+fn add_reasons(all: &mut Registry, snapshot: &SiteSnapshot) {
     let reasons = Family::<ReasonLabels, Gauge>::default();
-    for reason in report.reasons() {
-        reasons.get_or_create(&ReasonLabels { reason: reason.word }).set(reason.count.cast_signed());
+    for finding in snapshot.findings() {
+        reasons.get_or_create(&ReasonLabels { reason: finding.code.word() }).set(finding.count.cast_signed());
     }
     all.register("site_degraded", "Number of items affected by each reason why the site is degraded", reasons);
 }

@@ -3,10 +3,11 @@
 //! Error messages can quote a key, so they are hidden as on the status page. The site's verdict stays the same.
 use super::{ApiError, ErrorCode};
 use bytes::Bytes;
+use isthmus_report::cause::DestinationCause;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
 use isthmus_report::migration::MigrationReport;
-use isthmus_report::{LinkReport, PoolReport, SiteReport, StoreReport, VerifyReport};
+use isthmus_report::{LinkReport, PoolReport, SiteSnapshot, StoreReport, VerifyReport};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage_api::PoolList;
@@ -41,13 +42,13 @@ impl<T: HideKeys> HideKeys for Vec<T> {
     }
 }
 
-impl HideKeys for SiteReport {
+impl HideKeys for SiteSnapshot {
     fn hide_keys(&mut self) {
-        self.links.hide_keys();
-        self.migrations.hide_keys();
-        self.store.iter_mut().for_each(StoreReport::hide_keys);
-        self.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
-        for scan in &mut self.scans {
+        self.report.links.hide_keys();
+        self.report.migrations.hide_keys();
+        self.report.store.iter_mut().for_each(StoreReport::hide_keys);
+        self.report.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
+        for scan in &mut self.report.scans {
             hide(&mut scan.error);
             hide(&mut scan.events_error);
         }
@@ -76,14 +77,9 @@ impl HideKeys for PoolReport {
 
 impl HideKeys for LinkReport {
     fn hide_keys(&mut self) {
-        // Clients derive the verdict from these two phrases.
-        if self.waits_for_room() {
-            self.last_error = Some("the destination's drives are full".into());
-        } else if self.waits_for_encryption() {
-            self.last_error = Some("the destination cannot encrypt".into());
-        } else {
-            hide(&mut self.last_error);
-        }
+        // Clients derive the verdict from the cause.
+        let message = DestinationCause::of_link(self).map_or(HIDDEN, DestinationCause::summary);
+        self.last_error = self.last_error.as_ref().map(|_| message.into());
         for condition in &mut self.conditions {
             if ![BUCKET_RECREATED, PEER_LOST_DATA].contains(&condition.reason.as_str()) {
                 condition.message = HIDDEN.into();
@@ -123,8 +119,20 @@ impl HideKeys for VerifyReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_report::ProofReport;
     use isthmus_report::migration::{BucketMigration, Problem};
+    use isthmus_report::{Code, ProblemReport, ProofReport, SiteReport};
+
+    #[test]
+    fn conditions_pass_through_in_their_released_form_even_if_they_are_unknown() {
+        let problems = [("a.yaml:1", "Invalid"), ("status", "Overheated"), ("status", "NotRelayed")]
+            .map(|(place, reason)| ProblemReport { place: place.into(), reason: reason.into(), ..Default::default() });
+        let json = serde_json::to_vec(&SiteReport { problems: problems.into(), ..SiteReport::default() }).unwrap();
+        assert_eq!(rewrite::<SiteSnapshot>(&json).unwrap(), json);
+        let snapshot: SiteSnapshot = serde_json::from_slice(&json).unwrap();
+        assert_eq!((snapshot.report.problems.len(), snapshot.conditions.len()), (1, 2));
+        let codes = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code));
+        assert_eq!(codes, [Code::NotRelayed, Code::ResourceDegraded, Code::DocumentRejected]);
+    }
 
     #[test]
     fn a_report_loses_its_keys_and_keeps_the_causes_of_its_verdict() {
@@ -136,12 +144,13 @@ mod tests {
         };
         let problem = Some(Problem { examples: vec!["salaries.csv".into()], ..Problem::default() });
         let buckets = vec![BucketMigration { problem, ..BucketMigration::default() }];
-        let mut report = SiteReport {
+        let report = SiteReport {
             links: ["HTTP 507 Full", "cannot encrypt", "refused"].map(link).into(),
             migrations: vec![MigrationReport { buckets, ..MigrationReport::default() }],
             ..SiteReport::default()
         };
-        report.hide_keys();
+        let json = rewrite::<SiteSnapshot>(&serde_json::to_vec(&report).unwrap()).unwrap();
+        let report: SiteReport = serde_json::from_slice(&json).unwrap();
         assert!(!format!("{report:?}").contains("salaries"));
         assert!(report.links[0].waits_for_room() && report.links[1].waits_for_encryption());
     }

@@ -12,7 +12,7 @@ use isthmus_report::coverage::Coverage;
 use isthmus_report::guarantee::RoleMove;
 use isthmus_report::migration::MigrationReport;
 use isthmus_report::resources::RuleRequest;
-use isthmus_report::{LinkReport, SiteReport, StoreReport, VerifyReport};
+use isthmus_report::{LinkReport, SiteSnapshot, StoreReport, VerifyReport};
 use std::sync::LazyLock;
 use storage_api::{PoolList, PoolRequest};
 use storage_object::LifecycleQuestion;
@@ -113,11 +113,11 @@ fn pools() -> Vec<Route> {
 
 fn status() -> Vec<Route> {
     vec![
-        Route::new(api::GET_STATUS, "GetStatus", INFO)
+        Route::new(api::GET_SNAPSHOT, "GetStatus", INFO)
             .about("Get the state of the site, its peers and its links.")
             .optional::<bool>("fresh", "Ask the store and the other replicators first.")
             .optional::<bool>("measure", "Wait for new measurements of all links.")
-            .hiding_keys::<SiteReport>(),
+            .hiding_keys::<SiteSnapshot>(),
         Route::new(api::GET_SOFTWARE, "GetSoftware", INFO)
             .about("Get the version and commit that the site and each of its peers run."),
         Route::new(api::LIST_DETOURS, "ListDetours", INFO)

@@ -12,7 +12,7 @@ const REWRITES: &[(&str, &str)] = &[
     (r": isthmus peer explain [\w.-]+", ": see the Sites page"),
     (r": (see )?isthmus storage (lost|nodes|status)", ": see the Storage page"),
     (": isthmus rule lag", ": see the links below"),
-    (": isthmus rule resume RULE", ": resume them below"),
+    (r": isthmus (rule|peer) resume [^;]+", ": resume them below"),
     (r"see `?isthmus rule backlog( --\w+)?`?", "see Needs attention"),
     ("run isthmus rule retry --all", "retry them"),
     (r"run isthmus rule release [\w.-]+", "release the deletes under Needs attention"),

@@ -27,9 +27,10 @@ impl Reconciler for RuleReconciler {
     }
 
     async fn reconcile(&mut self, pass: &mut Pass<'_>) {
-        let selected = self.unsettled.select(&pass.view, &pass.causes, pass.objects, |id| pass.writer.is_written(id));
+        let selected =
+            self.unsettled.select(&pass.view, &pass.state.causes, pass.objects, |id| pass.writer.is_written(id));
         for (object, links) in selected {
-            pass.set_status(object, pass.view.status_with_links(object, links, &pass.causes));
+            pass.set_status(object, pass.view.status_with_links(object, links, &pass.state.causes));
         }
         pass.is_busy |= self.unsettled.has_more;
     }

@@ -1,5 +1,6 @@
 //! Computes the status of a FailoverGroup resource, without I/O. No decision reads it back.
 use super::replication::{View, conditions, first_failing, verdict};
+use isthmus_report::Code;
 use isthmus_report::failover::{GroupReport, Role};
 use isthmus_rule::failover_group::DeclaredGroup;
 use isthmus_rule::resource::failover_group::FailoverGroupStatus;
@@ -21,7 +22,7 @@ pub(crate) fn status(
         None => verdict("Ready", "Unknown", "Applying", "the group is being sent to the store"),
         Some(GroupReport { switch: Some(step), .. }) => verdict("Ready", "False", "Switching", step),
         Some(report) if !report.problems.is_empty() => {
-            verdict("Ready", "False", "FailoverProblem", report.problems.join("; "))
+            verdict("Ready", "False", Code::FailoverProblem.word(), report.problems.join("; "))
         }
         Some(report) if declared.is_some_and(|declared| declared.request(report.term).is_some()) => {
             verdict("Ready", "False", "Switching", "the switch is about to start")

@@ -8,7 +8,7 @@ use super::{kstatus, reason};
 use isthmus_report::LinkState;
 use isthmus_report::cause::{Causes, PeerCause};
 use isthmus_report::link::BUCKET_RECREATED;
-use isthmus_report::{LinkReport, PeerReport, SiteReport, Validity};
+use isthmus_report::{LinkReport, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
@@ -116,7 +116,8 @@ impl View<'_> {
 
     /// The status of the Site this process serves. The causes of errors are estimated from the report's messages.
     pub fn site(&self, object: &Object) -> SiteStatus {
-        self.site_status(object, &Causes::of_messages(self.report))
+        let causes = Causes::of_messages(self.report);
+        self.site_status(object, &SiteSnapshot { causes, ..SiteSnapshot::of(self.report) })
     }
 
     /// The status of a Peer. The causes of errors are estimated from the report's messages.
@@ -130,7 +131,7 @@ impl View<'_> {
     }
 
     /// The status of the Site this process serves.
-    pub(crate) fn site_status(&self, object: &Object, causes: &Causes) -> SiteStatus {
+    pub(crate) fn site_status(&self, object: &Object, state: &SiteSnapshot) -> SiteStatus {
         let mut all = self.documents(object);
         let doc = self.rules.sites.get(&object.name);
         if let Some(why) = doc.and_then(|site| self.certificate_of_other_site(site))
@@ -151,9 +152,9 @@ impl View<'_> {
         }
         all.push(match &self.report.store_error {
             None => verdict("StoreReachable", "True", "Reachable", ""),
-            Some(why) => verdict("StoreReachable", "False", reason::of_store(causes.store_tls_failed), why),
+            Some(why) => verdict("StoreReachable", "False", reason::of_store(state.causes.store_tls_failed), why),
         });
-        all.push(match &causes.journal {
+        all.push(match &state.causes.journal {
             None => verdict("JournalReady", "True", "Ready", ""),
             Some(failure) => verdict("JournalReady", "False", reason::of_journal(failure.cause), &failure.message),
         });
@@ -161,7 +162,7 @@ impl View<'_> {
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
         let (redundant, tolerated_drive_failures) = redundancy(self.report.safety());
-        all.extend([redundant, drives_online(self.report), healthy(self.report, causes)]);
+        all.extend([redundant, drives_online(self.report), healthy(state)]);
         all.extend(buckets_scanned(self.report));
         let features: &[&str] = match self.report.external_store {
             Some(_) => &["External"],

@@ -1,19 +1,18 @@
 //! Computes the conditions of a Site that show what `isthmus status` reports, without I/O. They are not part of Ready,
 //! because a degraded site still serves and replicates.
 use super::replication::{ConditionDraft, verdict};
-use isthmus_report::cause::Causes;
 use isthmus_report::redundancy::Safety;
-use isthmus_report::{DriveReport, SiteReport};
+use isthmus_report::{Code, DriveReport, SiteReport, SiteSnapshot};
 
 /// The reasons that say only that something has not been measured.
-const UNKNOWN_REASONS: [&str; 2] = ["RedundancyUnknown", "LagUnknown"];
+const UNKNOWN_REASONS: [&str; 2] = [Code::RedundancyUnknown.word(), Code::LagUnknown.word()];
 /// The longest message in characters. The API server rejects the whole status if one exceeds 32,768.
 const MESSAGE_CHARS_MAX: usize = 4_000;
 
 /// Returns the condition Healthy. It takes the worst reason of `isthmus status`, and the messages of all.
-pub(super) fn healthy(report: &SiteReport, causes: &Causes) -> ConditionDraft {
-    let journal = causes.journal.iter().map(|failure| ("JournalUnavailable", failure.message.clone()));
-    let reported = report.reasons().into_iter().map(|reason| (reason.word, reason.message));
+pub(super) fn healthy(state: &SiteSnapshot) -> ConditionDraft {
+    let journal = state.causes.journal.iter().map(|failure| ("JournalUnavailable", failure.message.clone()));
+    let reported = state.findings().into_iter().map(|finding| (finding.code.word(), finding.message));
     let (reasons, messages): (Vec<_>, Vec<_>) = journal.chain(reported).unzip();
     let message: String = messages.join("; ").chars().take(MESSAGE_CHARS_MAX).collect();
     match (reasons.iter().find(|reason| !UNKNOWN_REASONS.contains(reason)), reasons.first()) {
@@ -47,7 +46,7 @@ pub(super) fn drives_online(report: &SiteReport) -> ConditionDraft {
         return verdict(kind, "Unknown", "NotReported", why.cloned().unwrap_or_default());
     };
     if let Some(problem) = &store.pools_problem {
-        return verdict(kind, "False", "PoolMissing", problem.clone());
+        return verdict(kind, "False", Code::PoolMissing.word(), problem.clone());
     }
     let describe = |drive: &DriveReport| match &drive.healing {
         Some(healing) if drive.is_rebuilding() => {
@@ -57,7 +56,7 @@ pub(super) fn drives_online(report: &SiteReport) -> ConditionDraft {
     };
     let messages: Vec<String> = store.drives.iter().filter_map(describe).chain(store.slow_drives()).collect();
     let (status, reason) = if store.drives.iter().any(|drive| drive.offline.is_some() && !drive.is_rebuilding()) {
-        ("False", "DriveOffline")
+        ("False", Code::DriveOffline.word())
     } else if store.drives.iter().any(DriveReport::is_rebuilding) {
         ("False", "DriveRebuilding")
     } else {
@@ -72,12 +71,12 @@ pub(super) fn redundancy(safety: Option<Safety<'_>>) -> (ConditionDraft, Option<
     let (status, reason, tolerated) = match safety {
         Safety::Full { parity } => ("True", "FullRedundancy", Some(parity)),
         Safety::Reduced { tolerated: 0, .. } => ("False", "NoRedundancy", Some(0)),
-        Safety::Reduced { tolerated, .. } => ("False", "RedundancyReduced", Some(tolerated)),
-        Safety::Lost { .. } => ("False", "VersionsLost", Some(0)),
-        Safety::Unknown { .. } => ("Unknown", "RedundancyUnknown", None),
+        Safety::Reduced { tolerated, .. } => ("False", Code::RedundancyReduced.word(), Some(tolerated)),
+        Safety::Lost { .. } => ("False", Code::VersionsLost.word(), Some(0)),
+        Safety::Unknown { .. } => ("Unknown", Code::RedundancyUnknown.word(), None),
         Safety::External => ("Unknown", "ExternalStore", None),
         Safety::NotReported => ("Unknown", "NotReported", None),
     };
-    let next_step = if reason == "VersionsLost" { ": isthmus storage lost" } else { "" };
+    let next_step = if matches!(safety, Safety::Lost { .. }) { ": isthmus storage lost" } else { "" };
     (verdict("FullyRedundant", status, reason, format!("{safety}{next_step}")), tolerated.map(i64::from))
 }

@@ -1,6 +1,7 @@
 //! Computes the status of a SiteReplication resource, without I/O.
 use super::replication::{ConditionDraft, View, conditions, first_failing, replicating, verdict};
 use super::stalled::stalled;
+use isthmus_report::SiteSnapshot;
 use isthmus_report::cause::Causes;
 use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
@@ -17,17 +18,17 @@ pub(crate) fn status(
     object: &Object,
     groups: &[SiteGroup],
     report: &SiteReplicationReport,
-    causes: &Causes,
+    site: &SiteSnapshot,
 ) -> SiteReplicationStatus {
     let spec = groups.iter().find(|group| group.name == object.name).map(|group| &group.spec);
     let names = Vec::from_iter(spec.iter().flat_map(|spec| &spec.peers).map(|peer| &peer.name));
-    let mut states = Vec::from_iter(names.iter().map(|name| of_peer(view, report.member(name), causes)));
+    let mut states = Vec::from_iter(names.iter().map(|name| of_peer(view, report.member(name), &site.causes)));
     states.iter_mut().for_each(|state| state.message = state.message.chars().take(MESSAGE_CHARS_MAX).collect());
     let resource = format!("{}/{}", object.kind, object.name);
-    let other = view.report.problems.iter().find(|problem| problem.is_condition() && problem.document == resource);
+    let other = site.conditions.iter().find(|condition| condition.resource == resource);
     let mut all = view.documents(object);
     all.push(first_failing(&all).or_else(|| first_failing(&states)).unwrap_or_else(|| match other {
-        Some(problem) => verdict("Ready", "False", &problem.reason, &problem.message),
+        Some(problem) => verdict("Ready", "False", problem.code().word(), &problem.message),
         None if names.is_empty() => verdict("Ready", "False", "NoPeers", "spec.peers is empty"),
         None => verdict("Ready", "True", "Replicating", ""),
     }));
@@ -56,7 +57,7 @@ fn of_peer(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> C
         return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
     };
     if let Some(problem) = member.conditions().first() {
-        return verdict("Ready", "False", &problem.reason, &problem.message);
+        return verdict("Ready", "False", problem.code().word(), &problem.message);
     }
     let links =
         Vec::from_iter(view.report.links.iter().filter(|link| link.peer == member.peer && is_generated(&link.rule)));

@@ -1,9 +1,7 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
-use isthmus_report::LinkState;
 use isthmus_report::cause::Causes;
-use isthmus_report::link::PEER_LOST_DATA;
-use isthmus_report::{LinkReport, SiteReport};
+use isthmus_report::{Code, LinkReport, LinkState, SiteReport};
 use isthmus_rule::site_replication::is_generated;
 
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
@@ -13,7 +11,7 @@ const FAILING_AFTER_SECONDS: f64 = 60.0;
 pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes) -> ConditionDraft {
     let kind = "Stalled";
     if let Some(why) = &site.store_error {
-        return verdict(kind, "True", "StoreUnreachable", why);
+        return verdict(kind, "True", Code::StoreUnreachable.word(), why);
     }
     if let Some(failure) = &causes.journal {
         return verdict(kind, "True", "JournalUnavailable", &failure.message);
@@ -33,7 +31,12 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
     }
     if let Some(peers) = named(&LinkReport::waits_for_room) {
         let why = links.iter().find(|l| l.waits_for_room()).and_then(|l| l.last_error.clone()).unwrap_or_default();
-        return verdict(kind, "True", "TargetFull", format!("no free space at {peers}; replication is paused: {why}"));
+        return verdict(
+            kind,
+            "True",
+            Code::TargetFull.word(),
+            format!("no free space at {peers}; replication is paused: {why}"),
+        );
     }
     // The state of a link that another replicator owns is unknown here, but this process connects to the same peers.
     let is_down = |name: &str| site.peers.iter().any(|p| p.peer == name && !p.is_up && p.last_error.is_some());
@@ -48,7 +51,7 @@ pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes)
     }
     if let Some(peers) = named(&|l| l.compares && l.refills_peer()) {
         let message = format!("{peers} lost data; comparing all keys and resending the missing versions");
-        return verdict(kind, "True", PEER_LOST_DATA, message);
+        return verdict(kind, "True", Code::PeerLostData.word(), message);
     }
     if let Some(peers) = named(&|l| l.compares) {
         let message = format!(
@@ -75,9 +78,9 @@ fn failure(link: &LinkReport) -> Option<&str> {
     if link.state() == LinkState::Blocked {
         Some(link.blocked_reason.as_deref().unwrap_or("LinkBlocked"))
     } else if link.waits_for_encryption() {
-        Some("PeerCannotEncrypt")
+        Some(Code::PeerCannotEncrypt.word())
     } else if link.clock_ahead_versions > 0 {
-        Some("ClockAhead")
+        Some(Code::ClockAhead.word())
     } else {
         let has_failed_long =
             link.retry_versions > 0 && link.lag_seconds.is_some_and(|lag| lag > FAILING_AFTER_SECONDS);

@@ -2,7 +2,7 @@
 use super::replication::View;
 use super::*;
 use isthmus_report::cause::{Causes, PeerCause};
-use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
+use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::Judge;
 use isthmus_rule::{Problem, RuleSet};
@@ -248,7 +248,8 @@ fn the_leader_takes_reasons_from_causes_and_not_from_messages() {
         ..SiteReport::default()
     };
     let view = view(&rules, &problems, &report);
-    let site = conditions_of(&json!(view.site_status(&objects[&("Site", "fra".to_string())], &Causes::default())));
+    let site =
+        conditions_of(&json!(view.site_status(&objects[&("Site", "fra".to_string())], &SiteSnapshot::of(&report))));
     assert_eq!([&site["StoreReachable"], &site["JournalReady"]], ["False Unreachable", "True Ready"]);
     for (cause, connected) in [(PeerCause::Unreachable, "False DialFailed"), (PeerCause::Tls, "False TLSFailed")] {
         let causes = Causes { peers: [("ams".into(), cause)].into(), ..Causes::default() };

@@ -21,7 +21,7 @@ use axum::routing::get;
 use isthmus_drill::report::Report;
 use isthmus_drill::trend;
 use isthmus_report::verdict::{self, backlog, lag};
-use isthmus_report::{LinkReport, PeerReport, ScanReport, SiteReport, Validity, summary};
+use isthmus_report::{Code, LinkReport, PeerReport, ScanReport, SiteReport, SiteSnapshot, Validity, summary};
 use isthmus_support::words;
 use markup::{Table, code, cut, escaped, section};
 use reader::Reader;
@@ -68,10 +68,10 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
         Ok(reader) => reader,
         Err(answer) => return answer,
     };
-    let report = sources.replicator.report();
+    let snapshot = sources.replicator.snapshot();
     let (drills, waiting) =
-        tokio::join!(sources.replicator.drill_reports(), Waiting::look(&sources.replicator, &report));
-    let text = html(&report, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
+        tokio::join!(sources.replicator.drill_reports(), Waiting::look(&sources.replicator, &snapshot.report));
+    let text = html(&snapshot, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
     let head = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -84,15 +84,16 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
 
 /// The page as of `now`, Unix milliseconds.
 fn html(
-    report: &SiteReport,
+    snapshot: &SiteSnapshot,
     waiting: &Waiting,
     reader: Reader,
     drills: &[Report],
     history: &History,
     now: u64,
 ) -> String {
-    let (word, why) = verdict::word_and_summary(report);
-    let (site, class) = (escaped(&report.site), if report.is_healthy() { "ok" } else { "bad" });
+    let report = &snapshot.report;
+    let (word, why) = verdict::word_and_summary(snapshot);
+    let (site, class) = (escaped(&report.site), if snapshot.findings().is_empty() { "ok" } else { "bad" });
     let mut out = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><meta http-equiv=\"refresh\" content=\"10\">\
@@ -102,7 +103,7 @@ fn html(
         escaped(&why),
         words::utc(now)
     );
-    section(&mut out, "Needs attention", &needs_attention(report, waiting, now));
+    section(&mut out, "Needs attention", &needs_attention(snapshot, waiting, now));
     section(&mut out, "Mesh", &picture::mesh(report));
     section(&mut out, "Links", &links(report, reader, history));
     section(&mut out, "Parked", &waiting.parked(report, reader));
@@ -297,22 +298,20 @@ fn store(report: &SiteReport) -> String {
 }
 
 /// Lists the problems that need manual action, each with the command that shows more.
-fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
-    let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
+fn needs_attention(snapshot: &SiteSnapshot, waiting: &Waiting, now: u64) -> String {
+    let down = snapshot.report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
         let command = code(&format!("isthmus peer explain {}", p.peer));
         format!("<li>peer {} has been down {since} ({command})</li>", escaped(&p.peer))
     });
     // Of the peers each is named, with the time since when it is down.
-    let others = report.reasons().into_iter().filter(|reason| reason.word != "PeerDown");
-    let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.what, r.count, r.command));
+    let others = snapshot.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);
+    let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.code.what(), r.count, r.code.command()));
     let items: String = down.chain(tasks).chain(waiting.conflict_tasks(now)).collect();
-    let documents = report
-        .problems
-        .iter()
-        .take(PROBLEMS_MAX)
-        .map(|p| format!("<li>{}: {}</li>", escaped(&p.document), escaped(&p.reason)));
+    let rejected = snapshot.report.problems.iter().map(|it| (&it.document, it.reason.as_str()));
+    let all = rejected.chain(snapshot.conditions.iter().map(|it| (&it.resource, it.code().word())));
+    let documents = all.take(PROBLEMS_MAX).map(|(name, why)| format!("<li>{}: {}</li>", escaped(name), escaped(why)));
     match items.is_empty() {
         true => "<p>Nothing.</p>".into(),
         false => format!("<ul>{items}{}</ul>", documents.collect::<String>()),

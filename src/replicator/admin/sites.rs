@@ -9,7 +9,7 @@ use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, Caller};
 use isthmus_report::site_replication::{MemberState, SiteReplicationReport};
 use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
-use isthmus_report::{LinkReport, PeerReport, SiteReport};
+use isthmus_report::{LinkReport, PeerReport, SiteReport, SiteSnapshot};
 use isthmus_rule::RuleSet;
 use isthmus_rule::site_replication::Selection;
 use serde::{Deserialize, Serialize};
@@ -89,33 +89,33 @@ pub(super) async fn get(
         join_all(asked),
         contents
     );
-    let report =
-        if query.local { replicator.report() } else { status(&replicator, query.fresh && only.is_none()).await };
+    let snapshot =
+        if query.local { replicator.snapshot() } else { status(&replicator, query.fresh && only.is_none()).await };
     let groups = replicator.failover.reports();
-    let sites = vec![SiteView::of(&report, &groups)];
+    let sites = vec![SiteView::of(&snapshot, &groups)];
     let mut view = SitesReport { sites, flows: Vec::new(), protection, received: received.ok(), groups, contents };
     let members = replicator.members.report();
     view.protection.mark_conflicts(&members, only);
     if !query.local {
-        view.flows = flows(&report, &set, &members);
+        view.flows = flows(&snapshot.report, &set, &members);
         for answer in answers {
             view.sites.push(answer.site);
             view.flows.extend(answer.flows);
         }
-        view.sites.extend(report.peers.iter().filter(|it| set.foreign.contains_key(&it.peer)).map(external));
+        view.sites.extend(snapshot.report.peers.iter().filter(|it| set.foreign.contains_key(&it.peer)).map(external));
     }
     Json(view)
 }
 
 /// Returns the site's status, including the links that other replicators own.
-async fn status(replicator: &Replicator, is_fresh: bool) -> SiteReport {
+async fn status(replicator: &Replicator, is_fresh: bool) -> SiteSnapshot {
     if is_fresh {
-        return Box::pin(replicator.measured_report()).await;
+        return Box::pin(replicator.measured_snapshot()).await;
     }
     let others = timeout(LOCAL_TIMEOUT, Box::pin(replicator.others())).await.unwrap_or_default();
-    let mut report = replicator.report();
-    LinkReport::complete_all(&mut report.links, &others);
-    report
+    let mut snapshot = replicator.snapshot();
+    LinkReport::complete_all(&mut snapshot.report.links, &others);
+    snapshot
 }
 
 /// Asks a peer about itself. If it does not answer, it and whatever it may send here are unknown.
@@ -153,7 +153,8 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
     let Some(doc) = set.peers.get(&caller.peer).filter(|doc| is_member || is_sent_to || !doc.inbound.is_empty()) else {
         return Err(CallError::Refused(format!("the site shares no bucket with {}", caller.site)));
     };
-    let mut report = status(&replicator, question.is_fresh).await;
+    let mut snapshot = status(&replicator, question.is_fresh).await;
+    let report = &mut snapshot.report;
     let index = replicator.drills.grants.index_of(&set);
     let sent = report.links.iter().filter(|link| link.peer == caller.peer);
     let sent = BTreeSet::from_iter(sent.map(|link| link.bucket.clone()));
@@ -170,7 +171,9 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
     let is_shared_rule = |name: &str| set.rules.get(name).is_some_and(|rule| is_shared(&rule.bucket));
     report.guarantees.retain(|it| is_shared_rule(&it.rule));
     if !is_member {
-        report.problems.retain(|it| it.document.strip_prefix("ReplicationRule/").is_some_and(is_shared_rule));
+        let is_visible = |resource: &str| resource.strip_prefix("ReplicationRule/").is_some_and(is_shared_rule);
+        report.problems.retain(|it| is_visible(&it.document));
+        snapshot.conditions.retain(|it| is_visible(&it.resource));
         report.migrations.clear();
     }
     for link in report.links.iter_mut().filter(|link| link.peer == caller.peer) {
@@ -186,7 +189,7 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
         let mut shared = sent.iter().chain(doc.inbound.iter().map(|grant| &grant.bucket));
         group.peers.contains(&caller.site) || shared.any(|bucket| selection.contains(bucket.trim_end_matches('*')))
     });
-    Ok(Answer { site: SiteView::of(&report, &groups), flows: flows(&report, &set, &members) })
+    Ok(Answer { site: SiteView::of(&snapshot, &groups), flows: flows(&snapshot.report, &set, &members) })
 }
 
 /// Returns what a site sends to each of its peers, and what it imports.

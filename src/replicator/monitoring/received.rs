@@ -18,8 +18,8 @@ use contact::{Answer, Contact, Heard};
 use figures::Figures;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, SiteChannel};
-use isthmus_report::received::{NOT_RECEIVING, Received, ReceivedBucket, ReceivedReport};
-use isthmus_report::{LinkReport, ProblemReport};
+use isthmus_report::received::{Received, ReceivedBucket, ReceivedReport};
+use isthmus_report::{Code, Condition, LinkReport};
 use isthmus_rule::PeerDoc;
 use isthmus_store::Store;
 use parking_lot::Mutex;
@@ -115,7 +115,7 @@ impl Receipts {
     }
 
     /// Returns a condition for each peer whose archive this site is, and whose writes do not arrive. `links` are this site's own.
-    pub(crate) fn conditions(&self, links: &[LinkReport]) -> Vec<ProblemReport> {
+    pub(crate) fn conditions(&self, links: &[LinkReport]) -> Vec<Condition> {
         let outgoing = || links.iter().filter(|link| !link.is_import && !is_canary(&link.bucket));
         let condition = |doc: &PeerDoc| {
             let peer = &doc.name;
@@ -133,7 +133,7 @@ impl Receipts {
             let message = format!("writes of {peer} do not arrive: {}; run isthmus status at {peer}", stall.why);
             // A peer that is down already degrades the site.
             (is_archive && self.channel.is_connected(peer))
-                .then(|| ProblemReport::condition(&format!("Peer/{peer}"), NOT_RECEIVING, message))
+                .then(|| Condition::new(&format!("Peer/{peer}"), Code::NotReceiving, message))
         };
         self.sender.status.links.applied().peers.values().filter_map(condition).collect()
     }

@@ -17,7 +17,7 @@ use holdings::Holdings;
 use isthmus_drill::is_canary;
 use isthmus_report::protection::{ProtectionReport, Unprotected};
 use isthmus_report::verification::Outcome;
-use isthmus_report::{ProblemReport, VerifyReport};
+use isthmus_report::{Condition, VerifyReport};
 use isthmus_rule::index::Index;
 use isthmus_rule::plan::LinkName;
 use isthmus_rule::{Rule, RuleSet};
@@ -90,7 +90,7 @@ impl Protection {
     }
 
     /// Returns the conditions that degrade the site.
-    pub fn conditions(&self) -> Vec<ProblemReport> {
+    pub fn conditions(&self) -> Vec<Condition> {
         self.published.borrow().iter().flat_map(ProtectionReport::conditions).collect()
     }
 

@@ -4,7 +4,7 @@ pub(crate) mod clearance;
 mod describe;
 
 use isthmus_peer::channel::SiteChannel;
-use isthmus_report::ProblemReport;
+use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
 use isthmus_rule::derived::Derivation;
 use isthmus_rule::site_replication::Member;
@@ -106,7 +106,7 @@ pub struct Members {
     /// Notified when a peer may have confirmed a setting.
     pub(crate) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `joining/group/introductions.rs` publishes it.
-    pub group_conditions: watch::Sender<Vec<ProblemReport>>,
+    pub group_conditions: watch::Sender<Vec<Condition>>,
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.

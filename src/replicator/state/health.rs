@@ -2,7 +2,7 @@
 //! wait for them. Commands that scripts rely on ask the store again first.
 use isthmus_journal::Journal;
 use isthmus_report::cause::{Failure, JournalCause};
-use isthmus_report::{JournalReport, ProblemReport, StoreReport};
+use isthmus_report::{Code, Condition, JournalReport, StoreReport};
 use isthmus_store::{ConsumerUsage, Error, Store, StoreHealth};
 use isthmus_support::crash;
 use parking_lot::{Mutex, MutexGuard};
@@ -87,10 +87,10 @@ impl Health {
     }
 
     /// Returns a condition of the Site named `site` for a recent crash of this process, and for one of its store.
-    pub(crate) fn crashes(&self, site: &str) -> Vec<ProblemReport> {
+    pub(crate) fn crashes(&self, site: &str) -> Vec<Condition> {
         let own = crash::recent().map(|earlier| format!("this process {earlier}"));
         let of_store = self.store_crash.get().map(|earlier| format!("the store {earlier}"));
-        let condition = |message| ProblemReport::condition(&format!("Site/{site}"), "Crashed", message);
+        let condition = |message| Condition::new(&format!("Site/{site}"), Code::Crashed, message);
         own.into_iter().chain(of_store).map(condition).collect()
     }
 

@@ -1,7 +1,7 @@
 //! Tests the verdict on a site for each state of its drives and their redundancy.
 use super::*;
+use crate::compat::verdict;
 use crate::fixture::{site, store, with_lost_versions};
-use crate::verdict::verdict;
 
 fn reasons(report: &SiteReport) -> String {
     report.reasons().iter().map(|reason| reason.word).collect::<Vec<_>>().join(" ")

@@ -22,13 +22,14 @@ const ROWS_MAX: usize = 100;
 const NOTES_MAX: usize = 10;
 
 pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
-    let (report, view) = tokio::join!(visit.client.call(api::GET_STATUS, &[("fresh", "true")]), sites::read(visit));
-    let mut report = match report {
+    let (answer, view) = tokio::join!(visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]), sites::read(visit));
+    let snapshot = match answer {
         // The cause is often a node or a drive, which the store can report by itself.
         Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
         answer => answer?,
     };
-    let reasons: Vec<String> = report.reasons().into_iter().map(|reason| for_browser(&reason.message)).collect();
+    let reasons: Vec<String> = snapshot.findings().iter().map(|finding| for_browser(&finding.message)).collect();
+    let mut report = snapshot.report;
     let links = std::mem::take(&mut report.links);
     let is_long = links.len() > LINKS_MAX;
     let mut sorted: Vec<&LinkReport> = links.iter().collect();

@@ -42,12 +42,11 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
         Pager::select(&visit.params, ("/rules", "incoming"), PAGE_ROWS, grants, |(_, grant), text| {
             grant.bucket.contains(text)
         })?;
-    let rejected = Vec::from_iter(report.problems.iter().filter(|problem| !problem.is_condition()));
     let stores = report.store.iter().filter(|store| store.buckets.len() <= CHOICES_MAX);
     let values = json!({
         "peers": report.peers,
-        "problems": rejected.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
-        "more_problems": rejected.len().saturating_sub(PROBLEMS_MAX),
+        "problems": report.problems.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
+        "more_problems": report.problems.len().saturating_sub(PROBLEMS_MAX),
         "rules": rules, "links": rules.iter().map(links_of).collect::<Vec<_>>(), "pager": pager,
         "both_ways": both_ways,
         "forms": rules.iter().map(form).collect::<Vec<_>>(),
@@ -120,12 +119,12 @@ pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
 
 /// Reads the status, and the resources of one kind.
 async fn resources(visit: &Visit<'_>, kind: &str) -> Result<(SiteReport, Vec<ResourceReport>)> {
-    let (report, mut resources) = tokio::try_join!(
-        visit.client.call(api::GET_STATUS, &[("fresh", "true")]),
+    let (snapshot, mut resources) = tokio::try_join!(
+        visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]),
         visit.client.call(api::LIST_RESOURCES, &[])
     )?;
     resources.retain(|resource| resource.kind == kind);
-    Ok((report, resources))
+    Ok((snapshot.report, resources))
 }
 
 /// Creates a rule, or only shows its YAML.

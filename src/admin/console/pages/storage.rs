@@ -2,8 +2,8 @@
 use super::{Reply, Visit};
 use crate::api::operations as api;
 use crate::console::error::{Error, Result};
-use isthmus_report::health::node_reasons;
-use isthmus_report::{DriveReport, PoolReport, StoreReport, forecast, locations, pools};
+use isthmus_report::health::node_findings;
+use isthmus_report::{Code, DriveReport, PoolReport, StoreReport, forecast, locations, pools};
 use serde_json::{Value as Json, json};
 use storage_object::pools::PoolState;
 
@@ -35,7 +35,7 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
         "store": store,
         "safety": store.safety().to_string(),
         "is_safe": store.pools_problem.is_none() && store.redundancy.as_ref().is_some_and(|redundancy| redundancy.is_full()),
-        "down": store.cluster.iter().flat_map(node_reasons).find(|it| it.word == "NodeDown").map(|it| it.message),
+        "down": store.cluster.iter().flat_map(node_findings).find(|it| it.code == Code::NodeDown).map(|it| it.message),
         "has_no_spare_drive": store.has_no_spare_drive(),
         "shared_disks": locations::shared_disks(&places),
         "zones": locations::zones(&places),

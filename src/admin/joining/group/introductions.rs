@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_report::ProblemReport;
+use isthmus_report::{Code, Condition};
 use isthmus_rule::PeerDoc;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_rule::site_replication::Member;
@@ -71,7 +71,7 @@ impl Introductions {
     }
 
     /// Runs until the future is dropped, and publishes what needs an operator to `conditions`.
-    pub async fn run(self: Arc<Self>, conditions: watch::Sender<Vec<ProblemReport>>) {
+    pub async fn run(self: Arc<Self>, conditions: watch::Sender<Vec<Condition>>) {
         let mut holds = Holds { started: Some(Instant::now()), told: BTreeMap::new() };
         let mut worker = None;
         loop {
@@ -125,7 +125,7 @@ impl Introductions {
         }
     }
 
-    async fn pass(&self, members: &[Member], holds: &mut Holds) -> Vec<ProblemReport> {
+    async fn pass(&self, members: &[Member], holds: &mut Holds) -> Vec<Condition> {
         let mut exchanges = Vec::new();
         for member in members {
             exchanges.push(self.exchange(member));
@@ -144,7 +144,7 @@ impl Introductions {
             for other in &roster.others {
                 let Err(error) = self.adopt(&member.peer, other).await else { continue };
                 let message = format!("site {} is in the group, but cannot be added here: {error}", other.site);
-                let condition = ProblemReport::condition(&resource, "IntroductionPending", message);
+                let condition = Condition::new(&resource, Code::IntroductionPending, message);
                 if !conditions.contains(&condition) {
                     conditions.push(condition);
                 }

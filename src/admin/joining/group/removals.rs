@@ -7,7 +7,7 @@ use super::roster::{Roster, authority_digests};
 use super::{KIND, check_unmanaged, edit, writer_error};
 use crate::joining::Joining;
 use crate::joining::error::Error;
-use isthmus_report::ProblemReport;
+use isthmus_report::{Code, Condition};
 use isthmus_rule::FileRef;
 use isthmus_rule::site_replication::{Member, members_and_class_peers};
 use isthmus_rule::watch_kube::written::PEER_CAS;
@@ -29,8 +29,8 @@ fn ledger_file() -> FileRef {
     FileRef { is_secret: false, name: PEER_CAS.into(), key: "membership.json".into() }
 }
 
-fn condition(member: &Member, message: String) -> ProblemReport {
-    ProblemReport::condition(&format!("{KIND}/{}", member.resource), "MembersDiffer", message)
+fn condition(member: &Member, message: String) -> Condition {
+    Condition::new(&format!("{KIND}/{}", member.resource), Code::MembersDiffer, message)
 }
 
 impl Joining {
@@ -118,7 +118,7 @@ impl Joining {
     }
 
     /// Applies the members' removals and admissions, and returns what needs an operator.
-    pub(super) async fn follow_changes(&self, heard: &Heard) -> Vec<ProblemReport> {
+    pub(super) async fn follow_changes(&self, heard: &Heard) -> Vec<Condition> {
         let mut changes = Vec::new();
         let known = self.ledger();
         for (peer, roster) in heard {

@@ -8,8 +8,7 @@ use super::site::{Source, link_mark};
 use crate::outbound::refill::Refill;
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_drill::is_canary;
-use isthmus_report::ProblemReport;
-use isthmus_report::contents::NOT_RECOVERED;
+use isthmus_report::{Code, Condition};
 use isthmus_rule::PeerDoc;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -55,8 +54,8 @@ impl Resync {
     }
 
     /// Returns the conditions that degrade the site, besides the resync itself.
-    pub fn conditions(&self) -> Vec<ProblemReport> {
-        let condition = |peer: &str, message| ProblemReport::condition(&format!("Peer/{peer}"), NOT_RECOVERED, message);
+    pub fn conditions(&self) -> Vec<Condition> {
+        let condition = |peer: &str, message| Condition::new(&format!("Peer/{peer}"), Code::NotRecovered, message);
         let mut all = Vec::from_iter(self.requests.unrestored_archives().iter().map(|peer| {
             condition(
                 peer,

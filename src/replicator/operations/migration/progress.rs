@@ -51,7 +51,7 @@ pub(super) fn obstacle(link: &LinkReport) -> Option<Problem> {
     if let Some(condition) = link.conditions.iter().find(|condition| condition.holds) {
         return Some(Problem::new(&condition.reason, &condition.message));
     }
-    let message = format!("copying is suspended; run `isthmus rule resume {}`, or resume the Site", link.rule);
+    let message = "copying is suspended; run `isthmus status` to see why, and how to resume it";
     (link.state() == LinkState::Suspended).then(|| Problem::new("Suspended", message))
 }
 

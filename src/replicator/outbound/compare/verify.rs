@@ -473,7 +473,7 @@ impl Comparison {
         }
         let condition =
             self.watch.conditions.borrow().iter().find(|c| c.holds).map(|c| format!("{}: {}", c.reason, c.message));
-        let suspended = "the link is suspended or stopping; run `isthmus status` to see why, and `isthmus rule resume RULE` to resume it";
+        let suspended = "the link is suspended or stopping; run `isthmus status` to see why, and how to resume it";
         Some(condition.unwrap_or_else(|| suspended.into()))
     }
 

@@ -13,6 +13,7 @@ use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_
 use isthmus_peer::client::{Connection, Error, Priority};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Outgoing, Portion};
+use isthmus_report::cause::DestinationCause;
 use isthmus_store::source::Source;
 use isthmus_store::{self as store, Cursor, FeedBatch, Store};
 use std::borrow::Cow;
@@ -176,6 +177,7 @@ impl Route {
         if is_encrypted && !connection.encrypts() {
             let message =
                 "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
+            let message = DestinationCause::CannotEncrypt.mark(message.into());
             return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
         }
         if let Some(clearance) = &self.limits.clearance

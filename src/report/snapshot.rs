@@ -1,0 +1,24 @@
+//! The state of a site at one moment, from which `health.rs` derives the findings.
+//!
+//! [`SiteReport`] is released and cannot grow, so new fields belong in [`SiteSnapshot`]. In JSON they stand beside the
+//! report's own. `compat.rs` implements `Serialize` and `Deserialize` around the derived functions.
+use super::SiteReport;
+use super::cause::Causes;
+use super::finding::Condition;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The full status report of a site, as seen by one process.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "Self")]
+#[schemars(rename = "SiteReport")]
+pub struct SiteSnapshot {
+    // Its problems are only the rejected resources. A doc comment here would enter the OpenAPI document.
+    #[serde(flatten)]
+    pub report: SiteReport,
+    #[serde(skip)]
+    pub conditions: Vec<Condition>,
+    /// Empty unless this process took the snapshot.
+    #[serde(skip)]
+    pub causes: Causes,
+}
