@@ -5,7 +5,8 @@ pub use isthmus_rule::{
     link_settings,
 };
 pub mod accept {
-    pub use isthmus_rule::accept::{Doc, UnusableField, accept, has_ip_host, parse_bytes, parse_duration, parse_rate};
+    pub use isthmus_rule::accept::{UnusableField, has_ip_host, parse_bytes, parse_duration, parse_rate};
+    pub use isthmus_rule::compat::{Doc, accept};
 }
 pub mod allow {
     pub use isthmus_rule::allow::{Facts, Permission, Refusal, may, may_apply, may_document, returning};
@@ -20,7 +21,8 @@ pub mod check {
     }
 }
 pub mod judge {
-    pub use isthmus_rule::judge::{Finding, StoredDocument, ValidDocument, judge, judge_request};
+    pub use isthmus_rule::compat::{ValidDocument, judge};
+    pub use isthmus_rule::judge::{Finding, StoredDocument, judge_request};
 }
 pub mod migration {
     pub use isthmus_rule::migration::{Desired, DesiredPhase, IAM_EXPORT, MigrationDoc};
@@ -41,9 +43,10 @@ pub mod request {
     }
 }
 pub mod resource {
+    pub use isthmus_rule::compat::Resource;
     pub use isthmus_rule::resource::{
         API_VERSION, FailoverDrill, Migration, Peer, REQUEST_KINDS, RULE_SET_KINDS, ReplicationJob, ReplicationRule,
-        Request, Resource, Site, StoreUser, spec_schema,
+        Request, Site, StoreUser, spec_schema,
     };
     pub mod changes {
         pub use isthmus_rule::resource::changes::{Changes, Sqs, Webhook};
@@ -90,9 +93,8 @@ pub mod resource {
     }
 }
 pub mod validate {
-    pub use isthmus_rule::validate::{
-        Draft, Mismatch, NAMESPACE, check_namespace, common_namespace, derive_uid, validate, validate_in,
-    };
+    pub use isthmus_rule::compat::{Draft, Mismatch, validate, validate_in};
+    pub use isthmus_rule::validate::{NAMESPACE, check_namespace, common_namespace, derive_uid};
 }
 pub mod watch_directory {
     pub use isthmus_rule::watch_directory::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};

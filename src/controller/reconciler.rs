@@ -10,9 +10,8 @@ use async_trait::async_trait;
 use isthmus_report::Kind;
 use isthmus_report::cause::Causes;
 use isthmus_rule::accept::parse_duration;
-use isthmus_rule::extension::{self, Extension};
+use isthmus_rule::accepted;
 use isthmus_rule::resource::shared::Duration as Ttl;
-use isthmus_rule::site_replication::SiteGroup;
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::{Object, Objects};
 use serde::Serialize;
@@ -60,19 +59,15 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
         status_only(Kind::SiteReplication, move |pass, group| {
             let is_ours = pass.writer.may_write(Kind::SiteReplication) && pass.view.is_ours(group);
             is_ours.then(|| {
-                status::site_replication::status(
-                    &pass.view,
-                    group,
-                    &pass.accepted::<SiteGroup>(),
-                    &site.members(),
-                    &pass.causes,
-                )
+                let groups = accepted::site_groups(&pass.snapshots.borrow(), pass.view.site);
+                status::site_replication::status(&pass.view, group, &groups, &site.members(), &pass.causes)
             })
         }),
         status_only(Kind::FailoverGroup, move |pass, group| {
             let is_ours = pass.writer.may_write(Kind::FailoverGroup) && pass.view.is_ours(group);
             is_ours.then(|| {
-                status::failover_group::status(&pass.view, group, pass.accepted().as_slice(), &failover.reports())
+                let groups = accepted::failover_groups(&pass.snapshots.borrow(), pass.view.site);
+                status::failover_group::status(&pass.view, group, &groups, &failover.reports())
             })
         }),
         status_only(Kind::BucketClass, move |pass, class| {
@@ -99,11 +94,6 @@ impl<'a> Pass<'a> {
     /// The resources of a kind that are not being deleted.
     fn resources(&self, kind: Kind) -> Vec<&'a Object> {
         self.objects.values().filter(|o| o.kind == kind.word() && !o.is_deleting).map(|o| &**o).collect()
-    }
-
-    /// The active resources of an extension kind.
-    fn accepted<E: Extension>(&self) -> Vec<E> {
-        extension::accepted(&self.snapshots.borrow(), self.view.site)
     }
 
     /// Sets the status of a resource. It stays in memory only if it is due to be written.

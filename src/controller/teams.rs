@@ -20,9 +20,8 @@ use assignment::{Assigned, Duty, Offer};
 use isthmus_replicator::operations::teams::Teams;
 use isthmus_report::teams::ClaimReport;
 use isthmus_report::{Kind, Leadership};
-use isthmus_rule::bucket_class::Class;
+use isthmus_rule::accepted;
 use isthmus_rule::claims::{self, Claims};
-use isthmus_rule::extension;
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use listing::Listing;
@@ -100,7 +99,7 @@ impl TeamController {
         let buckets = Listing::new(Kind::Bucket, |object| claims::bucket(object).1);
         let accesses = Listing::new(Kind::BucketAccess, |object| claims::access(object).1);
         let changed = Notify::new();
-        let has_class = || !extension::accepted::<Class>(&self.rules.borrow(), self.site.site_name()).is_empty();
+        let has_class = || !accepted::classes(&self.rules.borrow(), self.site.site_name()).is_empty();
         let serve = async {
             let site = format!("{}/{}", self.cluster.namespace, self.site.site_name());
             let mut outcomes = self.teams.outcome.subscribe();

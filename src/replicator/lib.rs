@@ -426,7 +426,7 @@ impl Replicator {
                 (snapshot.clone(), self.members.is_loading())
             };
             let unmet = isthmus_rule::requested::take_unmet(&mut accepted, &set, &self.site);
-            self.links.kms_keys.send_replace(isthmus_rule::kms_key::of_rules(&accepted));
+            self.links.options.send_replace(isthmus_rule::accepted::rule_options(&accepted));
             self.migrations.lay_over(&mut set);
             let has_all_suspensions = self.suspensions.is_restored();
             self.suspensions.current().lay_over(&mut set);

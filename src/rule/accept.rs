@@ -1,16 +1,20 @@
 //! Converts one resource into the plain value that the replicator uses: parses quantities and applies defaults.
 //!
-//! `rule/judge.rs` calls this for each resource. The parsers for sizes, rates and durations are also used by jobs,
+//! `rule/kinds.rs` selects the function for a kind. The parsers for sizes, rates and durations are also used by jobs,
 //! drills and the CLI.
-mod migration;
+pub(super) mod migration;
 
+use super::bucket_class::Class;
+use super::failover_group::DeclaredGroup;
 use super::migration::MigrationDoc;
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
 use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
+use super::resource::rule_options::{RuleOptions, RuleResource};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};
 use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
-use super::resource::{Peer, ReplicationRule, Resource, Site, StoreUser};
+use super::resource::{Peer, Site, StoreUser};
+use super::site_replication::SiteGroup;
 use super::{
     Brake, Destination, Direction, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc,
 };
@@ -24,9 +28,12 @@ pub enum Doc {
     Peer(PeerDoc),
     Foreign(ForeignDoc),
     /// A ReplicationRule. Its `uid` is empty if the resource has none, and `rule/validate.rs` then derives one.
-    Rule(Rule),
+    Rule(Rule, RuleOptions),
     User(StoreUserDoc),
     Migration(MigrationDoc),
+    SiteGroup(Box<SiteGroup>),
+    FailoverGroup(DeclaredGroup),
+    Class(Class),
 }
 
 impl Doc {
@@ -36,9 +43,22 @@ impl Doc {
             Doc::Site(site) => ("Site", &site.name),
             Doc::Peer(peer) => ("Peer", &peer.name),
             Doc::Foreign(target) => ("Peer", &target.name),
-            Doc::Rule(rule) => ("ReplicationRule", &rule.name),
+            Doc::Rule(rule, _) => ("ReplicationRule", &rule.name),
             Doc::User(user) => ("StoreUser", &user.name),
             Doc::Migration(migration) => ("Migration", &migration.name),
+            Doc::SiteGroup(group) => ("SiteReplication", &group.name),
+            Doc::FailoverGroup(group) => ("FailoverGroup", &group.name),
+            Doc::Class(class) => ("BucketClass", &class.name),
+        }
+    }
+
+    /// Returns the name of the Site if this is a group: a resource that selects buckets and Peers, and is not in a `RuleSet`.
+    pub(super) fn group_site(&self) -> Option<&str> {
+        match self {
+            Doc::SiteGroup(group) => Some(&group.spec.site_ref.name),
+            Doc::FailoverGroup(group) => Some(&group.spec.site_ref.name),
+            Doc::Class(class) => Some(&class.spec.site_ref.name),
+            _ => None,
         }
     }
 }
@@ -51,21 +71,7 @@ pub struct UnusableField {
     pub message: String,
 }
 
-/// Converts a resource; `generation` counts the changes of its spec.
-///
-/// # Errors
-/// [`UnusableField`]: a mistake that neither the schema nor a CEL rule can find, such as a quantity above 2^64.
-pub fn accept(resource: &Resource, generation: u64) -> Result<Doc, UnusableField> {
-    match resource {
-        Resource::Site(site) => accept_site(site).map(Doc::Site),
-        Resource::Peer(peer) => accept_peer(peer),
-        Resource::Rule(rule) => accept_rule(rule, generation).map(Doc::Rule),
-        Resource::User(user) => accept_user(user).map(Doc::User),
-        Resource::Migration(resource) => migration::accept(resource).map(Doc::Migration),
-    }
-}
-
-fn accept_user(user: &StoreUser) -> Result<StoreUserDoc, UnusableField> {
+pub(super) fn accept_user(user: &StoreUser) -> Result<StoreUserDoc, UnusableField> {
     let StoreUserSpec { keys, policies, groups, policy, disabled } = &user.spec;
     let read = |text: &String| {
         let unusable = |message| UnusableField { field: "spec.policy", message };
@@ -82,7 +88,7 @@ fn accept_user(user: &StoreUser) -> Result<StoreUserDoc, UnusableField> {
     })
 }
 
-fn accept_site(site: &Site) -> Result<SiteDoc, UnusableField> {
+pub(super) fn accept_site(site: &Site) -> Result<SiteDoc, UnusableField> {
     let SiteSpec { site_id, store, listener, trust_domain, bandwidth_limit, max_concurrent_transfers, suspend } =
         &site.spec;
     let api = store.api_endpoint.as_ref().map(|url| parse_authority("spec.store.apiEndpoint", url)).transpose()?;
@@ -122,7 +128,7 @@ fn accept_external_store(store: &StoreS3) -> Result<ForeignDoc, UnusableField> {
     accept_s3_target(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
 }
 
-fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
+pub(super) fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
     let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend } = &peer.spec;
     let name = peer.metadata.name.clone().unwrap_or_default();
     let bandwidth = parse_rate("spec.bandwidthLimit", bandwidth_limit)?;
@@ -198,10 +204,10 @@ fn grant(inbound: &Inbound) -> Grant {
     }
 }
 
-fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rule, UnusableField> {
-    let spec: &ReplicationRuleSpec = &rule.spec;
+pub(super) fn accept_rule(rule: RuleResource, generation: u64) -> Result<Doc, UnusableField> {
+    let spec = &rule.spec.released;
     let r = &spec.replicate;
-    Ok(Rule {
+    let value = Rule {
         uid: rule.metadata.uid.clone().unwrap_or_default(),
         name: rule.metadata.name.clone().unwrap_or_default(),
         site: spec.site_ref.name.clone(),
@@ -237,7 +243,8 @@ fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rule, Unusable
         synchronous: spec.synchronous.as_ref().map(synchronous).transpose()?,
         suspend: spec.suspend,
         generation,
-    })
+    };
+    Ok(Doc::Rule(value, rule.spec.options))
 }
 
 pub(super) fn brake(spec: &super::resource::replication_rule::Brake) -> Result<Brake, UnusableField> {

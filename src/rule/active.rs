@@ -2,11 +2,11 @@
 //! building and publishing of snapshots.
 use super::Problem;
 use super::accept::Doc;
-use super::extension::{self, Entry, Objection};
+use super::accepted::rule_options;
 use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
 use super::refs::{MISSING_REASONS, Refs};
 use super::requested::{self, Requested};
-use super::validate::{Draft, NAMESPACE, check_namespace, common_namespace, validate_borrowed};
+use super::validate::{Draft, NAMESPACE, Objection, check_namespace, common_namespace, namespaces, validate};
 use super::watch_directory::{AcceptedSpec, Snapshot};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
@@ -20,16 +20,10 @@ use tokio::sync::watch::Sender;
 pub(super) struct Active {
     /// The resource as `kind/namespace/name`.
     name: String,
-    body: Body,
+    draft: Draft,
     /// The resource as the journal stores it. Its line number is not updated when the resource moves within its file.
     stored: AcceptedSpec,
     pub input: Option<Input>,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-enum Body {
-    RuleSet(Draft),
-    Extension(extension::Document),
 }
 
 impl Active {
@@ -42,44 +36,24 @@ impl Active {
         generation: Option<u64>,
         input: Option<Input>,
     ) -> Result<Active, Vec<Finding>> {
-        let Some(entry) = node.text("kind").and_then(Entry::find) else {
-            let last = last.and_then(|last| StoredDocument::decode(last.stored.generation, &last.stored.spec));
-            let document = judge(node, place, last.as_ref().map(|(_, document)| document), generation)?;
-            let spec = StoredDocument::encode_with(file.into(), &document, input.clone());
-            return Ok(Active::of_rule_set(&document, spec, input));
-        };
-        let document = entry.judge(node, place, last.and_then(Active::extension), generation)?;
-        let stored = StoredDocument {
-            file: file.into(),
-            place: document.place.clone(),
-            kind: document.kind.into(),
-            document: document.json.clone(),
-            input: input.clone(),
-        };
-        let spec = serde_json::to_string(&stored).expect("the value serializes to JSON");
-        Ok(Active::of_extension(document, spec, input))
+        let last = last.and_then(|last| StoredDocument::decode_with(last.stored.generation, &last.stored.spec));
+        let document = judge(node, place, last.map(|(_, last, _)| (last.generation, last.json)), generation)?;
+        let spec = StoredDocument::encode_with(file.into(), &document, input.clone());
+        Ok(Active::new(document, spec, input))
     }
 
-    fn of_rule_set(document: &ValidDocument, mut spec: String, input: Option<Input>) -> Active {
+    fn new(document: ValidDocument, mut spec: String, input: Option<Input>) -> Active {
         spec.shrink_to_fit();
         let stored = AcceptedSpec { generation: document.generation, spec };
-        Active { name: document.name(), body: Body::RuleSet(document.draft()), stored, input }
-    }
-
-    fn of_extension(document: extension::Document, spec: String, input: Option<Input>) -> Active {
-        let name = format!("{}/{}/{}", document.kind, document.namespace().unwrap_or(NAMESPACE), document.name());
-        let stored = AcceptedSpec { generation: document.generation, spec };
-        Active { name, body: Body::Extension(document), stored, input }
+        let draft = document.into_draft();
+        let ((kind, name), namespace) = (draft.value.id(), draft.namespace.as_deref().unwrap_or(NAMESPACE));
+        Active { name: format!("{kind}/{namespace}/{name}"), draft, stored, input }
     }
 
     /// Reads a row of the journal, and returns the resource with its file, or `None` if this release cannot read it.
     pub fn restore((generation, spec): (u64, String)) -> Option<(PathBuf, Active)> {
-        if let Some((file, document, input)) = StoredDocument::decode_with(generation, &spec) {
-            return Some((file, Active::of_rule_set(&document, spec, input)));
-        }
-        let StoredDocument { file, input, .. } = serde_json::from_str(&spec).ok()?;
-        let stored = AcceptedSpec { generation, spec };
-        Some((file, Active::of_extension(extension::Document::decode(&stored)?, stored.spec, input)))
+        let (file, document, input) = StoredDocument::decode_with(generation, &spec)?;
+        Some((file, Active::new(document, spec, input)))
     }
 
     /// Returns the same resource as a part of another file.
@@ -95,28 +69,14 @@ impl Active {
 
     /// The kind and name of the resource.
     pub fn id(&self) -> (&'static str, &str) {
-        match &self.body {
-            Body::RuleSet(draft) => draft.value.id(),
-            Body::Extension(document) => (document.kind, document.name()),
-        }
+        self.draft.value.id()
     }
 
     /// Records where the resource is now, and copies it only if that has changed.
     pub fn set_place(this: &mut Arc<Active>, new: String) {
-        let (Body::RuleSet(Draft { place, .. }) | Body::Extension(extension::Document { place, .. })) = &this.body;
-        if *place != new {
-            let (Body::RuleSet(Draft { place, .. }) | Body::Extension(extension::Document { place, .. })) =
-                &mut Arc::make_mut(this).body;
-            *place = new;
+        if this.draft.place != new {
+            Arc::make_mut(this).draft.place = new;
         }
-    }
-
-    fn draft(&self) -> Option<&Draft> {
-        if let Body::RuleSet(draft) = &self.body { Some(draft) } else { None }
-    }
-
-    fn extension(&self) -> Option<&extension::Document> {
-        if let Body::Extension(document) = &self.body { Some(document) } else { None }
     }
 }
 
@@ -128,20 +88,14 @@ pub(super) fn snapshot(
     mut options: Vec<Requested>,
     previous: &Snapshot,
 ) -> Snapshot {
-    let drafts: Vec<&Draft> = documents.iter().filter_map(|document| document.draft()).collect();
-    let (mut rules, mismatches) = validate_borrowed(&drafts, Some(&previous.rules));
+    let drafts: Vec<&Draft> = documents.iter().map(|document| &document.draft).collect();
+    let (mut rules, mismatches) = validate(&drafts, Some(&previous.rules));
     problems.extend(mismatches);
-    let extensions = Vec::from_iter(documents.iter().filter_map(|document| document.extension()));
-    let namespace = common_namespace(drafts.iter().map(|draft| draft.namespace.as_deref()));
-    for (position, Objection { field, reason, message }) in extension::check_together(&extensions, namespace, &rules) {
-        let resource = extensions[position];
-        let document = format!("{}/{namespace}/{}", resource.kind, resource.name());
-        let place = format!("{} {field}", resource.place).trim_start().into();
-        problems.push(Problem { document, place, reason, message });
-    }
+    let namespace = common_namespace(namespaces(&drafts));
     let mut accepted = BTreeMap::new();
     for document in documents {
-        if document.extension().is_some_and(|it| check_namespace(it.namespace(), namespace).is_some()) {
+        let draft = &document.draft;
+        if draft.value.group_site().is_some() && check_namespace(draft.namespace.as_deref(), namespace).is_some() {
             continue;
         }
         // If the edit of a rule conflicts with other resources, its earlier version stays active, also after a restart.
@@ -152,9 +106,14 @@ pub(super) fn snapshot(
         // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
     }
-    problems.extend(super::kms_key::suspend_unsupported(&mut rules, &accepted));
+    problems.extend(rule_options(&accepted).into_iter().filter_map(|(name, options)| {
+        let Objection { field, reason, message } = options.objection(rules.rules.get(&name)?, &rules)?;
+        rules.rules.get_mut(&name)?.suspend = true;
+        let message = message + "; the rule is suspended until then";
+        Some(Problem { document: format!("{}/{namespace}/{name}", Kind::Rule.word()), place: field, reason, message })
+    }));
     options.extend(drafts.iter().filter_map(|draft| match &draft.value {
-        Doc::Rule(rule) => Requested::of_rule(rule),
+        Doc::Rule(rule, _) => Requested::of_rule(rule),
         _ => None,
     }));
     requested::add_unmet(&mut accepted, options, &rules);

@@ -2,12 +2,11 @@
 use super::RuleSet;
 use super::accept::{UnusableField, parse_bytes, parse_duration};
 use super::claims::ClaimId;
-use super::extension::{Extension, Metadata, Objection};
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
+use super::validate::Objection;
 use isthmus_drill as drill;
-use isthmus_report::Kind;
 use storage_core::bucket_pattern;
 
 /// A BucketClass.
@@ -33,12 +32,9 @@ pub(super) fn parse_quota(field: &'static str, quota: Option<&Bytes>) -> Result<
     }
 }
 
-impl Extension for Class {
-    const KIND: Kind = Kind::BucketClass;
-    const RESOURCES: [&'static str; 2] = ["bucketclasses", "bucketclasses/status"];
-    type Resource = BucketClass;
-
-    fn accept(resource: BucketClass, metadata: Metadata) -> Result<Self, UnusableField> {
+impl Class {
+    /// Converts a resource that satisfies its schema and its CEL rules.
+    pub fn accept(resource: BucketClass, generation: u64) -> Result<Self, UnusableField> {
         let spec = resource.spec;
         let namespace_bytes = parse_quota("spec.quota.perNamespace", spec.quota.per_namespace.as_ref())?;
         let default_bytes = parse_quota("spec.quota.perBucketDefault", spec.quota.per_bucket_default.as_ref())?;
@@ -52,8 +48,8 @@ impl Extension for Class {
             return Err(UnusableField { field: "spec.endpoint.caBundle", message });
         }
         Ok(Class {
-            name: metadata.name,
-            generation: metadata.generation,
+            name: resource.metadata.name.unwrap_or_default(),
+            generation,
             peers: spec.peers.iter().map(|peer| peer.name.clone()).collect(),
             history_days: spec.history_window.as_ref().and_then(|window| window.strip_suffix('d')?.parse().ok()),
             rpo_millis: spec.rpo.as_ref().and_then(parse_duration),
@@ -64,12 +60,13 @@ impl Extension for Class {
         })
     }
 
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let with = if self.peers.is_empty() { "" } else { ", replicated with " };
         format!("buckets for {}{with}{}", self.spec.namespaces.join(", "), self.peers.join(", "))
     }
 
-    fn objections(&self, rules: &RuleSet, _earlier: &[Self]) -> Vec<Objection> {
+    /// Returns the conflicts with the rule set.
+    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         if site.external.is_some() {
             let message =

@@ -9,14 +9,14 @@ pub mod no_effect;
 mod teams;
 
 use super::accept::Doc;
-use super::extension::{self, Entry, Objection};
 use super::index::Index;
 use super::judge::{Finding, judge, judge_request};
-use super::kms_key;
 use super::refs::Refs;
 use super::request::{Obstacle, drill, job};
 use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
-use super::validate::{Draft, Mismatch, check_namespace, common_namespace, derive_uid, validate_in};
+use super::validate::{
+    Draft, Objection, check_namespace, common_namespace, derive_uid, namespaces, position, validate_in,
+};
 use super::watch_kube::Object;
 use super::{Problem, RuleSet};
 use isthmus_drill::Plan;
@@ -106,7 +106,6 @@ pub struct Skipped {
 #[derive(Default)]
 struct Candidates {
     drafts: Vec<(usize, Draft)>,
-    extensions: Vec<(usize, extension::Document)>,
     claims: teams::Candidates,
     /// Jobs and drills with their namespaces.
     requests: Vec<(usize, Option<String>, Request)>,
@@ -198,17 +197,10 @@ impl Checked {
                 candidates.requests.push((at, namespace, request));
                 summary
             })
-        } else if let Some(entry) = Entry::find(&kind) {
-            entry.judge(&node, place, None, None).map(|mut document| {
-                let summary = (entry.summary)(&document).unwrap_or_default();
-                document.json["metadata"]["namespace"] = namespace.into();
-                candidates.extensions.push((at, document));
-                summary
-            })
         } else {
             judge(&node, place, None, None).map(|document| {
                 let summary = summary(&document.value);
-                candidates.drafts.push((at, Draft { namespace, ..document.draft() }));
+                candidates.drafts.push((at, Draft { namespace, ..document.into_draft() }));
                 summary
             })
         };
@@ -223,30 +215,22 @@ impl Checked {
     }
 
     /// Checks the documents against each other, then jobs and drills against the rules that would be in force.
-    fn check_together(&mut self, Candidates { drafts, extensions, claims, requests }: Candidates, source: &Source) {
+    fn check_together(&mut self, Candidates { drafts, claims, requests }: Candidates, source: &Source) {
         let (indices, drafts): (Vec<usize>, Vec<Draft>) = drafts.into_iter().unzip();
-        let named = drafts.iter().map(|d| d.namespace.as_deref());
-        let named = named.chain(requests.iter().map(|(_, namespace, _)| namespace.as_deref()));
+        let all = Vec::from_iter(&drafts);
+        let named = namespaces(&all).chain(requests.iter().map(|(_, namespace, _)| namespace.as_deref()));
         let namespace = source.namespace().unwrap_or_else(|| common_namespace(named)).to_string();
-        let (rules, mismatches) = validate_in(&drafts, &namespace, None);
-        for Mismatch { draft, field, reason, message } in mismatches {
-            let index = drafts.partition_point(|other| std::ptr::from_ref(other) < std::ptr::from_ref(draft));
-            self.report(indices[index], field, reason, message);
+        let (rules, mismatches) = validate_in(&all, &namespace, None);
+        for (draft, Objection { field, reason, message }) in mismatches {
+            self.report(indices[position(&drafts, draft)], field, reason, message);
         }
-        let documents = Vec::from_iter(extensions.iter().map(|(_, document)| document));
-        for (position, Objection { field, reason, message }) in
-            extension::check_together(&documents, &namespace, &rules)
-        {
-            self.report(extensions[position].0, field, reason, message);
-        }
-        claims.admit(&documents, source, self);
+        claims.admit(&drafts, source, self);
         let index = Index::of(&rules);
         for (at, draft) in indices.into_iter().zip(&drafts) {
-            if let Doc::Rule(rule) = &draft.value
-                && self.documents[at].node.get("spec").is_some_and(|spec| spec.get(kms_key::FIELD).is_some())
-                && let Some(message) = kms_key::objection(rule, &rules)
+            if let Doc::Rule(rule, options) = &draft.value
+                && let Some(Objection { field, reason, message }) = options.objection(rule, &rules)
             {
-                self.report(at, format!("spec.{}", kms_key::FIELD), "InvalidSpec", message);
+                self.report(at, field, reason, message);
             }
             self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules, &index));
         }
@@ -393,7 +377,10 @@ fn summary(value: &Doc) -> String {
             let parts: Vec<&str> = user.policies.iter().chain(&user.groups).map(String::as_str).collect();
             format!("{} keys; {}", user.keys.len(), parts.join(", "))
         }
-        Doc::Rule(rule) => {
+        Doc::SiteGroup(group) => group.summary(),
+        Doc::FailoverGroup(group) => group.summary(),
+        Doc::Class(class) => class.summary(),
+        Doc::Rule(rule, _) => {
             let to = rule.destinations.iter().map(|d| match d.bucket == rule.bucket {
                 true => d.peer.clone(),
                 false => format!("{}/{}", d.peer, d.bucket),

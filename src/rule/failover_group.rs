@@ -1,10 +1,9 @@
 //! FailoverGroup resources as plain values. Pure.
 use super::RuleSet;
 use super::accept::{UnusableField, parse_duration};
-use super::extension::{Extension, Metadata, Objection};
 use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
+use super::validate::Objection;
 use isthmus_drill as drill;
-use isthmus_report::Kind;
 use isthmus_report::failover::{DEFAULT_TIMEOUT_MILLIS, SwitchRequest};
 use storage_object::site_roles::{Consent, Patterns};
 
@@ -18,28 +17,27 @@ pub struct DeclaredGroup {
     pub spec: FailoverGroupSpec,
 }
 
-impl Extension for DeclaredGroup {
-    const KIND: Kind = Kind::FailoverGroup;
-    const RESOURCES: [&'static str; 2] = ["failovergroups", "failovergroups/status"];
-    type Resource = FailoverGroup;
-
-    fn accept(resource: FailoverGroup, metadata: Metadata) -> Result<Self, UnusableField> {
+impl DeclaredGroup {
+    /// Converts a resource that satisfies its schema and its CEL rules.
+    pub fn accept(resource: FailoverGroup) -> Result<Self, UnusableField> {
         let buckets = &resource.spec.buckets;
         if buckets.include.iter().chain(&buckets.exclude).map(String::len).sum::<usize>() > PATTERN_BYTES_MAX {
             let message = format!("the names exceed {PATTERN_BYTES_MAX} bytes together; use patterns");
             return Err(UnusableField { field: "spec.buckets", message });
         }
-        if drill::is_canary(&metadata.name) {
+        let name = resource.metadata.name.unwrap_or_default();
+        if drill::is_canary(&name) {
             return Err(UnusableField { field: "metadata.name", message: "the name is reserved for drills".into() });
         }
-        Ok(DeclaredGroup { name: metadata.name, spec: resource.spec })
+        Ok(DeclaredGroup { name, spec: resource.spec })
     }
 
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         format!("buckets {} with {}", self.spec.buckets.summary(), self.spec.peers.join(", "))
     }
 
-    fn objections(&self, rules: &RuleSet, _earlier: &[Self]) -> Vec<Objection> {
+    /// Returns the conflicts with the rule set.
+    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
         let is_external = rules.sites.get(&self.spec.site_ref.name).is_some_and(|site| site.external.is_some());
         let of_peer = |(position, name): (usize, &String)| {
             let (reason, message) = if is_external || rules.foreign.contains_key(name) {
@@ -53,9 +51,7 @@ impl Extension for DeclaredGroup {
         };
         self.spec.peers.iter().enumerate().filter_map(of_peer).collect()
     }
-}
 
-impl DeclaredGroup {
     /// Returns what the resource agrees to, for the peers that exist.
     pub fn consent(&self, rules: &RuleSet) -> Consent {
         let FailoverGroupSpec { peers, buckets, .. } = self.spec.clone();

@@ -3,8 +3,8 @@
 //! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
-use super::extension::declared_kinds;
-use super::resource::{API_VERSION, REQUEST_KINDS, Request, Resource, spec_schema};
+use super::kinds::{self, declared_kinds};
+use super::resource::{API_VERSION, REQUEST_KINDS, RULE_SET_KINDS, Request, check_cel, spec_schema};
 use super::validate::Draft;
 use super::{accept, claims};
 use isthmus_support::document::{Node, Value, schema};
@@ -20,7 +20,8 @@ use std::sync::OnceLock;
 pub struct ValidDocument {
     /// The location as `file:line`, or empty for a Kubernetes object.
     pub place: String,
-    pub resource: Resource,
+    /// The resource with its defaults.
+    pub json: Json,
     /// The generation, which increases with each change of the spec.
     pub generation: u64,
     /// The resource converted to the plain value that the replicator uses.
@@ -67,50 +68,35 @@ impl Input {
 
 impl StoredDocument {
     /// Writes a resource that came from `file` as JSON.
-    pub fn encode(file: PathBuf, document: &ValidDocument) -> String {
-        Self::encode_with(file, document, None)
-    }
-
     pub(super) fn encode_with(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
         let stored = StoredDocument {
             input,
             file,
             place: document.place.clone(),
-            kind: document.resource.kind().into(),
-            document: document.resource.to_json(),
+            kind: document.value.id().0.into(),
+            document: document.json.clone(),
         };
         serde_json::to_string(&stored).expect("the value serializes to JSON")
     }
 
-    /// Parses the JSON written by [`StoredDocument::encode`]. Returns `None` if this release cannot read it, in which case
-    /// the resource is treated as never accepted.
-    pub fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument)> {
-        Self::decode_with(generation, json).map(|(file, document, _)| (file, document))
-    }
-
+    /// Returns `None` if this release cannot read the JSON, in which case the resource is treated as never accepted.
     pub(super) fn decode_with(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
         let StoredDocument { file, place, kind, document, input } = serde_json::from_str(json).ok()?;
-        let resource = Resource::from_json(&kind, document).ok()?;
-        let value = accept::accept(&resource, generation).ok()?;
-        Some((file, ValidDocument { place, resource, generation, value }, input))
+        let (_, accept) = kinds::find(&kind)?;
+        let value = accept(&document, generation).ok()?;
+        Some((file, ValidDocument { place, json: document, generation, value }, input))
     }
 }
 
 impl ValidDocument {
     /// The parts that `rule/validate.rs` needs to check resources against each other.
-    pub fn draft(&self) -> Draft {
-        let namespace = self.resource.namespace().map(str::to_string);
-        Draft { place: self.place.clone(), namespace, value: self.value.clone() }
-    }
-
-    /// Formats the resource's name as `kind/namespace/name`.
-    pub fn name(&self) -> String {
-        let namespace = self.resource.namespace().unwrap_or(super::validate::NAMESPACE);
-        format!("{}/{namespace}/{}", self.resource.kind(), self.resource.name())
+    pub fn into_draft(self) -> Draft {
+        let namespace = self.json["metadata"]["namespace"].as_str().map(str::to_string);
+        Draft { place: self.place, namespace, value: self.value }
     }
 }
 
-/// Validates a Site, Peer, ReplicationRule or StoreUser. `last` is the resource's currently active version. If no API server
+/// Validates a resource of a declared kind. `last` is the generation and JSON of its active version. If no API server
 /// supplied a `generation`, that of `last` is used, and is incremented if the resource has changed.
 ///
 /// # Errors
@@ -118,7 +104,7 @@ impl ValidDocument {
 pub fn judge(
     node: &Node,
     place: String,
-    last: Option<&ValidDocument>,
+    last: Option<(u64, Json)>,
     generation: Option<u64>,
 ) -> Result<ValidDocument, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
@@ -135,12 +121,23 @@ pub fn judge(
         return Err(finding(node, "kind", "KindUnsupported", message));
     }
     let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(claims::KINDS)))?;
-    let resource = Resource::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
-    report_cel(node, resource.check_cel(last.map(|last| &last.resource)))?;
-    let counted = || last.map_or(1, |last| last.generation + u64::from(last.resource != resource));
-    let generation = generation.unwrap_or_else(counted);
-    let value = accept::accept(&resource, generation).map_err(|e| finding(node, e.field, "InvalidSpec", e.message))?;
-    Ok(ValidDocument { place, resource, generation, value })
+    let (complete, accept) = kinds::find(kind).expect("all other kinds were refused");
+    let unusable = |error: accept::UnusableField| finding(node, error.field, "InvalidSpec", error.message);
+    let json = complete(&json).map_err(unusable)?;
+    // An earlier release may have saved it with fewer defaults.
+    let old = last.as_ref().filter(|(_, old)| old["kind"] == kind).and_then(|(_, old)| complete(old).ok());
+    report_cel(node, check_cel(kind, &json, old.as_ref()))?;
+    let counted = if RULE_SET_KINDS.contains(&kind) { "" } else { "/spec" };
+    let has_changed = old.is_none_or(|old| old.pointer(counted) != json.pointer(counted));
+    let generation = generation.unwrap_or_else(|| last.map_or(1, |(last, _)| last + u64::from(has_changed)));
+    Ok(ValidDocument { place, generation, value: accept(&json, generation).map_err(unusable)?, json })
+}
+
+/// Validates a manifest by itself, for a command that is about to write it.
+pub fn judge_manifest(manifest: &Json) -> anyhow::Result<accept::Doc> {
+    let describe = |finding: &Finding| format!("{}: {}", finding.field, finding.message);
+    let judged = judge(&Node::from_json(manifest), String::new(), None, None);
+    Ok(judged.map_err(|all| anyhow::Error::msg(Vec::from_iter(all.iter().map(describe)).join("; ")))?.value)
 }
 
 /// Validates a ReplicationJob or FailoverDrill on its own, as an API server does on admission.

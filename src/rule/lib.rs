@@ -9,20 +9,21 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod accept;
+pub mod accepted;
 mod active;
 pub mod allow;
 pub mod bucket_class;
 pub mod changes;
 pub mod check;
 pub mod claims;
+pub mod compat;
 pub mod derived;
-pub mod extension;
 pub mod failover_group;
 mod guarantees;
 mod import;
 pub mod index;
 pub mod judge;
-pub mod kms_key;
+pub mod kinds;
 pub mod migration;
 mod pattern;
 pub mod plan;

@@ -24,6 +24,7 @@ pub mod job;
 pub mod migration;
 pub mod peer;
 pub mod replication_rule;
+pub mod rule_options;
 pub mod shared;
 pub mod site;
 pub mod site_replication;
@@ -31,13 +32,13 @@ pub mod store_user;
 
 pub use drill::FailoverDrill;
 pub use job::ReplicationJob;
+pub(crate) use kube::core::ObjectMeta;
 pub use migration::Migration;
 pub use peer::Peer;
 pub use replication_rule::ReplicationRule;
 pub use site::Site;
 pub use store_user::StoreUser;
 
-use super::kms_key;
 use isthmus_report::Kind;
 use kube::core::cel::{CompiledSchema, ValidationErrors, Validator, compile_schema};
 use serde_json::Value as Json;
@@ -51,16 +52,6 @@ pub const API_VERSION: &str = "replication.isthmus.dev/v1alpha1";
 pub const RULE_SET_KINDS: [&str; 5] = ["Site", "Peer", "ReplicationRule", "StoreUser", "Migration"];
 /// The resource kinds that request a one-time operation, as opposed to declaring lasting configuration.
 pub const REQUEST_KINDS: [&str; 2] = ["ReplicationJob", "FailoverDrill"];
-
-/// A resource that declares part of a site's desired state.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Resource {
-    Site(Box<Site>),
-    Peer(Box<Peer>),
-    Rule(Box<ReplicationRule>),
-    User(Box<StoreUser>),
-    Migration(Box<Migration>),
-}
 
 /// A resource that requests a one-time operation.
 #[derive(Clone, Debug, PartialEq)]
@@ -100,93 +91,6 @@ pub(super) fn check_cel(kind: &str, document: &Json, old: Option<&Json>) -> Vec<
     let rules = cel_rules(kind).expect("it is one of the kinds");
     let pairs = |e: ValidationErrors| e.into_vec().into_iter().map(|e| (e.field_path, e.message)).collect();
     VALIDATOR.with(|validator| validator.validate_compiled(rules, document, old)).err().map(pairs).unwrap_or_default()
-}
-
-impl Resource {
-    /// Deserializes a resource whose `spec` has been validated against [`spec_schema`].
-    ///
-    /// # Errors
-    /// The kind is not one of [`RULE_SET_KINDS`], or deserialization found an error that the schema missed.
-    pub fn from_json(kind: &str, document: Json) -> Result<Self, String> {
-        let message = |e: serde_json::Error| e.to_string();
-        match Kind::parse(kind) {
-            Some(Kind::Site) => Ok(Resource::Site(Box::new(serde_json::from_value(document).map_err(message)?))),
-            Some(Kind::Peer) => Ok(Resource::Peer(Box::new(serde_json::from_value(document).map_err(message)?))),
-            Some(Kind::Rule) => Ok(Resource::Rule(Box::new(
-                serde_json::from_value(kms_key::into_annotation(document)).map_err(message)?,
-            ))),
-            Some(Kind::User) => Ok(Resource::User(Box::new(serde_json::from_value(document).map_err(message)?))),
-            Some(Kind::Migration) => {
-                Ok(Resource::Migration(Box::new(serde_json::from_value(document).map_err(message)?)))
-            }
-            _ => Err(format!("unexpected kind {kind}: expected one of {}", RULE_SET_KINDS.join(", "))),
-        }
-    }
-
-    /// Serializes the resource to the JSON that [`Resource::from_json`] reads.
-    pub fn to_json(&self) -> Json {
-        let json = match self {
-            Resource::Site(site) => serde_json::to_value(site),
-            Resource::Peer(peer) => serde_json::to_value(peer),
-            Resource::Rule(rule) => serde_json::to_value(rule).map(kms_key::into_spec),
-            Resource::User(user) => serde_json::to_value(user),
-            Resource::Migration(migration) => serde_json::to_value(migration),
-        };
-        json.expect("a document that was read has string keys")
-    }
-
-    /// Returns the CEL rules that the resource violates, as (field, message). `old` is its previously accepted version,
-    /// for transition rules.
-    pub fn check_cel(&self, old: Option<&Resource>) -> Vec<(String, String)> {
-        let old = old.filter(|old| old.kind() == self.kind()).map(Resource::to_json);
-        check_cel(self.kind(), &self.to_json(), old.as_ref())
-    }
-
-    /// The resource's kind.
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Resource::Site(_) => "Site",
-            Resource::Peer(_) => "Peer",
-            Resource::Rule(_) => "ReplicationRule",
-            Resource::User(_) => "StoreUser",
-            Resource::Migration(_) => "Migration",
-        }
-    }
-
-    /// The resource's `metadata.name`, or an empty string if it has none.
-    pub fn name(&self) -> &str {
-        let meta = match self {
-            Resource::Site(r) => &r.metadata,
-            Resource::Peer(r) => &r.metadata,
-            Resource::Rule(r) => &r.metadata,
-            Resource::User(r) => &r.metadata,
-            Resource::Migration(r) => &r.metadata,
-        };
-        meta.name.as_deref().unwrap_or_default()
-    }
-
-    /// The resource's `metadata.uid`, if an API server assigned one.
-    pub fn uid(&self) -> Option<&String> {
-        match self {
-            Resource::Site(r) => r.metadata.uid.as_ref(),
-            Resource::Peer(r) => r.metadata.uid.as_ref(),
-            Resource::Rule(r) => r.metadata.uid.as_ref(),
-            Resource::User(r) => r.metadata.uid.as_ref(),
-            Resource::Migration(r) => r.metadata.uid.as_ref(),
-        }
-    }
-
-    /// The resource's `metadata.namespace`, if it is set.
-    pub fn namespace(&self) -> Option<&str> {
-        let meta = match self {
-            Resource::Site(r) => &r.metadata,
-            Resource::Peer(r) => &r.metadata,
-            Resource::Rule(r) => &r.metadata,
-            Resource::User(r) => &r.metadata,
-            Resource::Migration(r) => &r.metadata,
-        };
-        meta.namespace.as_deref()
-    }
 }
 
 impl Request {

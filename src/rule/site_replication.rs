@@ -1,10 +1,10 @@
 //! SiteReplication resources as plain values: what each peer may do, and the rule and grant that a bucket gets. Pure.
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
+use super::accepted;
 use super::bucket_class::Class;
-use super::extension::{self, Extension, Metadata, Objection};
 use super::resource::replication_rule::TransferClass;
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
-use super::validate::derive_uid;
+use super::validate::{Objection, derive_uid};
 use super::watch_directory::Snapshot;
 use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
 use isthmus_drill as drill;
@@ -51,16 +51,13 @@ pub struct SiteGroup {
     rule: Rule,
 }
 
-impl Extension for SiteGroup {
-    const KIND: Kind = Kind::SiteReplication;
-    const RESOURCES: [&'static str; 2] = ["sitereplications", "sitereplications/status"];
-    type Resource = SiteReplication;
-
-    fn accept(resource: SiteReplication, metadata: Metadata) -> Result<Self, UnusableField> {
+impl SiteGroup {
+    /// Converts a resource that satisfies its schema and its CEL rules.
+    pub fn accept(resource: SiteReplication, generation: u64) -> Result<Self, UnusableField> {
         let spec = resource.spec;
         let template = &spec.template;
         let rule = Rule {
-            uid: metadata.uid,
+            uid: resource.metadata.uid.unwrap_or_default(),
             name: String::new(),
             site: spec.site_ref.name.clone(),
             bucket: String::new(),
@@ -89,17 +86,18 @@ impl Extension for SiteGroup {
             deciding_site: None,
             synchronous: None,
             suspend: spec.suspend,
-            generation: metadata.generation,
+            generation,
         };
-        Ok(SiteGroup { name: metadata.name, spec, rule })
+        Ok(SiteGroup { name: resource.metadata.name.unwrap_or_default(), spec, rule })
     }
 
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let peers = self.spec.peers.iter().map(|peer| format!("{} {}", peer.direction.preposition(), peer.name));
         format!("buckets {} {}", self.spec.buckets.summary(), Vec::from_iter(peers).join(", "))
     }
 
-    fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
+    /// Returns the conflicts with the rule set, and with the groups whose names sort before this one.
+    pub(super) fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         let of_peer = |(position, name): (usize, &String)| {
             let (reason, message) = self.resolve(name, site, rules, earlier).err()?;
@@ -107,14 +105,11 @@ impl Extension for SiteGroup {
         };
         self.spec.peers.iter().map(|peer| &peer.name).enumerate().filter_map(of_peer).collect()
     }
-}
 
-impl SiteGroup {
     /// Returns a nameless resource with all defaults. Its template is that of the buckets of a BucketClass.
     fn defaults(site: &str) -> Option<SiteGroup> {
         let spec = serde_json::from_value(serde_json::json!({"siteRef": {"name": site}})).ok()?;
-        let metadata = Metadata { name: String::new(), uid: String::new(), generation: 1 };
-        SiteGroup::accept(SiteReplication::new("", spec), metadata).ok()
+        SiteGroup::accept(SiteReplication::new("", spec), 1).ok()
     }
 
     /// Whether the resource lists a Peer.
@@ -238,7 +233,7 @@ pub struct Member {
 pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let rules = &snapshot.rules;
     let Some(own) = rules.sites.get(site) else { return Vec::new() };
-    let groups = extension::accepted::<SiteGroup>(snapshot, site);
+    let groups = accepted::site_groups(snapshot, site);
     let mut members = Vec::new();
     for (position, group) in groups.iter().enumerate() {
         let shared = Arc::new(group.clone());
@@ -254,7 +249,7 @@ pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
 pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
     let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
-    for class in extension::accepted::<Class>(snapshot, site).into_iter().map(Arc::new) {
+    for class in accepted::classes(snapshot, site).into_iter().map(Arc::new) {
         for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
             if all.iter().all(|member| member.peer != peer.name) {
                 let member = Member::new(&defaults, PeerDirection::Both, own, peer);
@@ -353,7 +348,7 @@ impl Member {
         let template = if is_selected { &self.group.rule } else { &class.and(self.defaults.as_ref())?.rule };
         Some(Rule {
             // The link keeps its position when the peer moves to another resource.
-            uid: derive_uid(&self.own_site_id, SiteGroup::KIND.word(), &self.site_id, bucket),
+            uid: derive_uid(&self.own_site_id, Kind::SiteReplication.word(), &self.site_id, bucket),
             name: rule_name(bucket, &self.peer),
             bucket: bucket.into(),
             active_active: self.receives,

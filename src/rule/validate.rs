@@ -4,6 +4,7 @@
 //! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
 use super::accept::Doc;
+use super::resource::rule_options::RuleOptions;
 use super::{Problem, RULES_MAX, Rule, RuleSet, guarantees, import};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,26 +23,21 @@ pub struct Draft {
 pub const NAMESPACE: &str = "default";
 
 /// A conflict between one resource and the others.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Mismatch<'a> {
-    pub draft: &'a Draft,
-    /// The field path, such as `spec.destinations[1].peer`.
-    pub field: String,
-    pub reason: &'static str,
-    pub message: String,
+type Mismatch<'a> = (&'a Draft, Objection);
+
+/// Returns the index of `draft`, which must be an element of `drafts`.
+pub(super) fn position(drafts: &[Draft], draft: &Draft) -> usize {
+    drafts.partition_point(|other| std::ptr::from_ref(other) < std::ptr::from_ref(draft))
 }
 
 /// Returns the rule set of mutually consistent resources, and the problems of the rest. `previous` is the currently
 /// active set.
-pub fn validate(drafts: &[Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
-    validate_borrowed(&drafts.iter().collect::<Vec<_>>(), previous)
-}
-
-/// Does the same as [`validate`] for drafts that are not stored next to each other.
-pub(super) fn validate_borrowed(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
-    let namespace = common_namespace(drafts.iter().map(|d| d.namespace.as_deref()));
-    let (set, mismatches) = check_together(drafts, namespace, previous);
-    let problem = |Mismatch { draft, field, reason, message }: Mismatch<'_>| {
+pub fn validate(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
+    let namespace = common_namespace(namespaces(drafts));
+    let (set, mut mismatches) = validate_in(drafts, namespace, previous);
+    // Groups come last, because their problems often follow from those of a Site or Peer.
+    mismatches.sort_by_key(|&(draft, _)| (draft.value.group_site().is_some(), draft.value.id()));
+    let problem = |(draft, Objection { field, reason, message }): Mismatch<'_>| {
         let (kind, name) = draft.value.id();
         let place = match draft.place.as_str() {
             "" => field,
@@ -54,21 +50,12 @@ pub(super) fn validate_borrowed(drafts: &[&Draft], previous: Option<&RuleSet>) -
     // document stay in the order in which they were found, because its condition shows the first.
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.clone()));
-    problems.sort_by(|a, b| a.document.cmp(&b.document));
     (set, problems)
 }
 
 /// Checks the resources of `namespace` against each other, like [`validate`]. Returns the consistent rule set, and each
 /// conflict with a reference to the resource that caused it.
 pub fn validate_in<'a>(
-    drafts: &'a [Draft],
-    namespace: &str,
-    previous: Option<&RuleSet>,
-) -> (RuleSet, Vec<Mismatch<'a>>) {
-    check_together(&drafts.iter().collect::<Vec<_>>(), namespace, previous)
-}
-
-fn check_together<'a>(
     drafts: &[&'a Draft],
     namespace: &str,
     previous: Option<&RuleSet>,
@@ -87,14 +74,20 @@ fn check_together<'a>(
             Doc::User(user) => {
                 checker.set.users.insert(user.name.clone(), user.clone());
             }
-            Doc::Peer(_) | Doc::Rule(_) | Doc::Migration(_) => {}
+            _ => {}
         }
     }
     checker.refuse_users_of_external_store(&candidates);
     checker.add_peers(&candidates);
     checker.add_rules(&candidates, previous);
     checker.add_migrations(&candidates, previous);
+    checker.check_groups(candidates);
     (checker.set, checker.mismatches)
+}
+
+/// Returns the namespaces that decide which one the site uses. A group in the wrong one must not displace the rules.
+pub(super) fn namespaces<'a>(drafts: &[&'a Draft]) -> impl Iterator<Item = Option<&'a str>> {
+    drafts.iter().filter(|draft| draft.value.group_site().is_none()).map(|draft| draft.namespace.as_deref())
 }
 
 /// The namespace that all resources name, or [`NAMESPACE`] if they differ or name none.
@@ -138,19 +131,30 @@ enum Usage {
 }
 
 /// What is wrong with a document, before it is assigned to its draft.
-struct Objection {
-    field: String,
-    reason: &'static str,
-    message: String,
+pub struct Objection {
+    pub field: String,
+    pub reason: &'static str,
+    pub message: String,
 }
 fn objection(field: &str, reason: &'static str, message: String) -> Objection {
     Objection { field: field.into(), reason, message }
 }
 
+impl RuleOptions {
+    /// Returns the option that would have no effect at one of the rule's destinations.
+    pub(super) fn objection(&self, rule: &Rule, set: &RuleSet) -> Option<Objection> {
+        let peer =
+            &rule.destinations.iter().find(|to| self.kms_key.is_some() && set.peers.contains_key(&to.peer))?.peer;
+        let message = format!(
+            "Peer {peer} is an isthmus site, which chooses its own key; set the default encryption of its bucket instead"
+        );
+        Some(objection("spec.kmsKey", "InvalidSpec", message))
+    }
+}
+
 impl<'a> Checker<'a, '_> {
     fn report(&mut self, draft: &'a Draft, why: Objection) {
-        let Objection { field, reason, message } = why;
-        self.mismatches.push(Mismatch { draft, field, reason, message });
+        self.mismatches.push((draft, why));
     }
 
     /// Leaves out documents of another namespace, and all but the first of those with the same name.
@@ -212,7 +216,7 @@ impl<'a> Checker<'a, '_> {
         let mut drafts: Vec<(&Rule, &'a Draft)> = candidates
             .iter()
             .filter_map(|draft| match &draft.value {
-                Doc::Rule(rule) => Some((rule, *draft)),
+                Doc::Rule(rule, _) => Some((rule, *draft)),
                 _ => None,
             })
             .collect();
@@ -292,6 +296,30 @@ impl<'a> Checker<'a, '_> {
                 let message = format!("Site {} does not exist or is invalid; {known}", migration.site);
                 self.report(draft, objection("spec.siteRef", "SiteNotFound", message));
             }
+        }
+    }
+
+    /// Reports the conflicts of groups. Their other parts stay active.
+    fn check_groups(&mut self, mut drafts: Vec<&'a Draft>) {
+        drafts.retain(|draft| draft.value.group_site().is_some());
+        drafts.sort_by_key(|draft| draft.value.id());
+        let mut earlier = Vec::new();
+        for draft in drafts {
+            if let Some(site) = draft.value.group_site().filter(|site| !self.set.sites.contains_key(*site)) {
+                let message = format!("Site {site} does not exist or is invalid");
+                self.report(draft, objection("spec.siteRef", "SiteNotFound", message));
+            }
+            let objections = match &draft.value {
+                Doc::SiteGroup(group) => {
+                    let objections = group.objections(&self.set, &earlier);
+                    earlier.push((**group).clone());
+                    objections
+                }
+                Doc::FailoverGroup(group) => group.objections(&self.set),
+                Doc::Class(class) => class.objections(&self.set),
+                _ => continue,
+            };
+            objections.into_iter().for_each(|why| self.report(draft, why));
         }
     }
 

@@ -15,8 +15,8 @@ pub mod written;
 
 use super::Problem;
 use super::active::{self, Active, update_missing};
-use super::extension::is_declared;
 use super::judge::{Finding, Input};
+use super::kinds::is_declared;
 use super::refs::Refs;
 use super::requested::Requested;
 use super::watch_directory::Snapshot;

@@ -6,7 +6,7 @@ use super::stored::{Inventory, RULE, StoredResource, add_grant, manifest, replac
 use async_trait::async_trait;
 use isthmus_config::setup::documents;
 use isthmus_rule::FileRef;
-use isthmus_rule::extension::is_declared;
+use isthmus_rule::kinds::is_declared;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use isthmus_rule::watch_kube::managers;

@@ -7,8 +7,9 @@ use axum::response::Response;
 use isthmus_report::Kind;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_routes::error::RouteGroup;
-use isthmus_rule::extension::{self, Extension};
-use isthmus_rule::failover_group::DeclaredGroup;
+use isthmus_rule::accept::Doc;
+use isthmus_rule::accepted;
+use isthmus_rule::judge::judge_manifest;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -77,15 +78,15 @@ async fn write(joining: &Joining, query: &GroupQuery) -> Result<String, Error> {
             "no peer replicates with this site in both directions; see `isthmus replicate`".into(),
         ));
     }
-    let group: DeclaredGroup =
-        extension::validate(&manifest(KIND, name, &spec)).map_err(|error| Error::Invalid(format!("{error:#}")))?;
+    let value = judge_manifest(&manifest(KIND, name, &spec)).map_err(|error| Error::Invalid(format!("{error:#}")))?;
+    let Doc::FailoverGroup(group) = value else { unreachable!("it is a {KIND}") };
     group.spec.peers.iter().try_for_each(|peer| joining.peer(peer).map(drop))?;
-    let objection = group.objections(&joining.rules.borrow().rules, &[]).pop();
+    let objection = group.objections(&joining.rules.borrow().rules).pop();
     if let Some(objection) = objection {
         return Err(Error::Unsupported(objection.message));
     }
     let place = joining.documents.put_resource(KIND, name, &spec).await.map_err(unwritable)?;
-    joining.in_force(|now| extension::accepted::<DeclaredGroup>(now, &joining.site).contains(&group)).await?;
+    joining.in_force(|now| accepted::failover_groups(now, &joining.site).contains(&group)).await?;
     Ok(place)
 }
 
@@ -97,8 +98,6 @@ async fn delete(joining: &Joining, name: &str) -> Result<String, Error> {
         return Err(Error::Conflict(format!("group {name} has standbys; run `isthmus failover active-active` first")));
     }
     let place = joining.documents.remove_resource(KIND, name).await.map_err(unwritable)?;
-    joining
-        .in_force(|now| extension::accepted::<DeclaredGroup>(now, &joining.site).iter().all(|it| it.name != name))
-        .await?;
+    joining.in_force(|now| accepted::failover_groups(now, &joining.site).iter().all(|it| it.name != name)).await?;
     Ok(place)
 }

@@ -18,7 +18,9 @@ use super::error::Error;
 use super::stored::{Inventory, StoredResource, manifest};
 use isthmus_report::Kind;
 use isthmus_rule::PeerDoc;
-use isthmus_rule::extension;
+use isthmus_rule::accept::Doc;
+use isthmus_rule::accepted;
+use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_rule::site_replication::{self, Member, SiteGroup};
 use schemars::JsonSchema;
@@ -78,8 +80,9 @@ fn writer_error(error: anyhow::Error) -> Error {
 }
 
 fn validate(resource: &StoredResource) -> Result<SiteGroup, Error> {
-    extension::validate(&manifest(KIND, &resource.name, &resource.spec))
-        .map_err(|error| Error::Invalid(format!("{KIND} {}: {error}", resource.name)))
+    let value = judge_manifest(&manifest(KIND, &resource.name, &resource.spec))
+        .map_err(|error| Error::Invalid(format!("{KIND} {}: {error}", resource.name)))?;
+    if let Doc::SiteGroup(group) = value { Ok(*group) } else { unreachable!("it is a {KIND}") }
 }
 
 /// Checks that isthmus may change a resource. `remedy` says what an operator must do otherwise.
@@ -94,7 +97,7 @@ impl Joining {
     }
 
     fn active_groups(&self) -> Vec<SiteGroup> {
-        extension::accepted(&self.rules.borrow(), &self.site)
+        accepted::site_groups(&self.rules.borrow(), &self.site)
     }
 
     async fn stored_groups(&self) -> Result<Inventory, Error> {
@@ -114,7 +117,7 @@ impl Joining {
         let wanted = validate(resource)?;
         let file = self.documents.put_resource(KIND, &resource.name, &resource.spec).await.map_err(writer_error)?;
         let is_wanted = |group: &SiteGroup| group.name == wanted.name && group.spec == wanted.spec;
-        self.in_force(|now| extension::accepted::<SiteGroup>(now, &self.site).iter().any(is_wanted)).await?;
+        self.in_force(|now| accepted::site_groups(now, &self.site).iter().any(is_wanted)).await?;
         Ok(file)
     }
 
@@ -240,10 +243,8 @@ impl Joining {
         // A group outlives its last peer, so that a replacement joins with the same options.
         if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
             let file = self.documents.remove_resource(KIND, &resource.name).await.map_err(writer_error)?;
-            self.in_force(|now| {
-                extension::accepted::<SiteGroup>(now, &self.site).iter().all(|it| it.name != resource.name)
-            })
-            .await?;
+            self.in_force(|now| accepted::site_groups(now, &self.site).iter().all(|it| it.name != resource.name))
+                .await?;
             return Ok(file);
         }
         self.write_group(&resource).await

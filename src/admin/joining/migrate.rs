@@ -5,10 +5,9 @@ use super::Joining;
 use super::documents::free_name;
 use super::error::Error;
 use isthmus_rule::accept::Doc;
-use isthmus_rule::judge::judge;
+use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use isthmus_rule::resource::API_VERSION;
-use isthmus_support::document::Node;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -68,11 +67,8 @@ impl Joining {
         let (spec, selected) = edit::apply(old, &self.site, &report, change)?;
         let resource =
             json!({"apiVersion": API_VERSION, "kind": "Migration", "metadata": {"name": name}, "spec": spec});
-        let judged = judge(&Node::from_json(&resource), String::new(), None, None).map_err(|findings| {
-            let messages: Vec<_> = findings.iter().map(|it| format!("{}: {}", it.field, it.message)).collect();
-            Error::Invalid(messages.join("; "))
-        })?;
-        let Doc::Migration(MigrationDoc { mut buckets, .. }) = judged.value else { unreachable!("it is a Migration") };
+        let value = judge_manifest(&resource).map_err(|error| Error::Invalid(error.to_string()))?;
+        let Doc::Migration(MigrationDoc { mut buckets, .. }) = value else { unreachable!("it is a Migration") };
         if let Some(setup) = &change.setup {
             self.documents.put_secret(&edit::secret_name(&name), &setup.secret).await.map_err(Error::Resources)?;
         }

@@ -18,9 +18,8 @@ pub use credentials::Credentials;
 pub use files::Directories;
 use isthmus_report::LinkReport;
 use isthmus_report::teams::{ClaimState, TeamsReport};
-use isthmus_rule::bucket_class::Class;
+use isthmus_rule::accepted;
 use isthmus_rule::claims::{ClaimId, Claims};
-use isthmus_rule::extension;
 use isthmus_store as store;
 use plan::{Answers, Input, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,7 +143,7 @@ impl Teams {
     fn input(&self) -> Input {
         let claims = self.claims.borrow().clone();
         let (snapshot, site) = (self.status.rules.borrow(), &self.status.site);
-        let classes = extension::accepted::<Class>(&snapshot, site);
+        let classes = accepted::classes(&snapshot, site);
         Input {
             is_listed: claims.is_some(),
             claims: claims.unwrap_or_default(),

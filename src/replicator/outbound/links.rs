@@ -22,7 +22,7 @@ use crate::sharing::members::clearance::Clearance;
 use crate::state::tasks::Tasks;
 use isthmus_report::cause::{Causes, Failure, JournalCause, PeerCause};
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
-use isthmus_rule::kms_key::KmsKeys;
+use isthmus_rule::accepted::OptionsByRule;
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{FarDoc, ForeignDoc, RuleSet};
@@ -131,7 +131,7 @@ pub(crate) struct Links {
     pub limits: SiteLimits,
     pub activity: Arc<Activity>,
     /// Set before the rules that it belongs to are applied.
-    pub kms_keys: watch::Sender<KmsKeys>,
+    pub options: watch::Sender<OptionsByRule>,
     /// Set once the applied rules include every suspension. Until then, no link starts.
     pub may_start: watch::Sender<bool>,
     /// The external stores that imports read.
@@ -165,7 +165,7 @@ impl Links {
         comparer: Comparer,
         tasks: Tasks,
     ) -> Self {
-        let (limits, activity, kms_keys, state) = Default::default();
+        let (limits, activity, options, state) = Default::default();
         let sources = Sources::new(shared.clone(), refs.clone(), tasks.clone());
         Links {
             sources,
@@ -179,7 +179,7 @@ impl Links {
             limits,
             turns: Arc::default(),
             activity,
-            kms_keys,
+            options,
             may_start: watch::Sender::new(false),
             state,
         }
@@ -395,7 +395,7 @@ impl Links {
         // At an S3 endpoint the gate reports what does not fit, and keeps the link from sending. Otherwise the bucket
         // watcher reports it and the link's loop obeys.
         let (show_conditions, watched) = watch::channel(Vec::new());
-        let importer = self.sources.importer(&view, self.kms_keys.subscribe());
+        let importer = self.sources.importer(&view, self.options.subscribe());
         let (far_end, failure, gate, conditions) = match &view.peer {
             FarDoc::Site(peer) => {
                 let Some(connection) = connections.get(&peer.name) else { return };
@@ -475,7 +475,7 @@ impl Links {
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
-        self.tasks.spawn_until(stop, gate_task.check_forever(self.kms_keys.subscribe()));
+        self.tasks.spawn_until(stop, gate_task.check_forever(self.options.subscribe()));
         Gateway { far_end, failure, gate, conditions }
     }
 }

@@ -5,7 +5,7 @@ use crate::migration::{Desired, IAM_EXPORT, MigrationDoc};
 use crate::resource::migration::{DesiredPhase, Migration};
 use std::collections::BTreeMap;
 
-pub(super) fn accept(migration: &Migration) -> Result<MigrationDoc, UnusableField> {
+pub(crate) fn accept(migration: &Migration) -> Result<MigrationDoc, UnusableField> {
     let spec = &migration.spec;
     let name = migration.metadata.name.clone().unwrap_or_default();
     // The old store is described by a subset of the fields of a Peer of type S3.

@@ -54,7 +54,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
                 "no rule names this Peer as its source; remove the field",
             ),
         ]),
-        Doc::Rule(rule) => in_rule(rule, rules, index),
+        Doc::Rule(rule, _) => in_rule(rule, rules, index),
         Doc::User(user) => {
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
         }
@@ -63,7 +63,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
             "spec.from.pathStyle",
             "a bucket name cannot be prepended to an IP address; use a host name in endpoint, or remove the field",
         )]),
-        Doc::Peer(_) => Vec::new(),
+        Doc::Peer(_) | Doc::SiteGroup(_) | Doc::FailoverGroup(_) | Doc::Class(_) => Vec::new(),
     }
 }
 

@@ -1,11 +1,11 @@
 //! Validates Buckets and BucketAccesses offline: each by itself, and against its class if the input has that.
 use super::{Checked, Source};
-use crate::bucket_class::Class;
+use crate::accept::Doc;
 use crate::claims::{self, ClaimId, Spec};
-use crate::extension::{self, Objection};
 use crate::judge::{Finding, finding};
 use crate::resource::bucket::BucketSpec;
 use crate::resource::bucket_access::BucketAccessSpec;
+use crate::validate::{Draft, Objection};
 use crate::watch_directory::teams;
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
@@ -61,9 +61,9 @@ impl Candidates {
     }
 
     /// Admits each Bucket to its class. On Kubernetes, a team usually has no copy of that.
-    pub fn admit(self, extensions: &[&extension::Document], source: &Source, checked: &mut Checked) {
-        let classes = extensions.iter().filter(|document| document.kind == Kind::BucketClass.word());
-        let classes = Vec::from_iter(classes.filter_map(|document| document.value::<Class>().ok()));
+    pub fn admit(self, drafts: &[Draft], source: &Source, checked: &mut Checked) {
+        let classes = drafts.iter().filter_map(|it| if let Doc::Class(class) = &it.value { Some(class) } else { None });
+        let classes = Vec::from_iter(classes);
         for (at, id, spec) in self.buckets {
             let class = classes.iter().find(|class| class.name == spec.class_name && !id.namespace.is_empty());
             match class.map(|class| class.admit(&id, &spec, None)) {

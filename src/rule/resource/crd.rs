@@ -2,24 +2,39 @@
 //! those files are out of date.
 use super::bucket::Bucket;
 use super::bucket_access::BucketAccess;
+use super::bucket_class::BucketClass;
+use super::failover_group::FailoverGroup;
+use super::rule_options::RuleResource;
+use super::site_replication::SiteReplication;
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
-use crate::extension;
-pub(crate) use kube::CustomResourceExt;
+use kube::CustomResourceExt;
 use serde_json::Value as Json;
 
 /// Returns every CRD with its file name.
 pub fn crds() -> Vec<(String, Json)> {
-    let released = [
+    vec![
         definition::<Site>(),
         definition::<Peer>(),
-        definition::<ReplicationRule>(),
+        rule_definition(),
         definition::<ReplicationJob>(),
         definition::<FailoverDrill>(),
         definition::<StoreUser>(),
         definition::<Migration>(),
-    ];
-    let claims = [definition::<Bucket>(), definition::<BucketAccess>()];
-    released.into_iter().chain(extension::KINDS.iter().map(|entry| (entry.definition)())).chain(claims).collect()
+        definition::<SiteReplication>(),
+        definition::<FailoverGroup>(),
+        definition::<BucketClass>(),
+        definition::<Bucket>(),
+        definition::<BucketAccess>(),
+    ]
+}
+
+/// Combines the names and columns that the released type declares with the schema of the whole spec.
+fn rule_definition() -> (String, Json) {
+    const SPEC: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/spec";
+    let ((file, mut crd), (_, whole)) = (definition::<ReplicationRule>(), definition::<RuleResource>());
+    let (spec, whole) = crd.pointer_mut(SPEC).zip(whole.pointer(SPEC)).expect("every kind has a spec");
+    spec.clone_from(whole);
+    (file, crd)
 }
 
 /// Formats a CRD as YAML, with a header comment that marks it as generated.
@@ -28,9 +43,8 @@ pub fn yaml(definition: &Json) -> String {
     format!("# Written by `isthmus tools crds`; change src/rule/resource instead.\n{body}")
 }
 
-pub(crate) fn definition<K: CustomResourceExt>() -> (String, Json) {
+fn definition<K: CustomResourceExt>() -> (String, Json) {
     let mut crd = serde_json::to_value(K::crd()).expect("a definition is JSON");
-    crate::kms_key::add_to(&mut crd);
     without_nullable(&mut crd["spec"]["versions"]);
     // Without this default, kstatus calls a resource current that no controller has seen.
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"]["default"] =

@@ -1,7 +1,6 @@
 //! Tests the checks between resources, such as references, duplicate names and overlapping rules.
 use super::*;
-use crate::accept::accept;
-use crate::resource::Resource;
+use crate::compat::{Draft, Resource, accept, validate};
 use serde_json::{Value as Json, json};
 
 fn draft(kind: &str, name: &str, spec: Json) -> Draft {

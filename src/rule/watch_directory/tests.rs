@@ -300,3 +300,21 @@ fn a_file_that_went_while_the_process_was_down_takes_its_rule() {
         second.snapshot.accepted.keys()
     );
 }
+
+#[test]
+fn a_kms_key_is_saved_as_by_the_released_types_and_suspends_a_rule_to_a_site() {
+    let rule = RULE.replace("15m", "15m, kmsKey: one");
+    let folder = Folder::with(&[("site.yaml", SITE), ("peer.yaml", PEER), ("cold.yaml", COLD), ("rule.yaml", &rule)]);
+    let first = restarted(&folder.read(None));
+    let Snapshot { rules, problems, accepted } = &first.snapshot;
+    assert!(rules.rules["logs"].suspend);
+    assert_eq!((&*problems[0].document, &*problems[0].place), ("ReplicationRule/default/logs", "spec.kmsKey"));
+    let released = crate::compat::Resource::from_json("ReplicationRule", document::parse(&rule).unwrap()[0].to_json());
+    let saved: serde_json::Value = serde_json::from_str(&accepted[&problems[0].document].spec).unwrap();
+    assert_eq!(saved["document"], released.unwrap().to_json());
+
+    folder.put("rule.yaml", &rule.replace("{peer: ams}, ", "").replace("kmsKey: one", "kmsKey: two"));
+    let Snapshot { rules, accepted, .. } = folder.read(Some(&first)).snapshot;
+    assert_eq!((rules.rules["logs"].suspend, rules.rules["logs"].generation), (false, 2));
+    assert_eq!(crate::accepted::rule_options(&accepted)["logs"].kms_key.as_deref(), Some("two"));
+}

@@ -2,7 +2,6 @@
 //! present, and tracks whether the API server is reachable.
 //!
 //! The watcher, the leader election and the status writer share this client.
-use crate::extension;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -51,8 +50,13 @@ impl Settings {
 pub const KINDS: [&str; 5] = ["Site", "Peer", "ReplicationRule", "ReplicationJob", "FailoverDrill"];
 /// The kinds that are watched only if their CRD and the permission to read them exist at the start, each with its resource
 /// and status subresource. Clusters that were set up for an earlier release lack them.
-const OPTIONAL_KINDS: [[&str; 3]; 2] =
-    [["StoreUser", "storeusers", "storeusers/status"], ["Migration", "migrations", "migrations/status"]];
+const OPTIONAL_KINDS: [[&str; 3]; 5] = [
+    ["StoreUser", "storeusers", "storeusers/status"],
+    ["Migration", "migrations", "migrations/status"],
+    ["SiteReplication", "sitereplications", "sitereplications/status"],
+    ["FailoverGroup", "failovergroups", "failovergroups/status"],
+    ["BucketClass", "bucketclasses", "bucketclasses/status"],
+];
 /// The group, as rights name it.
 const GROUP: &str = "replication.isthmus.dev";
 /// How long a request may take, except a watch. A server that does not answer within this time is away.
@@ -255,9 +259,6 @@ impl Cluster {
         }
         for kind in OPTIONAL_KINDS {
             self.look_for(kind).await?;
-        }
-        for entry in extension::KINDS {
-            self.look_for([entry.kind.word(), entry.resources[0], entry.resources[1]]).await?;
         }
         Ok(())
     }

@@ -289,7 +289,7 @@ mod tests {
             }
         }
         let mut untold = Vec::new();
-        for kind in isthmus_rule::extension::declared_kinds().chain(isthmus_rule::resource::REQUEST_KINDS) {
+        for kind in isthmus_rule::kinds::declared_kinds().chain(isthmus_rule::resource::REQUEST_KINDS) {
             walk(isthmus_rule::resource::spec_schema(kind).expect("a kind"), &mut untold);
         }
         assert!(untold.is_empty(), "{untold:?}");

@@ -3,7 +3,7 @@ use super::managers::{self, Managers};
 use super::{Folder, Place, name_of};
 use crate::joining::documents::RuleChange;
 use crate::joining::stored::{Inventory, RULE, StoredResource};
-use isthmus_rule::extension::is_declared;
+use isthmus_rule::kinds::is_declared;
 use isthmus_rule::watch_directory::{read_text, shown};
 use isthmus_support::document::Node;
 

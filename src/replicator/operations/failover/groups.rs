@@ -6,7 +6,7 @@ use crate::outbound::refill::Refill;
 use isthmus_drill::is_canary;
 use isthmus_report::failover::{GroupReport, Role};
 use isthmus_routes::error::AdminError;
-use isthmus_rule::extension;
+use isthmus_rule::accepted;
 use isthmus_rule::failover_group::DeclaredGroup;
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::{self as store, Store};
@@ -23,7 +23,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns what each FailoverGroup of a Site agrees to.
 pub fn consents(snapshot: &Snapshot, site: &str) -> BTreeMap<String, Consent> {
-    let declared = extension::accepted::<DeclaredGroup>(snapshot, site);
+    let declared = accepted::failover_groups(snapshot, site);
     declared.iter().map(|group| (group.name.clone(), group.consent(&snapshot.rules))).collect()
 }
 
@@ -73,7 +73,7 @@ impl Groups {
     }
 
     pub(super) fn declared(&self) -> Vec<DeclaredGroup> {
-        extension::accepted(&self.rules.borrow(), &self.site)
+        accepted::failover_groups(&self.rules.borrow(), &self.site)
     }
 
     /// Returns the ID of the site that an operator has named by its Peer or its ID.

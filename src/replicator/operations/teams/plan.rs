@@ -258,7 +258,6 @@ fn login(id: &ClaimId, spec: &BucketAccessSpec, claims: &Claims) -> Login {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_rule::extension::{Extension, Metadata};
     use isthmus_rule::resource::bucket_class::BucketClass;
     use serde_json::json;
 
@@ -266,8 +265,7 @@ mod tests {
     fn the_store_is_asked_for_the_days_of_the_history_window_of_the_class() {
         let spec = json!({"siteRef": {"name": "fra"}, "namespaces": ["team-ml"], "historyWindow": "30d"});
         let resource = BucketClass::new("standard", serde_json::from_value(spec).unwrap());
-        let metadata = Metadata { name: "standard".into(), uid: String::new(), generation: 1 };
-        let Ok(class) = Class::accept(resource, metadata) else { panic!("the class is refused") };
+        let Ok(class) = Class::accept(resource, 1) else { panic!("the class is refused") };
         let input = Input {
             is_listed: true,
             claims: Arc::default(),

@@ -7,7 +7,7 @@ use crate::outbound::send::import::{Importer, Memory, Remote};
 use crate::state::tasks::Tasks;
 use anyhow::anyhow;
 use isthmus_journal::Journal;
-use isthmus_rule::kms_key::KmsKeys;
+use isthmus_rule::accepted::OptionsByRule;
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{Dialect as DialectSetting, FarDoc, ForeignDoc, RuleSet};
@@ -84,10 +84,10 @@ impl Sources {
     }
 
     /// Creates the two ends of a link that was passed to [`Sources::apply`]. Returns `None` if it is not an import.
-    pub fn importer(&self, view: &LinkView, kms_keys: watch::Receiver<KmsKeys>) -> Option<Arc<Importer>> {
+    pub fn importer(&self, view: &LinkView, options: watch::Receiver<OptionsByRule>) -> Option<Arc<Importer>> {
         let remote = self.peers.lock().get(&catalog_name(source_of(view)?))?.remote.clone();
         let SiteResources { store, clock, .. } = self.shared.clone();
-        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone(), kms_keys)))
+        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone(), options)))
     }
 
     /// Returns the open stores, each with the name of its Peer.

@@ -20,7 +20,7 @@ use super::push::{Pushed, Route};
 use copy::Transfer;
 use isthmus_link::{Failure, Outcome, Reason, Settings, Why};
 use isthmus_rule::Direction;
-use isthmus_rule::kms_key::KmsKeys;
+use isthmus_rule::accepted::OptionsByRule;
 use isthmus_rule::plan::LinkView;
 use isthmus_store::external::Problem;
 use isthmus_store::{self as store, Store};
@@ -65,7 +65,7 @@ pub struct Importer {
     pub(crate) vanished: parking_lot::Mutex<vanished::Vanished>,
     rule_uid: String,
     rule_name: String,
-    kms_keys: watch::Receiver<KmsKeys>,
+    options: watch::Receiver<OptionsByRule>,
     is_mirror: bool,
     store: Arc<dyn Store>,
     bucket: String,
@@ -97,7 +97,7 @@ impl Importer {
         store: Arc<dyn Store>,
         clock: Arc<dyn Clock>,
         memory: Arc<Memory>,
-        kms_keys: watch::Receiver<KmsKeys>,
+        options: watch::Receiver<OptionsByRule>,
     ) -> Self {
         Importer {
             remote,
@@ -107,7 +107,7 @@ impl Importer {
             vanished: Default::default(),
             rule_uid: view.rule.uid.clone(),
             rule_name: view.rule.name.clone(),
-            kms_keys,
+            options,
             is_mirror: view.rule.direction == Direction::Mirror,
             store,
             bucket: view.rule.bucket.clone(),

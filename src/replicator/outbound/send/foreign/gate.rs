@@ -7,7 +7,7 @@ use crate::outbound::send::far_end::FarEnd;
 use isthmus_journal::{Journal, LinkId};
 use isthmus_report::ConditionReport;
 use isthmus_report::cause::{Failure, PeerCause};
-use isthmus_rule::kms_key::KmsKeys;
+use isthmus_rule::accepted::OptionsByRule;
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{Dialect as DialectSetting, FarDoc, ForeignDoc};
@@ -94,12 +94,12 @@ impl Gate {
 
 impl<E> Gate<E> {
     /// Runs the health checks like [`Gate::keep`], and publishes errors with or without their cause.
-    pub(crate) async fn check_forever(mut self, keys: watch::Receiver<KmsKeys>)
+    pub(crate) async fn check_forever(mut self, options: watch::Receiver<OptionsByRule>)
     where
         E: From<Failure<PeerCause>> + PartialEq,
     {
         loop {
-            let last_error = match self.open(&keys).await {
+            let last_error = match self.open(&options).await {
                 Ok((settings, end)) => {
                     let rule = self.view.borrow().rule.name.clone();
                     storage_core::info!(
@@ -112,7 +112,7 @@ impl<E> Gate<E> {
                     self.trouble.send_replace(None);
                     self.unfit.send_replace(Vec::new());
                     self.far.send_replace(Some(FarEnd::S3(end.clone())));
-                    let closed = self.probe(&settings, &end, &keys).await;
+                    let closed = self.probe(&settings, &end, &options).await;
                     self.far.send_replace(None);
                     match closed {
                         Some(last_error) => last_error,
@@ -130,35 +130,35 @@ impl<E> Gate<E> {
             }
             self.trouble.send_replace(failure);
             self.unfit.send_replace(condition(&last_error).into_iter().collect());
-            if !self.wait(&last_error, &keys).await {
+            if !self.wait(&last_error, &options).await {
                 return;
             }
         }
     }
 
     /// Waits until it may try again; `false` if the link is gone.
-    async fn wait(&mut self, last_error: &Error, keys: &watch::Receiver<KmsKeys>) -> bool {
+    async fn wait(&mut self, last_error: &Error, options: &watch::Receiver<OptionsByRule>) -> bool {
         let pause = match last_error {
             _ if last_error.is_about_credentials() => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
             Error::Unfit { reason: "AccessDenied", .. } => DENIED_PAUSE,
             _ => PAUSE,
         };
-        let tried = self.settings(keys).await.ok();
+        let tried = self.settings(options).await.ok();
         let again = Instant::now() + pause;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(PAUSE) => {}
                 changed = self.view.changed() => return changed.is_ok(),
             }
-            if Instant::now() >= again || self.settings(keys).await.ok() != tried {
+            if Instant::now() >= again || self.settings(options).await.ok() != tried {
                 return true;
             }
         }
     }
 
     /// The settings it would open with at present.
-    async fn settings(&self, keys: &watch::Receiver<KmsKeys>) -> Result<GateSettings, Error> {
+    async fn settings(&self, options: &watch::Receiver<OptionsByRule>) -> Result<GateSettings, Error> {
         let view = self.view.borrow().clone();
         let FarDoc::S3(doc) = view.peer.clone() else {
             return Err(Error::Unreachable("the Peer is not of type S3".into()));
@@ -172,7 +172,7 @@ impl<E> Gate<E> {
             Err(e) => return Err(Error::Body(e.to_string())),
         };
         let missing = |message: String| Error::Unfit { reason: "CredentialsMissing", message };
-        let kms_key = keys.borrow().get(&view.rule.name).cloned();
+        let kms_key = options.borrow().get(&view.rule.name).and_then(|it| it.kms_key.clone());
         Ok(GateSettings {
             kms_key,
             endpoint: endpoint(&self.refs, &doc).await.map_err(missing)?,
@@ -183,9 +183,9 @@ impl<E> Gate<E> {
         })
     }
 
-    async fn open(&mut self, keys: &watch::Receiver<KmsKeys>) -> Result<(GateSettings, Arc<End>), Error> {
+    async fn open(&mut self, options: &watch::Receiver<OptionsByRule>) -> Result<(GateSettings, Arc<End>), Error> {
         self.view.mark_unchanged();
-        let settings = self.settings(keys).await?;
+        let settings = self.settings(options).await?;
         let want = match settings.doc.dialect {
             DialectSetting::Auto => None,
             DialectSetting::Aws => Some(Dialect::Aws),
@@ -226,7 +226,12 @@ impl<E> Gate<E> {
     }
 
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
-    async fn probe(&mut self, opened: &GateSettings, end: &End, keys: &watch::Receiver<KmsKeys>) -> Option<Error> {
+    async fn probe(
+        &mut self,
+        opened: &GateSettings,
+        end: &End,
+        options: &watch::Receiver<OptionsByRule>,
+    ) -> Option<Error> {
         let interval = Duration::from_millis(opened.doc.probe_interval_millis);
         let time_limit = Duration::from_millis(opened.doc.probe_timeout_millis);
         let (mut failures, mut tried_at) = (0, Instant::now());
@@ -251,7 +256,7 @@ impl<E> Gate<E> {
                 Some(unfit @ Error::Unfit { .. }) => return Some(unfit),
                 _ => {}
             }
-            match self.settings(keys).await {
+            match self.settings(options).await {
                 Ok(settings) if settings == *opened => {}
                 Ok(_) => return None,
                 // Errors of the own store do not concern the target. Missing files are reported as `Unfit`.

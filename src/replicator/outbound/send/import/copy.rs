@@ -220,7 +220,13 @@ impl Transfer {
         let birth = births.map(|(opened, planned)| Birth { order: planned.order.clone(), ..opened });
         let birth = birth.ok_or(Error::Source(store::Error::NoSuchVersion))?;
         let size = birth.size_bytes;
-        let named = self.importer.kms_keys.borrow().get(&self.importer.rule_name).map(|name| Encryption::by_key(name));
+        let named = self
+            .importer
+            .options
+            .borrow()
+            .get(&self.importer.rule_name)
+            .and_then(|it| it.kms_key.as_deref())
+            .map(Encryption::by_key);
         let encryption = named.or_else(|| birth.encryption.clone());
         let layout = layout.map(|layout| layout.encrypted(encryption.is_some()));
         let body = match body {

@@ -1,0 +1,66 @@
+//! The kinds of resources that declare lasting configuration.
+//!
+//! To add a kind, give it a variant of [`Doc`] and a row in `KINDS`, and list it in `resource/crd.rs` and among the optional
+//! kinds of `watch_kube/cluster.rs`. The watchers and `isthmus check` then validate it like any other.
+use super::accept::{self, Doc, UnusableField};
+use super::bucket_class::Class;
+use super::failover_group::DeclaredGroup;
+use super::resource::bucket_class::BucketClass;
+use super::resource::failover_group::FailoverGroup;
+use super::resource::rule_options::RuleResource;
+use super::resource::site_replication::SiteReplication;
+use super::resource::{Migration, Peer, Site, StoreUser};
+use super::site_replication::SiteGroup;
+use isthmus_report::Kind;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+
+/// Fills in the defaults of a resource that satisfies its schema.
+type Complete = fn(&Json) -> Result<Json, UnusableField>;
+/// Converts a resource that also satisfies its CEL rules, given its generation.
+type Accept = fn(&Json, u64) -> Result<Doc, UnusableField>;
+
+const KINDS: &[(Kind, Complete, Accept)] = &[
+    (Kind::Site, complete::<Site>, |it, _| accept::accept_site(&parse(it)?).map(Doc::Site)),
+    (Kind::Peer, complete::<Peer>, |it, _| accept::accept_peer(&parse(it)?)),
+    (Kind::Rule, complete_rule, |it, generation| accept::accept_rule(parse(it)?, generation)),
+    (Kind::User, complete::<StoreUser>, |it, _| accept::accept_user(&parse(it)?).map(Doc::User)),
+    (Kind::Migration, complete::<Migration>, |it, _| accept::migration::accept(&parse(it)?).map(Doc::Migration)),
+    (Kind::SiteReplication, complete::<SiteReplication>, |it, generation| {
+        SiteGroup::accept(parse(it)?, generation).map(|it| Doc::SiteGroup(it.into()))
+    }),
+    (Kind::FailoverGroup, complete::<FailoverGroup>, |it, _| DeclaredGroup::accept(parse(it)?).map(Doc::FailoverGroup)),
+    (Kind::BucketClass, complete::<BucketClass>, |it, generation| {
+        Class::accept(parse(it)?, generation).map(Doc::Class)
+    }),
+];
+
+pub fn declared_kinds() -> impl Iterator<Item = &'static str> {
+    KINDS.iter().map(|(kind, ..)| kind.word())
+}
+
+pub fn is_declared(kind: &str) -> bool {
+    find(kind).is_some()
+}
+
+pub(super) fn find(kind: &str) -> Option<(Complete, Accept)> {
+    KINDS.iter().find(|row| row.0.word() == kind).map(|&(_, complete, accept)| (complete, accept))
+}
+
+fn parse<R: DeserializeOwned>(json: &Json) -> Result<R, UnusableField> {
+    R::deserialize(json).map_err(|error| UnusableField { field: "spec", message: error.to_string() })
+}
+
+fn complete<R: Serialize + DeserializeOwned>(json: &Json) -> Result<Json, UnusableField> {
+    Ok(serde_json::json!(parse::<R>(json)?))
+}
+
+fn complete_rule(json: &Json) -> Result<Json, UnusableField> {
+    let mut rule: RuleResource = parse(json)?;
+    // Existing journals have such a rule with a map of annotations, and any difference would count as a new generation.
+    if rule.spec.options.kms_key.is_some() {
+        rule.metadata.annotations.get_or_insert_default();
+    }
+    Ok(serde_json::json!(rule))
+}

@@ -1,0 +1,26 @@
+//! The whole spec of a ReplicationRule. The released `ReplicationRuleSpec` cannot grow, so new fields go into [`RuleOptions`].
+use super::replication_rule::{ReplicationRuleSpec, ReplicationRuleStatus};
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The bucket to replicate, its destinations, and what to send.
+#[derive(CustomResource, JsonSchema, Serialize, Deserialize, Clone, Debug)]
+#[kube(group = "replication.isthmus.dev", version = "v1alpha1", kind = "ReplicationRule", root = "RuleResource")]
+#[kube(namespaced, status = "ReplicationRuleStatus")]
+pub struct RuleSpec {
+    #[serde(flatten)]
+    pub released: ReplicationRuleSpec,
+    #[serde(flatten)]
+    pub options: RuleOptions,
+}
+
+/// The fields of a rule that the released types lack. Each one is omitted from JSON unless it is set.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct RuleOptions {
+    /// Encrypts new replicas with this SSE-KMS key: its ID or ARN at a Peer of type S3, or the name of a local master key for a rule with a source. Default: the destination bucket's default encryption.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 2048), regex(pattern = "^[!-~]+$"))]
+    pub kms_key: Option<String>,
+}
