@@ -52,7 +52,7 @@ impl Remote {
                 let ca = isthmus_support::document::file::read(file).map_err(anyhow::Error::msg)?;
                 Transport::new(Some(ca.as_bytes())).map_err(|why| anyhow!("{}: {why}", file.display()))?
             }
-            None => Transport::new(None).map_err(anyhow::Error::msg)?,
+            None => Transport::new(None)?,
         };
         Ok(Remote { profile, transport })
     }

@@ -35,7 +35,7 @@ impl Login<'_> {
             Some(file) => Some(tokio::fs::read(file).await.with_context(|| format!("read {}", file.display()))?),
             None => None,
         };
-        let tls = broker.tls.then(|| https::tls(ca.as_deref())).transpose().map_err(anyhow::Error::msg)?;
+        let tls = broker.tls.then(|| https::tls(ca.as_deref())).transpose()?;
         let password = broker.password_file.as_deref().map(read_secret).transpose()?;
         Ok(Login { servers: &broker.servers, tls, user: broker.user.as_deref(), password })
     }

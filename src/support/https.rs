@@ -11,6 +11,7 @@ mod self_signed;
 pub mod signing;
 pub mod transport;
 
+use anyhow::{anyhow, ensure};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::client::WebPkiServerVerifier;
@@ -30,7 +31,7 @@ pub const IDLE_MAX: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 /// Fails if the CA bundle is invalid or empty.
-pub fn connector(ca: Option<&[u8]>) -> Result<HttpsConnector<HttpConnector>, String> {
+pub fn connector(ca: Option<&[u8]>) -> anyhow::Result<HttpsConnector<HttpConnector>> {
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
     Ok(connector.wrap_connector(tcp()))
 }
@@ -47,19 +48,17 @@ fn tcp() -> HttpConnector {
 ///
 /// # Errors
 /// Fails if the CA bundle is invalid or empty.
-pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
+pub fn tls(ca: Option<&[u8]>) -> anyhow::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     let mut bundle = Vec::new();
     match ca {
         Some(pem) => {
             for certificate in CertificateDer::pem_slice_iter(pem) {
-                let certificate = certificate.map_err(|e| format!("the CA bundle is not valid PEM: {e}"))?;
+                let certificate = certificate.map_err(|e| anyhow!("the CA bundle is not valid PEM: {e}"))?;
                 bundle.push(certificate.clone());
-                roots.add(certificate).map_err(|e| format!("the CA bundle has an invalid certificate: {e}"))?;
+                roots.add(certificate).map_err(|e| anyhow!("the CA bundle has an invalid certificate: {e}"))?;
             }
-            if roots.is_empty() {
-                return Err("the CA bundle holds no certificate".into());
-            }
+            ensure!(!roots.is_empty(), "the CA bundle holds no certificate");
         }
         None => {
             // rustls cannot read every root that a system may have, so unreadable ones are skipped.
@@ -67,14 +66,12 @@ pub fn tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
         }
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
-    let tls = tls.map_err(|e| e.to_string())?;
+    let tls = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     // A system without CAs can still use plain HTTP.
     if roots.is_empty() {
         return Ok(tls.with_root_certificates(roots).with_no_client_auth());
     }
-    let usual =
-        WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build().map_err(|e| e.to_string())?;
+    let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build()?;
     let verifier = Arc::new(self_signed::Verifier { usual, bundle });
     Ok(tls.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }

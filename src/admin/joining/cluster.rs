@@ -186,7 +186,7 @@ impl Documents for Objects {
     }
 
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
-        for (rule, others) in rules_to(&self.cluster, peer).await? {
+        for (rule, others) in rules_to(self.cluster.specs(RULE).await?, peer) {
             if others {
                 return Err(format!(
                     "ReplicationRule/{rule} also sends to other peers; remove {peer} from its destinations, then try again"
@@ -199,7 +199,7 @@ impl Documents for Objects {
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
         // Delete the rules first, so that none ever refers to a missing Peer.
         let mut removed = Vec::new();
-        for (rule, _) in rules_to(&self.cluster, peer).await? {
+        for (rule, _) in rules_to(self.cluster.specs(RULE).await?, peer) {
             self.cluster.delete("ReplicationRule", &rule).await?;
             removed.push(format!("ReplicationRule/{rule}"));
         }
@@ -216,13 +216,13 @@ fn ca_key(site: &str) -> String {
 }
 
 /// The rules that send to a peer, and whether they send to others too.
-async fn rules_to(cluster: &Cluster, peer: &str) -> Result<Vec<(String, bool)>, String> {
+fn rules_to(rules: Vec<(String, Json)>, peer: &str) -> Vec<(String, bool)> {
     let to_peer = |(name, spec): (String, Json)| {
         let to = spec["destinations"].as_array()?;
         let count = to.iter().filter(|to| to["peer"] == peer).count();
         (count > 0).then_some((name, count < to.len()))
     };
-    Ok(cluster.specs("ReplicationRule").await?.into_iter().filter_map(to_peer).collect())
+    rules.into_iter().filter_map(to_peer).collect()
 }
 
 /// Converts a generated manifest to JSON.

@@ -58,6 +58,13 @@ impl From<store::Error> for Error {
     }
 }
 
+/// The released methods of [`super::Documents`] return only the message.
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.to_string()
+    }
+}
+
 impl From<Error> for AdminError {
     fn from(error: Error) -> Self {
         let message = error.to_string();

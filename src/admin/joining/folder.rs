@@ -8,6 +8,7 @@ mod patch;
 mod resource;
 
 use super::documents::{Documents, Mode, RuleChange, free_name};
+use super::error::Error::{self, Resources};
 use super::message::Introduction;
 use super::stored::{Inventory, RULE};
 use async_trait::async_trait;
@@ -76,19 +77,19 @@ impl Place {
 #[async_trait]
 impl Documents for Folder {
     async fn check(&self) -> Result<(), String> {
-        Folder::check(self)
+        Ok(Folder::check(self)?)
     }
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
-        self.told(Folder::add_peer(self, other))
+        Ok(self.told(Folder::add_peer(self, other))?)
     }
     async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
-        self.told(self.write_grant(peer, bucket, version_deletes, mode))
+        Ok(self.told(self.write_grant(peer, bucket, version_deletes, mode))?)
     }
     async fn put_origins(&self, peer: &str, bucket: &str, origins: &[String]) -> anyhow::Result<String> {
-        let file = self.peer(peer).map_err(anyhow::Error::msg)?.file;
+        let file = self.peer(peer)?.file;
         let changed = grant::widen(&read_text(&file)?, peer, bucket, false, Some(origins));
         let changed = changed.ok_or_else(|| anyhow::anyhow!("cannot edit `inbound` in {} safely", shown(&file)))?;
-        self.told(write(&file, &changed)).map_err(anyhow::Error::msg)?;
+        self.told(write(&file, &changed))?;
         Ok(shown(&file))
     }
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
@@ -125,13 +126,13 @@ impl Documents for Folder {
     }
     async fn put_file(&self, file: &FileRef, text: &str) -> anyhow::Result<String> {
         let path = Refs::new(&self.refs).file(file)?;
-        self.told(write(&path, text)).map_err(anyhow::Error::msg)?;
+        self.told(write(&path, text))?;
         Ok(shown(&path))
     }
     async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
-        let place = if kind == RULE { self.rule(name) } else { self.peer(name) }.map_err(anyhow::Error::msg)?;
+        let place = if kind == RULE { self.rule(name) } else { self.peer(name) }?;
         let mark = if kind == RULE && !place.is_patched() { PATCHED } else { "" };
-        self.told(write(&place.file, &format!("{mark}{}", place.patched(patch)?))).map_err(anyhow::Error::msg)?;
+        self.told(write(&place.file, &format!("{mark}{}", place.patched(patch)?)))?;
         Ok(shown(&place.file))
     }
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
@@ -143,10 +144,10 @@ impl Documents for Folder {
         Ok(shown(&file))
     }
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
-        Folder::check_removal(self, peer)
+        Ok(Folder::check_removal(self, peer)?)
     }
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
-        self.told(Folder::remove_peer(self, peer))
+        Ok(self.told(Folder::remove_peer(self, peer))?)
     }
     async fn migration(&self, name: &str) -> Result<Option<Json>, String> {
         Ok(self.migration_file(name)?.1.map(|mut resource| resource["spec"].take()))
@@ -159,7 +160,7 @@ impl Documents for Folder {
         } else if let Some(namespace) = self.places_with(&["Site"])?.iter().find_map(in_site) {
             resource["metadata"]["namespace"] = namespace;
         }
-        self.told(write(&file, &serde_saphyr::to_string(&resource).map_err(|e| e.to_string())?))
+        Ok(self.told(write(&file, &serde_saphyr::to_string(&resource).map_err(|e| e.to_string())?))?)
     }
     async fn put_secret(&self, name: &str, data: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
         let secrets = self.refs.join("secrets");
@@ -180,7 +181,7 @@ impl Documents for Folder {
 
 impl Folder {
     /// Returns the file for a Migration, and the resource if it exists. Rewriting the file loses nothing.
-    fn migration_file(&self, name: &str) -> Result<(PathBuf, Option<Json>), String> {
+    fn migration_file(&self, name: &str) -> Result<(PathBuf, Option<Json>), Error> {
         let is_it = |place: &Place| place.node.text("kind") == Some("Migration") && name_of(&place.node) == Some(name);
         let Some(place) = self.places_with(&["Migration"])?.into_iter().find(is_it) else {
             let file = self.file(&format!("migration-{name}"));
@@ -192,15 +193,15 @@ impl Folder {
         };
         if place.among > 1 || !read_text(&place.file).is_ok_and(|text| !text.contains('#')) {
             let (file, line) = (shown(&place.file), place.line);
-            return Err(format!(
+            return Err(Resources(format!(
                 "{file}:{line}: the file has comments or other resources; set the phase there by hand"
-            ));
+            )));
         }
         Ok((place.file, Some(place.node.to_json())))
     }
 
     /// Triggers a reload of the resources and passes the result through.
-    fn told<T>(&self, done: Result<T, String>) -> Result<T, String> {
+    fn told<T>(&self, done: T) -> T {
         self.written.notify_one();
         done
     }
@@ -209,21 +210,24 @@ impl Folder {
     ///
     /// # Errors
     /// A directory cannot be created or written to.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), Error> {
         for dir in [&self.rules, &self.refs] {
             let probe = dir.join(".isthmus-probe");
             let written = durable::create_dir_all(dir).and_then(|()| durable::write(&probe, "", durable::ORDINARY));
-            written.map_err(|e| format!("cannot write to {}: {e}", dir.display()))?;
+            written.map_err(|e| Resources(format!("cannot write to {}: {e}", dir.display())))?;
             let _ = durable::remove_file(&probe);
         }
         Ok(())
     }
 
     /// Writes the Peer resource and the CA of another site, and returns their paths.
-    fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
+    fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, Error> {
         let site = &other.site;
         if let Ok(place) = self.peer(site) {
-            return Err(format!("{} already defines this peer; remove it, then join again", shown(&place.file)));
+            return Err(Resources(format!(
+                "{} already defines this peer; remove it, then join again",
+                shown(&place.file)
+            )));
         }
         // The rule for a bucket whose name begins with `peer` may have the usual file name.
         let stem = free_name(&format!("peer-{site}"), |stem| self.file(stem).exists());
@@ -249,16 +253,16 @@ impl Folder {
     }
 
     /// Adds or widens an inbound entry; returns the file.
-    fn write_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
+    fn write_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, Error> {
         let place = self.peer(peer)?;
         let file = shown(&place.file);
-        let text = read_text(&place.file).map_err(|e| format!("cannot read {file}: {e}"))?;
+        let text = read_text(&place.file).map_err(|e| Resources(format!("cannot read {file}: {e}")))?;
         let entry = grant::entry(bucket, version_deletes);
         let changed = grant::put(&text, peer, bucket, version_deletes).ok_or_else(|| {
-            format!(
+            Resources(format!(
                 "{file}:{}: cannot edit `inbound` safely; write `{entry}` there by hand, then try again",
                 place.line
-            )
+            ))
         })?;
         if mode == Mode::Apply {
             write(&place.file, &changed)?;
@@ -267,7 +271,7 @@ impl Folder {
     }
 
     /// The name and file of a new rule.
-    fn new_rule(&self, rule: &RuleChange<'_>) -> Result<(String, PathBuf), String> {
+    fn new_rule(&self, rule: &RuleChange<'_>) -> Result<(String, PathBuf), Error> {
         let all = self.places_with(&[rule.bucket, &rule.free_name(|_| false)])?;
         let rules = || all.iter().filter(|place| place.node.text("kind") == Some("ReplicationRule"));
         let is_same = |place: &&Place| {
@@ -279,10 +283,10 @@ impl Folder {
         };
         if let Some(place) = rules().find(is_same) {
             let (file, directory) = (shown(&place.file), shown(&self.rules));
-            return Err(format!(
+            return Err(Resources(format!(
                 "{file} already has a rule for this bucket and peer, but it is not active; run `isthmus check \
                  {directory}` to see why"
-            ));
+            )));
         }
         let name = rule.free_name(|name| self.file(name).exists() || rules().any(|it| name_of(&it.node) == Some(name)));
         let file = self.file(&name);
@@ -290,20 +294,20 @@ impl Folder {
     }
 
     /// The file of a rule, if it holds nothing but what this program generates, so that rewriting it loses nothing.
-    fn generated_rule(&self, name: &str, rule: &RuleChange<'_>) -> Result<PathBuf, String> {
+    fn generated_rule(&self, name: &str, rule: &RuleChange<'_>) -> Result<PathBuf, Error> {
         let place = self.rule(name)?;
         if place.holds_only(name, rule) {
             return Ok(place.file);
         }
         let (file, line, setting) = (shown(&place.file), place.line, rule.by_hand());
-        Err(format!("{file}:{line}: rule {name} was edited by hand; set {setting} there, then try again"))
+        Err(Resources(format!("{file}:{line}: rule {name} was edited by hand; set {setting} there, then try again")))
     }
 
     /// Checks that a Peer and its rules can be removed by deleting whole files.
     ///
     /// # Errors
     /// A file also has other contents, so an operator must edit it first.
-    fn check_removal(&self, peer: &str) -> Result<(), String> {
+    fn check_removal(&self, peer: &str) -> Result<(), Error> {
         self.peer(peer)?;
         let naming = self.naming(peer)?;
         let mut removed: BTreeMap<&Path, usize> = BTreeMap::new();
@@ -313,16 +317,16 @@ impl Folder {
         let is_alone = |place: &&Place| removed.get(place.file.as_path()) == Some(&place.among);
         match naming.iter().find(|place| !is_alone(place)) {
             None => Ok(()),
-            Some(place) => Err(format!(
+            Some(place) => Err(Resources(format!(
                 "{}:{}: the file also has other resources or destinations; remove {peer} from it manually, then try again",
                 shown(&place.file),
                 place.line
-            )),
+            ))),
         }
     }
 
     /// Deletes the files of a Peer and its rules, and returns their paths. Call [`Folder::check_removal`] first.
-    fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
+    fn remove_peer(&self, peer: &str) -> Result<Vec<String>, Error> {
         let mut places = self.naming(peer)?;
         // The Peer's file goes last, so that no rule ever names a peer that is not there.
         let own_file = self.peer(peer)?.file;
@@ -332,20 +336,20 @@ impl Folder {
         let ca = self.ca(peer);
         files.extend(ca.is_file().then(|| ca.clone()));
         for file in &files {
-            durable::remove_file(file).map_err(|e| format!("cannot remove {}: {e}", file.display()))?;
+            durable::remove_file(file).map_err(|e| Resources(format!("cannot remove {}: {e}", file.display())))?;
         }
         let _ = ca.parent().map(durable::remove_dir);
         Ok(files.iter().map(|file| shown(file)).collect())
     }
 
     /// Finds the rule with this name.
-    fn rule(&self, name: &str) -> Result<Place, String> {
+    fn rule(&self, name: &str) -> Result<Place, Error> {
         let is_rule = |place: &Place| place.node.text("kind") == Some(RULE) && name_of(&place.node) == Some(name);
         self.places_with(&[name])?.into_iter().find(is_rule).ok_or_else(|| self.not_found(&format!("the rule {name}")))
     }
 
     /// Finds the Peer resource with this name.
-    fn peer(&self, peer: &str) -> Result<Place, String> {
+    fn peer(&self, peer: &str) -> Result<Place, Error> {
         let is_peer = |place: &Place| place.node.text("kind") == Some("Peer") && name_of(&place.node) == Some(peer);
         self.places_with(&["Peer"])?
             .into_iter()
@@ -354,34 +358,34 @@ impl Folder {
     }
 
     /// The error for a resource that was not found. It names a file that cannot be parsed, which may hold the resource.
-    fn not_found(&self, resource: &str) -> String {
+    fn not_found(&self, resource: &str) -> Error {
         let invalid = list(&self.rules).unwrap_or_default().into_iter().find_map(|file| match read_text(&file) {
             Ok(text) => document::parse(&text).err().map(|e| format!("{}:{}: {}", file.display(), e.line, e.message)),
             Err(e) => Some(format!("{}: {e}", file.display())),
         });
-        match invalid {
+        Resources(match invalid {
             Some(why) => format!("{resource} may be in a file that cannot be parsed; fix it first: {why}"),
             None => format!("no file in {} has {resource}", shown(&self.rules)),
-        }
+        })
     }
 
     /// Finds the Peer with this name and the rules that send to it.
-    fn naming(&self, peer: &str) -> Result<Vec<Place>, String> {
+    fn naming(&self, peer: &str) -> Result<Vec<Place>, Error> {
         Ok(self.places()?.into_iter().filter(|place| sends_elsewhere(&place.node, peer).is_some()).collect())
     }
 
     /// Reads all resources in the directory.
-    fn places(&self) -> Result<Vec<Place>, String> {
+    fn places(&self) -> Result<Vec<Place>, Error> {
         self.read_places(|_| true)
     }
 
     /// Reads at least the resources whose text has one of these words, which is much faster than parsing all of them.
-    fn places_with(&self, words: &[&str]) -> Result<Vec<Place>, String> {
+    fn places_with(&self, words: &[&str]) -> Result<Vec<Place>, Error> {
         self.read_places(|text| words.iter().any(|word| has_word(text, word)))
     }
 
-    fn read_places(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Place>, String> {
-        let files = list(&self.rules).map_err(|e| format!("cannot read {}: {e}", shown(&self.rules)))?;
+    fn read_places(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Place>, Error> {
+        let files = list(&self.rules).map_err(|e| Resources(format!("cannot read {}: {e}", shown(&self.rules))))?;
         let mut found = Vec::new();
         for file in files {
             // Skip files that are unreadable or have invalid YAML; `isthmus status` reports them.
@@ -425,11 +429,11 @@ fn secret(site: &str) -> String {
 }
 
 /// Replaces a file atomically, so that a reader sees either the old or the new contents.
-fn write(file: &Path, text: &str) -> Result<(), String> {
+fn write(file: &Path, text: &str) -> Result<(), Error> {
     file.parent()
         .map_or(Ok(()), durable::create_dir_all)
         .and_then(|()| durable::write(file, text, 0o644))
-        .map_err(|e| format!("cannot write {}: {e}", file.display()))
+        .map_err(|e| Resources(format!("cannot write {}: {e}", file.display())))
 }
 
 #[cfg(test)]

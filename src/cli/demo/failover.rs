@@ -52,7 +52,7 @@ fn key(number: usize) -> String {
 
 /// Writes until a write that began after the switch has succeeded.
 async fn write(sites: &[Site], switched: &CancellationToken) -> anyhow::Result<ClientFigures> {
-    let transport = Transport::new(None).map_err(anyhow::Error::msg)?;
+    let transport = Transport::new(None)?;
     let mut figures = ClientFigures::default();
     let mut written_at = Instant::now();
     loop {

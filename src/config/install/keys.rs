@@ -3,6 +3,7 @@
 //! Later runs reuse it, because a new CA would disconnect the site's peers and a new secret key would lock out its
 //! clients.
 use crate::setup::documents::trust_domain;
+use anyhow::{Context, anyhow, bail};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use isthmus_support::certificate::{self, spiffe_id};
@@ -42,21 +43,25 @@ impl Keys {
     /// # Errors
     /// A file cannot be read or written, or the directory belongs to another site.
     pub fn open(dir: &Path, site: &str, host: Option<&str>, with_certificates: bool) -> Result<Keys, String> {
+        Keys::load(dir, site, host, with_certificates).map_err(|error| format!("{error:#}"))
+    }
+
+    fn load(dir: &Path, site: &str, host: Option<&str>, with_certificates: bool) -> anyhow::Result<Keys> {
         let own = dir.join(site);
         let is_there = |file: &str| own.join(file).is_file();
         let are_new = !is_there(SECRET_KEY);
         if with_certificates && !is_there("tls.crt") {
             if dir.join("ca.crt").exists() {
-                return Err(format!(
+                bail!(
                     "{0} holds another site's certificates, and their CA cannot issue more; use another directory, such as --keys {0}-{site}",
                     dir.display()
-                ));
+                );
             }
-            make_certificates(dir, site, host).map_err(|e| format!("{e:#}"))?;
+            make_certificates(dir, site, host)?;
         }
         if are_new {
             let secret = storage_drive::entropy::id().as_simple().to_string();
-            certificate::write(&own.join(SECRET_KEY), &secret, 0o600).map_err(|e| format!("{e:#}"))?;
+            certificate::write(&own.join(SECRET_KEY), &secret, 0o600)?;
         }
         let mut secrets = vec![("isthmus-users", read(&own, &[SECRET_KEY])?)];
         let users = &mut secrets[0].1;
@@ -100,7 +105,6 @@ impl Keys {
 
 /// Generates a CA and the site's certificates atomically.
 fn make_certificates(dir: &Path, site: &str, host: Option<&str>) -> anyhow::Result<()> {
-    use anyhow::Context;
     let domain = trust_domain(site);
     let hosts: Vec<&str> =
         [domain.as_str(), "localhost", "127.0.0.1"].into_iter().chain(SERVICES).chain(host).collect();
@@ -121,18 +125,18 @@ fn make_certificates(dir: &Path, site: &str, host: Option<&str>) -> anyhow::Resu
 }
 
 /// Reads files from a directory as the `data` of a Secret.
-fn read(dir: &Path, files: &[&str]) -> Result<Map<String, Json>, String> {
+fn read(dir: &Path, files: &[&str]) -> anyhow::Result<Map<String, Json>> {
     let read = |file: &&str| {
         let path = dir.join(file);
-        let bytes = std::fs::read(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+        let bytes = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         Ok((file.to_string(), json!(BASE64.encode(bytes.trim_ascii_end()))))
     };
     files.iter().map(read).collect()
 }
 
 /// The trust domain in the certificate of a site's replicator.
-fn domain_of(file: &Path, site: &str) -> Result<String, String> {
-    let wrong = |why: String| format!("{}: {why}", file.display());
+fn domain_of(file: &Path, site: &str) -> anyhow::Result<String> {
+    let wrong = |why: String| anyhow!("{}: {why}", file.display());
     let certificate = CertificateDer::from_pem_file(file).map_err(|e| wrong(e.to_string()))?;
     let uri = subject_of(Some(&[certificate])).map_err(|e| wrong(e.to_string()))?.uri;
     let domain = uri.strip_prefix("spiffe://").and_then(|rest| rest.split('/').next()).unwrap_or_default();

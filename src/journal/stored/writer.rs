@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-type Reply = oneshot::Sender<Result<(), String>>;
+type Reply = oneshot::Sender<Result<(), Error>>;
 
 /// What the store has of a working copy.
 pub(crate) struct Start {
@@ -77,7 +77,7 @@ impl Writer {
     pub async fn save(&self) -> Result<(), Error> {
         let (reply, saved) = oneshot::channel();
         _ = self.requests.send(reply);
-        saved.await.unwrap_or_else(|_| Err("another replicator is taking over".into())).map_err(Error::Unavailable)
+        saved.await.unwrap_or_else(|_| Err(unavailable("another replicator is taking over")))
     }
 
     pub async fn stop(&self) {
@@ -108,7 +108,7 @@ impl Task {
                 Error::Unavailable(why) => why.clone(),
                 other => other.to_string(),
             });
-            waiting.drain(..).for_each(|reply| _ = reply.send(result.clone()));
+            waiting.drain(..).for_each(|reply| _ = reply.send(result.clone().map_err(Error::Unavailable)));
             let delete = |segment| self.journal.call(JournalRequest::Delete { segment });
             stream::iter(committed.unwrap_or_default()).map(delete).buffer_unordered(SEGMENTS_AT_ONCE).count().await;
         }

@@ -1,4 +1,5 @@
 //! [`NodeHooks`]: what a replicator does differently on one of several nodes.
+use anyhow::anyhow;
 use async_trait::async_trait;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -32,9 +33,9 @@ impl NodeHooks {
         Arc::new(NodeReception(self.clone(), joining))
     }
 
-    async fn save(&self) -> Result<(), String> {
+    async fn save(&self) -> anyhow::Result<()> {
         let Some(files) = &self.files else { return Ok(()) };
-        files.save(Vec::new()).await.map_err(|error| format!("the change may not have reached the store: {error:#}"))
+        files.save(Vec::new()).await.map_err(|error| anyhow!("the change may not have reached the store: {error:#}"))
     }
 }
 
@@ -45,7 +46,7 @@ async fn answer(State(hooks): State<NodeHooks>, request: Request, next: Next) ->
         && let Err(why) = hooks.save().await
         && response.status().is_success()
     {
-        return RouteGroup::Store.respond(Err::<(), _>(AdminError::Unavailable(why)));
+        return RouteGroup::Store.respond(Err::<(), _>(AdminError::Unavailable(why.to_string())));
     }
     response
 }
@@ -56,7 +57,10 @@ struct NodeReception(NodeHooks, Arc<Joining>);
 impl Reception for NodeReception {
     async fn answer(&self, visitor: Visitor, question: Vec<u8>) -> Vec<u8> {
         let answer = self.1.answer(visitor, question).await;
-        self.0.save().await.map_or_else(|why| serde_json::json!(Answer::Refused(why)).to_string().into(), |()| answer)
+        self.0
+            .save()
+            .await
+            .map_or_else(|why| serde_json::json!(Answer::Refused(why.to_string())).to_string().into(), |()| answer)
     }
 
     fn endpoints(&self) -> Vec<String> {

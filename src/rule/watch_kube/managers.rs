@@ -29,7 +29,7 @@ pub async fn list(cluster: &Cluster, kind: &'static str) -> Result<Vec<(Option<S
     let existing = |object: DynamicObject| {
         object.metadata.deletion_timestamp.is_none().then(|| (manager(&object.metadata), Object::of(kind, object)))
     };
-    list_in_pages(cluster, kind, existing).await
+    list_in_pages(cluster, kind, existing).await.map_err(|error| error.to_string())
 }
 
 /// Lists the resources of a kind, and returns what `keep` makes of each. Only one page of whole objects is in memory.
@@ -37,14 +37,14 @@ pub(super) async fn list_in_pages<T>(
     cluster: &Cluster,
     kind: &str,
     keep: impl Fn(DynamicObject) -> Option<T>,
-) -> Result<Vec<T>, String> {
+) -> anyhow::Result<Vec<T>> {
     let mut kept = Vec::new();
     let mut params = ListParams::default().limit(super::PAGE);
     loop {
         let page = tokio::time::timeout(LIST_TIMEOUT, cluster.api(kind).list(&params))
             .await
-            .map_err(|_| format!("cannot list the {kind} resources: the API server did not answer"))?
-            .map_err(|error| format!("cannot list the {kind} resources: {}", chain(&error)))?;
+            .map_err(|_| anyhow::anyhow!("cannot list the {kind} resources: the API server did not answer"))?
+            .map_err(|error| anyhow::anyhow!("cannot list the {kind} resources: {}", chain(&error)))?;
         kept.extend(page.items.into_iter().filter_map(&keep));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => params = params.continue_token(&token),

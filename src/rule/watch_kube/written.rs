@@ -45,7 +45,7 @@ impl Cluster {
     /// Fails if the server is unavailable.
     pub async fn specs(&self, kind: &str) -> Result<Vec<(String, Json)>, String> {
         let spec = |mut o: DynamicObject| Some((o.metadata.name.unwrap_or_default(), o.data["spec"].take()));
-        super::managers::list_in_pages(self, kind, spec).await
+        super::managers::list_in_pages(self, kind, spec).await.map_err(|error| error.to_string())
     }
 
     /// Returns the spec of one resource, or `None` if it does not exist.

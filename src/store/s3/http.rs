@@ -37,7 +37,8 @@ impl Hyper {
     /// # Errors
     /// Returns a message that says why the CAs are unusable.
     pub(super) fn new(ca: Option<&[u8]>) -> Result<Hyper, String> {
-        Ok(Hyper { transport: Transport::new(ca)?, distance: Arc::default(), meter: None })
+        let transport = Transport::new(ca).map_err(|error| error.to_string())?;
+        Ok(Hyper { transport, distance: Arc::default(), meter: None })
     }
 
     /// Counts this client's requests as those to `url`.

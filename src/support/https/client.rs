@@ -59,7 +59,7 @@ impl AddressClient {
         };
         let transport = Transport::new(ca.as_deref()).map_err(|why| match ca_file {
             Some(file) => anyhow!("{}: {why}", file.display()),
-            None => anyhow!(why),
+            None => why,
         })?;
         let shown = redact_url(url);
         let (address, user) = split_user(url);

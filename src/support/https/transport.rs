@@ -48,7 +48,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Transp
     ///
     /// # Errors
     /// The CA bundle is invalid.
-    pub fn new(ca: Option<&[u8]>) -> Result<Self, String> {
+    pub fn new(ca: Option<&[u8]>) -> anyhow::Result<Self> {
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).http1_max_buf_size(BUFFER_BYTES_MAX);

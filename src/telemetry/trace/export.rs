@@ -14,6 +14,7 @@ use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig, WithHttpConfig}
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Span, SpanData, SpanExporter, SpanProcessor};
+use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -50,7 +51,7 @@ impl SpanCounts {
 ///
 /// # Errors
 /// Returns a message that says why the endpoint or the CA is unusable.
-pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> Result<Bounded, String> {
+pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> Result<Bounded, Box<dyn Error>> {
     let client = Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(https::IDLE_MAX)
@@ -58,8 +59,7 @@ pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> 
     let (url, user) = storage_services::config::split_user(endpoint);
     let endpoint = storage_services::config::redact_url(endpoint);
     let client = Poster { client, basic: user.map(https::credentials::basic), runtime: Handle::current() };
-    let exporter = Otlp::builder().with_http().with_http_client(client).with_endpoint(url).build();
-    let exporter = exporter.map_err(|e| e.to_string())?;
+    let exporter = Otlp::builder().with_http().with_http_client(client).with_endpoint(url).build()?;
     let exporter = Counted { exporter, endpoint, counts: counts.clone(), fails: AtomicBool::new(false) };
     let queue = usize::try_from(WAITING_MAX).expect("a few thousand");
     let config = BatchConfigBuilder::default().with_max_queue_size(queue).build();

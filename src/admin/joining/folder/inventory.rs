@@ -11,7 +11,7 @@ use isthmus_support::document::Node;
 pub(super) fn read(folder: &Folder, only: Option<&str>) -> anyhow::Result<Inventory> {
     let (mut managers, on_nodes) = (Managers::default(), managers::on_nodes(&folder.rules));
     let mut resources = Vec::new();
-    for place in only.map_or_else(|| folder.places(), |kind| folder.places_with(&[kind])).map_err(anyhow::Error::msg)? {
+    for place in only.map_or_else(|| folder.places(), |kind| folder.places_with(&[kind]))? {
         let kind = place.node.text("kind").filter(|kind| is_declared(kind) && only.is_none_or(|only| only == *kind));
         let (Some(kind), Some(name)) = (kind, name_of(&place.node)) else { continue };
         // The file may have been removed since it was read.

@@ -2,7 +2,7 @@
 use super::{Folder, PATCHED, Place, name_of, write};
 use crate::joining::documents::free_name;
 use crate::joining::stored::{manifest, to_yaml};
-use anyhow::{Context, Error, bail};
+use anyhow::{Context, bail};
 use isthmus_rule::watch_directory::shown;
 use serde_json::Value as Json;
 use storage_core::durable;
@@ -14,13 +14,13 @@ pub(super) fn put(folder: &Folder, kind: &str, name: &str, spec: &Json) -> anyho
         resource["metadata"] = place.node.to_json()["metadata"].take();
         place.file
     } else {
-        let sites = folder.places_with(&["Site"]).map_err(Error::msg)?;
+        let sites = folder.places_with(&["Site"])?;
         if let Some(namespace) = sites.iter().find_map(|place| place.node.get("metadata")?.text("namespace")) {
             resource["metadata"]["namespace"] = namespace.into();
         }
         folder.file(&free_name(&format!("{}-{name}", kind.to_lowercase()), |stem| folder.file(stem).exists()))
     };
-    write(&file, &format!("{PATCHED}{}", to_yaml(&resource))).map_err(Error::msg)?;
+    write(&file, &format!("{PATCHED}{}", to_yaml(&resource)))?;
     Ok(shown(&file))
 }
 
@@ -34,7 +34,7 @@ pub(super) fn remove(folder: &Folder, kind: &str, name: &str) -> anyhow::Result<
 /// Finds a resource, and checks that it is alone in its file.
 fn find(folder: &Folder, kind: &str, name: &str) -> anyhow::Result<Option<Place>> {
     let is_it = |place: &Place| place.node.text("kind") == Some(kind) && name_of(&place.node) == Some(name);
-    let found = folder.places_with(&[kind]).map_err(Error::msg)?.into_iter().find(is_it);
+    let found = folder.places_with(&[kind])?.into_iter().find(is_it);
     if let Some(Place { file, line, among: 2.., .. }) = &found {
         bail!("{}:{line}: the file has other resources; change {kind} {name} by hand", shown(file));
     }

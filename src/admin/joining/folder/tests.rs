@@ -27,7 +27,7 @@ async fn what_is_written_is_in_force_and_goes_whole() {
     let folder = folder(dir.path());
     folder.check().unwrap();
     assert_eq!(folder.add_peer(&other()).unwrap().len(), 2);
-    assert!(folder.add_peer(&other()).unwrap_err().contains("already defines this peer"));
+    assert!(folder.add_peer(&other()).unwrap_err().to_string().contains("already defines this peer"));
     folder.add_grant("ams", "photos").await.unwrap();
     folder.add_grant("ams", "a.b").await.unwrap();
     folder.add_rule("fra", "photos", "ams", true).await.unwrap();
@@ -57,9 +57,9 @@ fn what_a_person_wrote_about_others_too_is_not_removed() {
     let mesh = documents::rule("mesh", "fra", "photos", "ams", false)
         .replace("- {peer: ams}", "- {peer: ams}\n    - {peer: waw}");
     std::fs::write(folder.rules.join("mesh.yaml"), mesh).unwrap();
-    let why = folder.check_removal("ams").unwrap_err();
+    let why = folder.check_removal("ams").unwrap_err().to_string();
     assert!(why.contains("mesh.yaml:1"), "{why}");
-    assert!(folder.check_removal("waw").unwrap_err().contains("no file"));
+    assert!(folder.check_removal("waw").unwrap_err().to_string().contains("no file"));
 }
 
 #[tokio::test]
@@ -113,8 +113,8 @@ fn a_peer_in_an_unparsable_file_is_reported_with_that_file() {
     let dir = tempfile::tempdir().unwrap();
     let folder = folder(dir.path());
     folder.check().unwrap();
-    assert!(folder.check_removal("ams").unwrap_err().contains("has the Peer ams"));
+    assert!(folder.check_removal("ams").unwrap_err().to_string().contains("has the Peer ams"));
     std::fs::write(folder.rules.join("ams.yaml"), "kind: Peer\nmetadata: {name: ams\n").unwrap();
-    let error = folder.check_removal("ams").unwrap_err();
+    let error = folder.check_removal("ams").unwrap_err().to_string();
     assert!(error.contains("cannot be parsed") && error.contains("ams.yaml:"), "{error}");
 }
