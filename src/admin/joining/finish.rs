@@ -26,6 +26,16 @@ pub struct BucketReach {
     pub site: String,
 }
 
+/// Returns how a list of changes names a new bucket. Peers compare these names, so they are part of the protocol.
+pub(super) fn creation_change(bucket: &str) -> String {
+    format!("bucket {bucket}")
+}
+
+/// Returns how a list of changes says that a bucket's versioning was enabled.
+pub(super) fn versioning_change(bucket: &str) -> String {
+    format!("versioning of bucket {bucket}")
+}
+
 /// Returns how a list of changes names a bucket's history window.
 pub fn history_change(bucket: &str) -> String {
     format!("history window of bucket {bucket}")
@@ -79,7 +89,7 @@ impl Joining {
             return;
         };
         // A peer may not expire the history of a bucket that was here before. It sees in `files` whether a window was set.
-        let is_new = files.contains(&format!("bucket {bucket}"));
+        let is_new = files.contains(&creation_change(bucket));
         let days = |field| u32::try_from(request["offer"][field].as_u64()?).ok().filter(|days| *days > 0 && is_new);
         if let Some(days) = days(HISTORY_FIELD) {
             files.extend(self.set_history(bucket, days).await.ok());
