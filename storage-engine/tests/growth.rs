@@ -2,5 +2,5 @@
 mod cases;
 mod delayed;
 mod random;
-mod rig;
+pub mod rig;
 mod shared;

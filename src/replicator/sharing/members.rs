@@ -5,7 +5,7 @@ mod describe;
 mod mass_deletes;
 
 use isthmus_peer::channel::SiteChannel;
-use isthmus_report::ProblemReport;
+use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
 use isthmus_rule::derived::{Acceptance, Derivation};
 use isthmus_rule::recovery;
@@ -119,7 +119,7 @@ pub struct Members {
     /// Notified when a peer may have confirmed a setting.
     pub(crate) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `joining/group/introductions.rs` publishes it.
-    pub group_conditions: watch::Sender<Vec<ProblemReport>>,
+    pub group_conditions: watch::Sender<Vec<Condition>>,
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
@@ -225,14 +225,14 @@ impl Members {
     }
 
     /// Records the result of an exchange of accounts. `Ok` has the milliseconds for which the member has lacked a change.
-    pub fn note_accounts(&self, peer: &str, result: Result<Option<u64>, String>) {
+    pub fn note_accounts(&self, peer: &str, result: anyhow::Result<Option<u64>>) {
         let now = self.clock.now_millis();
         self.with(peer, |_, known| {
             if let Ok(lag_millis) = result {
                 known.accounts_alike_at = Some(now.saturating_sub(lag_millis.map_or(0, |lag| lag.max(1))));
                 known.are_accounts_behind = lag_millis.is_some();
             }
-            known.accounts_error = result.err();
+            known.accounts_error = result.err().map(|why| why.to_string());
         });
     }
 

@@ -36,7 +36,7 @@ impl Hyper {
     ///
     /// # Errors
     /// Returns a message that says why the CAs are unusable.
-    pub(super) fn new(ca: Option<&[u8]>) -> Result<Hyper, String> {
+    pub(super) fn new(ca: Option<&[u8]>) -> anyhow::Result<Hyper> {
         Ok(Hyper { transport: Transport::new(ca)?, distance: Arc::default(), meter: None })
     }
 

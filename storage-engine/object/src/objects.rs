@@ -35,6 +35,7 @@ macro_rules! forward {
 }
 
 mod buckets;
+mod recovery;
 mod replication;
 mod site_roles;
 mod store;
@@ -46,6 +47,7 @@ use super::Fences;
 use super::background::forecast::Forecaster;
 use super::background::lifecycle::Lifecycles;
 use super::background::pools::PoolAdmin;
+use super::background::recovery::Windows;
 use super::metadata::audit::Auditor;
 use super::metadata::bucket::Buckets;
 use super::metadata::cluster::Cluster;
@@ -96,7 +98,6 @@ pub struct Store {
     pub(super) encryptor: Arc<Encryptor>,
     pub(super) journal: Arc<Journal>,
     pub(super) buckets: Arc<Buckets>,
-    pub(super) fences: Arc<Fences>,
     pub(super) feed: Arc<Feed>,
     pub(crate) tiers: Arc<Tiers>,
     pub(super) packs: Arc<Packs>,
@@ -116,6 +117,7 @@ pub struct Store {
     pub copies: Arc<Copies>,
     pub(super) migrations: Arc<Migrations>,
     pub(super) lifecycles: Arc<Lifecycles>,
+    pub(super) windows: Arc<Windows>,
     pub(super) pools: Arc<PoolAdmin>,
     pub(super) forecaster: Arc<Forecaster>,
     pub problems: Problems,
@@ -173,7 +175,6 @@ impl Objects {
         let encryptor = shared! { Encryptor::new(system, cluster) };
         let journal = shared! { Journal::new(system, encryptor) };
         let buckets = shared! { Buckets::new(system) };
-        let fences = Arc::<Fences>::default();
         let feed = shared! { Feed::new(sets, system, buckets) };
         let tiers = shared! { Tiers::new(sets, system, buckets) };
         let packs = shared! { Packs::new(sets, system, buckets) };
@@ -183,9 +184,9 @@ impl Objects {
         let damage = shared! { DamageList::new(system, buckets, is_new) };
         let redundancy = shared! { RedundancyMonitor::new(sets, damage) };
         let reader = shared! { Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin) };
-        let writer = shared! { VersionWriter::new(sets, feed, origin) };
+        let writer = shared! { VersionWriter::new(sets, buckets, feed, origin) };
         let direct = shared! { DirectTransfers { sets, encryptor, reader } };
-        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, fences, feed, encryptor } };
+        let bucket_admin = shared! { BucketAdmin { sets, system, buckets, feed, encryptor } };
         let replicas =
             shared! { Replicas { sets, system, buckets, encryptor, packs, damage, leftovers, reader, writer } };
         let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
@@ -194,6 +195,7 @@ impl Objects {
         let copies = shared! { Copies::new(fences, replicas, operations) };
         let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };
+        let windows = shared! { Windows::new(sets, buckets, writer) };
         let pools = shared! { PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy) };
         let forecaster = shared! { Forecaster::new(pools) };
         Objects(Arc::new(Store {
@@ -208,7 +210,6 @@ impl Objects {
             encryptor,
             journal,
             buckets,
-            fences,
             feed,
             tiers,
             packs,
@@ -228,6 +229,7 @@ impl Objects {
             copies,
             migrations,
             lifecycles,
+            windows,
             pools,
             forecaster,
         }))
@@ -275,9 +277,9 @@ impl Objects {
         &self.0.encryptor.keys
     }
 
-    /// Returns the fences: temporary blocks on client access to a bucket, which failover drills set to simulate an outage.
+    /// Returns the admission gate, at which failover drills set fences to simulate an outage.
     pub fn fences(&self) -> &Arc<Fences> {
-        &self.0.fences
+        &self.0.buckets.fences
     }
 
     /// Returns the registry of the store's background workers.

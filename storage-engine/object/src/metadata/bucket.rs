@@ -9,12 +9,13 @@
 mod cache;
 mod configured;
 pub mod document;
-pub(crate) mod fence;
+pub(crate) mod kept;
 mod lifecycles;
 pub mod lock;
 pub(crate) mod migration;
 pub mod name;
 pub mod quota;
+mod shadow;
 pub mod sharing;
 pub mod state;
 pub mod team;
@@ -23,6 +24,7 @@ mod tests;
 
 pub use cache::CACHED_BUCKETS_MAX;
 
+use super::admission::Fences;
 use super::system::SystemObjects;
 use super::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::{Bucket, BucketLock, Error, Versioning};
@@ -43,16 +45,18 @@ use uuid::Uuid;
 
 /// The buckets of a store: their system objects, and a cache of them.
 pub struct Buckets {
+    pub(crate) fences: Arc<Fences>,
     system: Arc<SystemObjects>,
     cache: BucketCache,
     unconfigured: Unconfigured,
     pub(crate) lifecycles: KnownLifecycles,
+    pub(crate) shadows: shadow::Shadows,
 }
 
 impl Buckets {
     pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
-        let (cache, unconfigured, lifecycles) = Default::default();
-        Buckets { system, cache, unconfigured, lifecycles }
+        let (cache, unconfigured, lifecycles, shadows) = Default::default();
+        Buckets { fences: Arc::default(), system, cache, unconfigured, lifecycles, shadows }
     }
 
     /// Creates a bucket.

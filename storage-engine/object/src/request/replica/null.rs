@@ -71,7 +71,7 @@ impl Replicas {
             };
             let replica = self.with_default_retention(bucket, version.clone(), &version);
             match self.store_replica(bucket, &replica, data, Some(&unchanged), traceparent.clone()).await {
-                Err(Error::PreconditionFailed(RACE)) => {}
+                Err(Error::PreconditionFailed(_)) => {}
                 stored => return stored.map(|()| Applied::Applied),
             }
         }
@@ -106,8 +106,12 @@ impl VersionWriter {
         change: &Version,
         traceparent: Option<String>,
     ) -> Result<Option<Applied>, Error> {
-        if !merge::join(&mut held.version.clone(), change).changed {
+        let mut joined = held.version.clone();
+        if !merge::join(&mut joined, change).changed {
             return Ok(Some(Applied::AlreadyPresent));
+        }
+        if let Some(purge) = joined.purged() {
+            Box::pin(self.keep(bucket, &held.version, purge)).await?;
         }
         let join = |_, mine: &mut Version| _ = merge::join(mine, change);
         Ok(self.rewrite_null(bucket, held, &join, traceparent).await?.then_some(Applied::Applied))
