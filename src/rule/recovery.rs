@@ -1,9 +1,8 @@
 //! The recovery windows of a site, from its SiteReplications and BucketClasses. Pure.
-use super::bucket_class::Class;
 use super::resource::replication_rule::Brake;
 use super::site_replication::SiteGroup;
 use super::watch_directory::Snapshot;
-use super::{Rule, accept, extension};
+use super::{Rule, accept, accepted};
 use storage_core::shared_buckets::Window;
 
 /// Parses the field of a window, such as `30d`.
@@ -13,18 +12,11 @@ pub fn days(window: &Option<String>) -> Option<u32> {
 
 /// Returns the windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.
 pub fn windows(snapshot: &Snapshot, site: &str) -> Vec<Window> {
-    let of_groups =
-        extension::accepted::<SiteGroup>(snapshot, site).into_iter().filter_map(|SiteGroup { spec, .. }| {
-            let (days, history_days) = (days(&spec.recovery_window)?, days(&spec.history_window));
-            Some(Window {
-                include: spec.buckets.include,
-                exclude: spec.buckets.exclude,
-                class: None,
-                days,
-                history_days,
-            })
-        });
-    let of_classes = extension::accepted::<Class>(snapshot, site).into_iter().filter_map(|class| {
+    let of_groups = accepted::site_groups(snapshot, site).into_iter().filter_map(|SiteGroup { spec, .. }| {
+        let (days, history_days) = (days(&spec.recovery_window)?, days(&spec.history_window));
+        Some(Window { include: spec.buckets.include, exclude: spec.buckets.exclude, class: None, days, history_days })
+    });
+    let of_classes = accepted::classes(snapshot, site).into_iter().filter_map(|class| {
         let (days, history_days) = (days(&class.spec.recovery_window)?, class.history_days);
         Some(Window { class: Some(class.name), days, history_days, ..Window::default() })
     });

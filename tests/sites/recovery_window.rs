@@ -221,12 +221,23 @@ async fn a_mass_delete_raises_an_alert_and_is_held_only_on_request() {
     }
     fra.until_in_sync().await;
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    for (site, peer) in [(fra, ams), (ams, fra)] {
-        site.create_bucket(site.name).await;
-        join_all(keys.map(|key| site.put(site.name, key))).await;
-        until_keys(peer, site.name, &keys).await;
-        site.purge(site.name).await;
+    let rule = json!({
+        "siteRef": {"name": "ams"}, "bucket": "written", "destinations": [{"peer": "fra"}],
+        "replicate": {"versionDeletes": "Enabled"}, "brake": {"minVersions": 4}, "holdRecoverableDeletes": false,
+    });
+    ams.create_bucket("written").await;
+    fra.until_bucket("written", true).await;
+    ams.write_resource("ReplicationRule", "written", rule);
+    ams.until_member("fra", |member| member.overridden == ["written"]).await;
+    for (site, peer, bucket) in [(fra, ams, "fra"), (ams, fra, "ams"), (ams, fra, "written")] {
+        if bucket == site.name {
+            site.create_bucket(bucket).await;
+        }
+        join_all(keys.map(|key| site.put(bucket, key))).await;
+        until_keys(peer, bucket, &keys).await;
+        site.purge(bucket).await;
     }
+    until_keys(fra, "written", &[]).await;
     until_keys(ams, "fra", &[]).await;
     fra.until_prints("status", &["MASS DELETE  much of fra"]).await;
     fra.until_metrics(&["isthmus_mass_delete_buckets 1"]).await;

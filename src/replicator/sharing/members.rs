@@ -7,6 +7,7 @@ mod mass_deletes;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
+use isthmus_rule::accepted::{OptionsByRule, rule_options};
 use isthmus_rule::derived::{Acceptance, Derivation};
 use isthmus_rule::recovery;
 use isthmus_rule::site_replication::{Member, members_and_class_peers};
@@ -108,6 +109,8 @@ pub struct Members {
     pub(crate) windows: Mutex<Vec<Window>>,
     /// Notified when a member accepts other deletes than before.
     pub(crate) acceptances: Notify,
+    /// The options of the written rules, which may ask for a brake.
+    rule_options: Mutex<OptionsByRule>,
     /// When a mass delete last passed in each bucket, in Unix milliseconds.
     mass_deletes: Mutex<BTreeMap<String, u64>>,
     /// Whether the derived rules are still missing after the start.
@@ -152,6 +155,7 @@ impl Members {
             windows: Mutex::default(),
             acceptances: Notify::new(),
             mass_deletes: Mutex::default(),
+            rule_options: Mutex::default(),
             group_conditions: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,
@@ -255,6 +259,7 @@ impl Members {
 
     /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
     pub(crate) fn replace(&self, snapshot: &Snapshot, site: &str) -> bool {
+        *self.rule_options.lock() = rule_options(&snapshot.accepted);
         let (members, windows) = (members_and_class_peers(snapshot, site), recovery::windows(snapshot, site));
         let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
         let mut all = self.all.lock();

@@ -23,4 +23,8 @@ pub struct RuleOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2048), regex(pattern = "^[!-~]+$"))]
     pub kms_key: Option<String>,
+    /// Whether the brake holds mass deletes even if the local bucket that the rule sends has a recovery window. Otherwise
+    /// they only raise an alert. Default: true if the brake's thresholds were changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold_recoverable_deletes: Option<bool>,
 }

@@ -14,9 +14,13 @@ impl Members {
             return false;
         }
         let class = self.binding(peer, &rule.bucket).and_then(|binding| binding.class);
-        let choice = self.with(peer, |member, _| member.group.spec.template.hold_recoverable_deletes);
+        let choice = if rule.is_derived() {
+            self.with(peer, |member, _| member.group.spec.template.hold_recoverable_deletes)
+        } else {
+            self.rule_options.lock().get(&rule.name).map(|options| options.hold_recoverable_deletes)
+        };
         let recovers = Window::days_of(&self.windows.lock(), &rule.bucket, class.as_deref()).is_some();
-        recovers && !recovery::asks_for_brake(rule, choice.flatten().filter(|_| rule.is_derived()))
+        recovers && !recovery::asks_for_brake(rule, choice.flatten())
     }
 
     pub(crate) fn note_mass_delete(&self, bucket: &str) {
