@@ -5,8 +5,9 @@ mod describe;
 mod mass_deletes;
 
 use isthmus_peer::channel::SiteChannel;
-use isthmus_report::ProblemReport;
+use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
+use isthmus_rule::accepted::{OptionsByRule, rule_options};
 use isthmus_rule::derived::{Acceptance, Derivation};
 use isthmus_rule::recovery;
 use isthmus_rule::site_replication::{Member, members_and_class_peers};
@@ -108,6 +109,8 @@ pub struct Members {
     pub(crate) windows: Mutex<Vec<Window>>,
     /// Notified when a member accepts other deletes than before.
     pub(crate) acceptances: Notify,
+    /// The options of the written rules, which may ask for a brake.
+    rule_options: Mutex<OptionsByRule>,
     /// When a mass delete last passed in each bucket, in Unix milliseconds.
     mass_deletes: Mutex<BTreeMap<String, u64>>,
     /// Whether the derived rules are still missing after the start.
@@ -119,7 +122,7 @@ pub struct Members {
     /// Notified when a peer may have confirmed a setting.
     pub(crate) progress: watch::Sender<()>,
     /// What keeps the group from being complete. `joining/group/introductions.rs` publishes it.
-    pub group_conditions: watch::Sender<Vec<ProblemReport>>,
+    pub group_conditions: watch::Sender<Vec<Condition>>,
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
@@ -152,6 +155,7 @@ impl Members {
             windows: Mutex::default(),
             acceptances: Notify::new(),
             mass_deletes: Mutex::default(),
+            rule_options: Mutex::default(),
             group_conditions: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,
@@ -225,14 +229,14 @@ impl Members {
     }
 
     /// Records the result of an exchange of accounts. `Ok` has the milliseconds for which the member has lacked a change.
-    pub fn note_accounts(&self, peer: &str, result: Result<Option<u64>, String>) {
+    pub fn note_accounts(&self, peer: &str, result: anyhow::Result<Option<u64>>) {
         let now = self.clock.now_millis();
         self.with(peer, |_, known| {
             if let Ok(lag_millis) = result {
                 known.accounts_alike_at = Some(now.saturating_sub(lag_millis.map_or(0, |lag| lag.max(1))));
                 known.are_accounts_behind = lag_millis.is_some();
             }
-            known.accounts_error = result.err();
+            known.accounts_error = result.err().map(|why| why.to_string());
         });
     }
 
@@ -255,6 +259,7 @@ impl Members {
 
     /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
     pub(crate) fn replace(&self, snapshot: &Snapshot, site: &str) -> bool {
+        *self.rule_options.lock() = rule_options(&snapshot.accepted);
         let (members, windows) = (members_and_class_peers(snapshot, site), recovery::windows(snapshot, site));
         let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
         let mut all = self.all.lock();

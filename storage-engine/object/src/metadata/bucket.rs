@@ -9,7 +9,6 @@
 mod cache;
 mod configured;
 pub mod document;
-pub(crate) mod fence;
 pub(crate) mod kept;
 mod lifecycles;
 pub mod lock;
@@ -25,6 +24,7 @@ mod tests;
 
 pub use cache::CACHED_BUCKETS_MAX;
 
+use super::admission::Fences;
 use super::system::SystemObjects;
 use super::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::{Bucket, BucketLock, Error, Versioning};
@@ -45,6 +45,7 @@ use uuid::Uuid;
 
 /// The buckets of a store: their system objects, and a cache of them.
 pub struct Buckets {
+    pub(crate) fences: Arc<Fences>,
     system: Arc<SystemObjects>,
     cache: BucketCache,
     unconfigured: Unconfigured,
@@ -55,7 +56,7 @@ pub struct Buckets {
 impl Buckets {
     pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
         let (cache, unconfigured, lifecycles, shadows) = Default::default();
-        Buckets { system, cache, unconfigured, lifecycles, shadows }
+        Buckets { fences: Arc::default(), system, cache, unconfigured, lifecycles, shadows }
     }
 
     /// Creates a bucket.
