@@ -110,7 +110,7 @@ impl Windows {
         let bucket =
             Bucket { lock, quota, is_quota_managed, encryption, owner, ..self.buckets.new_bucket(name, versioning) };
         for stored in self.buckets.stored_documents(id).await?.into_values() {
-            self.buckets.swap_shared_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
+            self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
         }
         let Sharing { stamps, owner, window, recovery, team, .. } =
             Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
