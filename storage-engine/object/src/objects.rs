@@ -192,7 +192,7 @@ impl Objects {
         let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
         let operations =
             shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
-        let copies = shared! { Copies::new(fences, replicas, operations) };
+        let copies = shared! { Copies::new(replicas, operations) };
         let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };
         let windows = shared! { Windows::new(sets, buckets, writer) };

@@ -13,7 +13,7 @@ use super::read::Reader;
 use super::replica::Replicas;
 use super::replica::apply::BytesSource;
 use crate::metadata::bucket::Buckets;
-use crate::{Applied, Body, Error, Fences, OpenedVersion, PieceLayout};
+use crate::{Applied, Body, Error, OpenedVersion, PieceLayout};
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -63,7 +63,6 @@ impl ReplicaCopy {
 /// Copies or shares stored data.
 pub struct Copies {
     buckets: Arc<Buckets>,
-    fences: Arc<Fences>,
     reader: Arc<Reader>,
     replicas: Arc<Replicas>,
     operations: Arc<Operations>,
@@ -71,9 +70,9 @@ pub struct Copies {
 }
 
 impl Copies {
-    pub(crate) fn new(fences: Arc<Fences>, replicas: Arc<Replicas>, operations: Arc<Operations>) -> Self {
+    pub(crate) fn new(replicas: Arc<Replicas>, operations: Arc<Operations>) -> Self {
         let (buckets, reader) = (replicas.buckets.clone(), replicas.reader.clone());
-        Copies { buckets, fences, reader, replicas, operations, copying_bytes: Semaphore::new(COPYING_BYTES_MAX) }
+        Copies { buckets, reader, replicas, operations, copying_bytes: Semaphore::new(COPYING_BYTES_MAX) }
     }
 
     /// Returns the references for a client's copy from the bucket `from` to the bucket `into`. There are none for SSE-C, whose

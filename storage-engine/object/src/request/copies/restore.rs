@@ -105,8 +105,8 @@ impl Copies {
         data: BlobSet,
     ) -> Result<(), Error> {
         let operations = &self.operations;
-        let _writing = self.fences.write(&bucket.name);
-        if let Some(fence) = self.fences.check(&bucket.name, true) {
+        let _writing = self.buckets.fences.write(&bucket.name);
+        if let Some(fence) = self.buckets.fences.check(&bucket.name, true) {
             return Err(Error::Unavailable(format!("the bucket is fenced by failover drill {}", fence.drill)));
         }
         operations.coordinator.site_roles.admit(&bucket.name).await?;
