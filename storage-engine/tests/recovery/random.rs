@@ -1,6 +1,6 @@
 //! A seeded simulation: after any writes, deletes, faults and drains, the history gives every listing within the window.
 use super::*;
-use storage_test_support::random::SplitMix;
+use storage_test_support::SplitMix;
 
 const STEPS: u64 = 70;
 
