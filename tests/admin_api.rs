@@ -1,4 +1,4 @@
-//! Tests the admin API with real processes. This file has the fixtures: a site, a signing client and the CLI.
+//! Tests the admin API with real processes. This file sets up the site, and has a signing client and the CLI.
 mod accounts;
 pub mod audit;
 mod authorization;
@@ -14,8 +14,9 @@ mod relay;
 mod requests;
 mod secrets;
 
-use crate::own_site::{Started, until};
-use crate::process;
+use crate::own_site::until;
+use crate::process::files::Scratch;
+use crate::process::{self, Site};
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
     PayloadChecksumKind, SignableBody, SignableRequest, SignatureLocation, SigningSettings, sign,
@@ -33,34 +34,36 @@ use storage_engine::percent::encode_component;
 const PREFIX: &str = "/_isthmus/admin/v1";
 const SECRET: &str = "the-secret-of-a-test-user";
 
-/// The site `fra` with the bucket `photos`.
-struct Site {
-    started: Started,
-    admin: Client,
-    dir: tempfile::TempDir,
-}
-
 impl Site {
-    /// Starts the site with these lines in its store's configuration.
-    async fn start(store_lines: &str) -> Site {
-        let dir = tempfile::tempdir().unwrap();
-        let mut started = Started::by(dir.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await;
+    /// Starts the site `fra` with the bucket `photos`, and with these lines in its store's configuration.
+    async fn with_photos(store_lines: &str) -> Site {
+        let root = Scratch::create();
+        let mut site = Site::serve(root.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await;
         if !store_lines.is_empty() {
-            process::kill(started.process).await;
-            isthmus::certificate::make(&dir.path().join("tls"), "example.org", &[("fra", &["127.0.0.1", "localhost"])])
-                .unwrap();
-            process::rewrite(&dir.path().join("fra/site.yaml"), "\nstore:\n", &format!("\nstore:\n{store_lines}"));
-            started = Started::by(dir.path(), &["fra"]).await;
+            drop(site);
+            isthmus::certificate::make(
+                &root.path().join("tls"),
+                "example.org",
+                &[("fra", &["127.0.0.1", "localhost"])],
+            )
+            .unwrap();
+            process::rewrite(&root.path().join("fra/site.yaml"), "\nstore:\n", &format!("\nstore:\n{store_lines}"));
+            site = Site::serve(root.path(), &["fra"]).await;
         }
-        Site { admin: Client::of(&started), started, dir }
+        site.alone_in(root)
+    }
+
+    /// Returns an admin API client of the first user.
+    fn admin(&self) -> Client {
+        Client { endpoint: self.endpoint.clone(), keys: None }.with_keys(&self.access_key, &self.secret_key, None)
     }
 
     async fn until_relaying(&self) {
-        until("the replicator polls", async || self.admin.call("GET /status").await.0 == 200).await;
+        until("the replicator polls", async || self.admin().call("GET /status").await.0 == 200).await;
     }
 
     async fn change(&self, request: Json) {
-        let (status, answer) = self.admin.call(&format!("POST /accounts {request}")).await;
+        let (status, answer) = self.admin().call(&format!("POST /accounts {request}")).await;
         assert_eq!(status, 200, "{request}: {answer}");
     }
 
@@ -72,11 +75,11 @@ impl Site {
     async fn user(&self, name: &str) -> Client {
         let key = json!({"access_key": name, "secret_key": SECRET});
         self.change(json!({"add_user": {"user": name, "policies": [name], "groups": [], "key": key}})).await;
-        self.admin.with_keys(name, SECRET, None)
+        self.admin().with_keys(name, SECRET, None)
     }
 
     fn audit_log(&self) -> String {
-        let files = fs::read_dir(self.dir.path().join("fra/audit")).unwrap();
+        let files = fs::read_dir(self.root().join("fra/audit")).unwrap();
         files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect()
     }
 }
@@ -95,14 +98,6 @@ struct Client {
 }
 
 impl Client {
-    fn of(site: &Started) -> Client {
-        Client { endpoint: site.said("S3").into(), keys: None }.with_keys(
-            site.said("access key"),
-            site.said("secret key"),
-            None,
-        )
-    }
-
     fn with_keys(&self, access_key: &str, secret_key: &str, token: Option<&str>) -> Client {
         let keys = Credentials::new(access_key, secret_key, token.map(String::from), None, "test");
         Client { endpoint: self.endpoint.clone(), keys: Some(keys) }
@@ -167,11 +162,11 @@ fn isthmus(line: &str, environment: &[(&str, &str)]) -> (i32, String) {
     (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
 }
 
-fn keys_of(site: &Started) -> [(&'static str, &str); 2] {
-    [("ISTHMUS_ACCESS_KEY", site.said("access key")), ("ISTHMUS_SECRET_KEY", site.said("secret key"))]
+fn keys_of(site: &Site) -> [(&'static str, &str); 2] {
+    [("ISTHMUS_ACCESS_KEY", site.access_key.as_str()), ("ISTHMUS_SECRET_KEY", site.secret_key.as_str())]
 }
 
 /// Runs a command through a site's admin API, as its administrator.
-pub fn at_endpoint(site: &Started, line: &str) -> (i32, String) {
-    isthmus(&format!("{line} --endpoint {}", site.said("S3")), &keys_of(site))
+pub fn at_endpoint(site: &Site, line: &str) -> (i32, String) {
+    isthmus(&format!("{line} --endpoint {}", site.endpoint), &keys_of(site))
 }

@@ -11,7 +11,7 @@ mod web_identity;
 
 use cluster::Api;
 use serde_json::json;
-use sites::{BUCKET, Fleet, Site};
+use sites::{BUCKET, Fleet, Installation};
 use split::Split;
 use std::time::{Duration, Instant};
 use test_support::postgres;
@@ -294,7 +294,7 @@ fn ready(status: &serde_json::Value) -> String {
 }
 
 /// A drill is carried out once and reports; what cannot be carried out says so; one that is deleted ends at once.
-async fn drills(api: &Api, a: &Site) {
+async fn drills(api: &Api, a: &Installation) {
     let drill = |scope: &str, duration: &str| {
         json!({"peerRef": {"name": "b"}, "ruleRefs": [{"name": BUCKET}], "type": "Partition", "scope": scope,
             "partition": {"duration": duration, "direction": "Both"}, "objectives": {"rpo": "10s", "rto": "10s"},

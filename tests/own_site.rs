@@ -1,12 +1,11 @@
 //! Tests a new user's first steps with real processes: creating a site in an empty directory, restarting it with the
 //! same command, and the errors for typing mistakes.
-use crate::process::{self, Process, http, isthmus};
+use crate::process::{self, Site, isthmus};
 use crate::wait;
 pub use crate::wait::until;
 use anyhow::Context;
 use isthmus::joining::token::Token;
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -21,55 +20,17 @@ mod rule_routes;
 mod software;
 mod ungranted;
 
-/// A site that was started by its folder, and what it said about itself.
-pub struct Started {
-    pub process: Process,
-    /// What stands behind `S3`, `access key`, `secret key` and `status page`.
-    said: BTreeMap<String, String>,
-}
-
-impl Started {
-    /// Types `isthmus serve ARGS` in `dir` and reads what it prints.
-    pub async fn by(dir: &Path, args: &[&str]) -> Started {
-        Started::with_environment(dir, args, &[]).await
-    }
-
-    /// Like [`Started::by`], with environment variables that also apply to every restart.
-    async fn with_environment(dir: &Path, args: &[&str], environment: &[(&str, &str)]) -> Started {
-        let process = Process::new(dir, &[&["site"], args].concat()).with_short_polls();
-        environment.iter().for_each(|(name, value)| process.set(name, value));
-        process.clear_log();
-        process.spawn();
-        until("the site prints how to use it", async || process.log().contains("python3 -c")).await;
-        let log = process.log();
-        let rows = log.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("   "));
-        Started { process, said: rows.map(|(name, value)| (name.trim().into(), value.trim().into())).collect() }
-    }
-
-    pub fn said(&self, name: &str) -> &str {
-        self.said.get(name).unwrap_or_else(|| panic!("no {name} in {}", self.process.log()))
-    }
-
-    pub fn client(&self) -> aws_sdk_s3::Client {
-        self.client_with(self.said("access key"), self.said("secret key"))
-    }
-
-    fn client_with(&self, access_key: &str, secret_key: &str) -> aws_sdk_s3::Client {
-        http::s3_client(self.said("S3"), access_key, secret_key, None)
-    }
-}
-
 #[tokio::test]
 async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
     let dir = tempfile::tempdir().unwrap();
     let line = ["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"];
-    let first = Started::by(dir.path(), &line).await;
-    let put = first.client().put_object().bucket("photos").key("a").body(b"first".to_vec().into());
+    let first = Site::serve(dir.path(), &line).await;
+    let put = first.s3.put_object().bucket("photos").key("a").body(b"first".to_vec().into());
     put.send().await.expect("the first object");
-    let encrypted = first.client().put_object().bucket("photos").key("b").server_side_encryption("AES256".into());
+    let encrypted = first.s3.put_object().bucket("photos").key("b").server_side_encryption("AES256".into());
     let refused = encrypted.send().await.expect_err("a site without --encryption has no master key");
     assert_eq!(refused.raw_response().unwrap().status().as_u16(), 501);
-    let secret = first.said("secret key").to_string();
+    let secret = first.secret_key.clone();
 
     let again = isthmus(dir.path(), &["site", "fra"]);
     let said = String::from_utf8_lossy(&again.stderr).into_owned();
@@ -78,14 +39,14 @@ async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
     let status: Json = serde_json::from_slice(&status.stdout).expect("the only site here is asked");
     assert_eq!(status["site"], "fra");
     users_are_made_judged_and_shut_out(dir.path());
-    an_auditor_sees_what_is_locked(dir.path(), &first.client()).await;
+    an_auditor_sees_what_is_locked(dir.path(), &first.s3).await;
 
-    process::kill(first.process).await;
-    let second = Started::by(dir.path(), &line).await;
-    assert_eq!(second.said("secret key"), secret);
-    let read = second.client().get_object().bucket("photos").key("a").send().await.expect("it is still there");
+    drop(first);
+    let second = Site::serve(dir.path(), &line).await;
+    assert_eq!(second.secret_key, secret);
+    let read = second.s3.get_object().bucket("photos").key("a").send().await.expect("it is still there");
     assert_eq!(read.body.collect().await.unwrap().to_vec(), b"first");
-    process::kill(second.process).await;
+    drop(second);
 
     let check = isthmus(dir.path(), &["check", "--config", "fra/site.yaml"]);
     assert_eq!(check.status.code(), Some(0), "{}", String::from_utf8_lossy(&check.stdout));
@@ -94,8 +55,8 @@ async fn one_line_makes_a_site_and_goes_on_with_it_the_next_day() {
 #[tokio::test]
 async fn a_site_that_was_created_with_encryption_stores_sse_s3_objects() {
     let dir = tempfile::tempdir().unwrap();
-    let site = Started::by(dir.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos", "--encryption"]).await;
-    let client = site.client();
+    let site = Site::serve(dir.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos", "--encryption"]).await;
+    let client = site.s3.clone();
     let put = client.put_object().bucket("photos").key("a").body(b"secret".to_vec().into());
     put.server_side_encryption("AES256".into()).send().await.expect("the site has a master key");
     let read = client.get_object().bucket("photos").key("a").send().await.unwrap();
@@ -209,7 +170,7 @@ async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
 #[track_caller]
 fn said(dir: &Path, line: &str, code: i32) -> String {
     let output = isthmus(dir, &line.split(' ').collect::<Vec<_>>());
-    let said = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+    let said = process::text(&output);
     assert_eq!(output.status.code(), Some(code), "isthmus {line}: {said}");
     said
 }
@@ -229,10 +190,10 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     for machine in ["one", "two"] {
         fs::create_dir(dir.join(machine)).unwrap();
     }
-    let fra = Started::by(&dir.join("one"), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await;
-    let ams = Started::by(&dir.join("two"), &["ams", "--listen", "127.0.0.1:0"]).await;
-    let put = async |site: &Started, key: &str| {
-        let put = site.client().put_object().bucket("photos").key(key).body(key.as_bytes().to_vec().into());
+    let fra = Site::serve(&dir.join("one"), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await;
+    let ams = Site::serve(&dir.join("two"), &["ams", "--listen", "127.0.0.1:0"]).await;
+    let put = async |site: &Site, key: &str| {
+        let put = site.s3.put_object().bucket("photos").key(key).body(key.as_bytes().to_vec().into());
         put.send().await.expect("put an object");
     };
     put(&fra, "before").await;
@@ -271,9 +232,9 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
     assert!(said(dir, "replicate music --to ams --socket one/fra", 64).contains("no bucket music"));
     let shared = said(dir, "replicate photos --with ams --socket one/fra", 0);
     assert!(shared.contains("bucket photos") && shared.contains("photos-to-ams.yaml"), "{shared}");
-    assert_eq!(arrives(&ams.client(), "before").await, b"before", "it was there when the command ended");
+    assert_eq!(arrives(&ams.s3, "before").await, b"before", "it was there when the command ended");
     put(&ams, "back").await;
-    assert_eq!(arrives(&fra.client(), "back").await, b"back");
+    assert_eq!(arrives(&fra.s3, "back").await, b"back");
     assert!(said(dir, "replicate photos --with ams --socket one/fra", 0).contains("REPLICATED"), "twice is once");
     for site in ["one/fra", "two/ams"] {
         let checked = said(dir, &format!("check --config {site}/site.yaml"), 0);
@@ -283,22 +244,22 @@ async fn a_second_site_joins_by_a_token_and_shares_a_bucket() {
 
     said(dir, "leave ams --socket one/fra", 0);
     assert_eq!(before, (files(&dir.join("one/fra/rules")), files(&dir.join("two/ams/rules"))));
-    assert_eq!(arrives(&ams.client(), "back").await, b"back", "leaving deletes no object");
-    process::kill(fra.process).await;
-    process::kill(ams.process).await;
+    assert_eq!(arrives(&ams.s3, "back").await, b"back", "leaving deletes no object");
+    drop(fra);
+    drop(ams);
 }
 
 /// A user that is made at fra reads at ams once both Peer documents say so, and until fra disables it.
-async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Started) {
+async fn users_travel_where_both_sites_say_so(dir: &Path, ams: &Site) {
     fs::write(dir.join("secret"), "the secret of ann").unwrap();
     said(dir, "store user add ann --policy readonly --access-key ann --secret-key-file secret --socket one/fra", 0);
-    let ann = ams.client_with("ann", "the secret of ann");
+    let ann = ams.client("ann", "the secret of ann");
     let reads = async || ann.get_object().bucket("photos").key("before").send().await.is_ok();
     let enable = |file: &str, switch: &str| {
         process::rewrite(&dir.join(file), "    offers:", &format!("    {switch}: Enabled\n    offers:"));
     };
     enable("two/ams/rules/peer-fra.yaml", "takeUsers");
-    until("fra refuses", async || ams.process.log().contains("give-users")).await;
+    until("fra refuses", async || ams.log().contains("give-users")).await;
     assert!(!reads().await, "one site alone does not decide");
     enable("one/fra/rules/peer-ams.yaml", "giveUsers");
     until("ann reads at ams", reads).await;
@@ -326,7 +287,7 @@ async fn without_its_vault_a_site_starts_and_writes_nothing_plain_in_the_place_o
     let vault = axum::Router::new().route("/v1/transit/decrypt/fra", axum::routing::post(decrypt));
     tokio::spawn(axum::serve(listener, vault).into_future());
 
-    process::kill(Started::by(dir, &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await.process).await;
+    drop(Site::serve(dir, &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await);
     let set = |line: &str| process::rewrite(&dir.join("fra/site.yaml"), "\nstore:\n", &format!("\nstore:\n  {line}\n"));
     fs::write(dir.join("fra/keys"), "first:vault:v1:abc").unwrap();
     fs::write(dir.join("fra/token"), "wrong").unwrap();
@@ -334,8 +295,8 @@ async fn without_its_vault_a_site_starts_and_writes_nothing_plain_in_the_place_o
     assert!(said(dir, "site fra", 64).contains("store.encryption_vault"));
     set(&format!("encryption_vault: {{url: \"{url}\", token_file: token}}"));
 
-    let site = Started::by(dir, &["fra"]).await;
-    let client = site.client();
+    let site = Site::serve(dir, &["fra"]).await;
+    let client = site.s3.clone();
     let put = client.put_object().bucket("photos").key("a").body(b"secret".to_vec().into());
     let refused = put.server_side_encryption("AES256".into()).send().await.unwrap_err();
     assert_eq!(refused.raw_response().unwrap().status().as_u16(), 503);

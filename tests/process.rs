@@ -1,14 +1,19 @@
-//! Runs `isthmus` as a child process, and hands out ports for it.
+//! Runs `isthmus` as child processes, and hands out ports for them. [`Site`] is the fixture for a whole site.
 pub mod files;
 mod handle;
 pub mod http;
+pub mod objects;
+mod site;
 
 pub use handle::Process;
+pub use site::{Layout, Site};
 
+use crate::foreign::endpoint::Endpoint;
+use crate::wait;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -68,6 +73,16 @@ pub fn isthmus(dir: &Path, args: &[&str]) -> Output {
     without_panic(command().current_dir(dir).args(args).output().expect("run isthmus"))
 }
 
+/// Runs `isthmus` in a directory, with an endpoint's keys in the AWS variables. Returns the exit code, and the standard
+/// output followed by the standard error.
+pub async fn isthmus_with_keys(dir: &Path, keys: &Endpoint, args: &[&str]) -> (i32, String) {
+    let mut command = async_command();
+    command.args(args).current_dir(dir).envs(keys.environment());
+    let output = tokio::time::timeout(2 * wait::DEADLINE, command.output()).await;
+    let output = output.unwrap_or_else(|_| panic!("isthmus {args:?} does not end")).expect("run isthmus");
+    (output.status.code().unwrap_or(-1), text(&output))
+}
+
 /// Returns the first lines of the first panic in the output of a process.
 fn panic_in(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
@@ -97,11 +112,6 @@ pub fn spawn(dir: &Path, args: &[&str]) -> Process {
     Process::new(dir, args).spawned()
 }
 
-/// Kills a process that will not be started again.
-pub async fn kill(process: Process) {
-    process.kill().await;
-}
-
 /// Returns a size from `/proc/PID/status`.
 pub fn memory_bytes(id: u32, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{id}/status")).expect("the process runs");
@@ -122,6 +132,11 @@ pub fn rewrite(file: &Path, from: &str, to: &str) {
     let text = fs::read_to_string(file).expect("read a file of a site");
     assert!(text.contains(from), "{from} in {text}");
     fs::write(file, text.replace(from, to)).expect("write a file of a site");
+}
+
+/// Returns the address of a loopback port.
+pub fn local(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
 }
 
 /// Returns ports that are free, and that no other call in any running test process has returned.

@@ -5,7 +5,7 @@ mod volumes;
 
 use crate::foreign::endpoint::Endpoint;
 use crate::process::http::get;
-use crate::process::{self, Process, files, free_ports, rewrite};
+use crate::process::{self, Process, Site, files, free_ports, rewrite};
 use crate::wait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
@@ -31,6 +31,14 @@ async fn client(port: u16, ca: Option<&Path>) -> Client {
     let scheme = if ca.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://127.0.0.1:{port}");
     Endpoint { url, access_key: "demo".into(), secret_key: SECRET.into(), ca: ca.map(Path::to_owned) }.client().await
+}
+
+/// Describes a site with the user `demo` and its [`client`].
+async fn site_of(name: &'static str, processes: Vec<Process>, ports: [u16; 3]) -> Site {
+    let processes = processes.into_iter().map(|process| process.with_deadline(DEADLINE)).collect();
+    let mut site = Site::new(name, processes, ports, ["demo", SECRET]);
+    site.s3 = client(site.s3_port, None).await;
+    site
 }
 
 /// Puts objects of many sizes; gives the acked ones. One that was not acked may or may not be there.

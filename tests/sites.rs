@@ -19,13 +19,13 @@ mod uploads;
 mod verdicts;
 
 use crate::process::files::{self, Scratch};
+pub use crate::process::{Layout, Site};
 use crate::wait;
 use anyhow::ensure;
 use futures::future::join_all;
 use isthmus::certificate::spiffe_id;
 use isthmus::setup::documents;
 use serde_json::json;
-pub use site::{Layout, Site};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;

@@ -7,7 +7,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long something that must happen may take on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
-/// The pause between attempts is a tenth of the time waited so far, within these bounds.
+/// The pause between attempts is a tenth of the time waited so far, or three times the last attempt if that is more, within
+/// these bounds. A test that repeats a command thus leaves the cores to the processes that it waits for.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -24,12 +25,13 @@ pub async fn within<T>(limit: Duration, mut attempt: impl AsyncFnMut() -> Result
     let began = Instant::now();
     let mut last = anyhow!("the first attempt has not returned");
     while began.elapsed() < limit {
+        let attempt_began = Instant::now();
         match timeout_at(began + limit, Box::pin(attempt())).await {
             Ok(Ok(value)) => return value,
             Ok(Err(error)) => last = error,
             Err(_) => break,
         }
-        sleep((began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        sleep((began.elapsed() / 10).max(3 * attempt_began.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
     panic!("not within {limit:?}: {last:#}\n{}", process::logs());
 }

@@ -36,13 +36,13 @@ async fn create_many(site: &Client, users: usize) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs mc"]
 async fn the_admin_api_and_mc_apply_the_same_rules() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     site.set_policy("boss", allow(&["admin:*"])).await;
     site.set_policy("keeper", allow(&["admin:*ServiceAccount*"])).await;
     let boss = site.user("boss").await;
     let keeper = site.user("keeper").await;
     site.change(json!({"add_user": {"user": "ann", "policies": ["boss"], "groups": [], "key": key("first")}})).await;
-    let mc = Mc::new(site.dir.path(), &boss.endpoint, &format!("boss:{SECRET}")).expect("mc is installed");
+    let mc = Mc::new(site.root(), &boss.endpoint, &format!("boss:{SECRET}")).expect("mc is installed");
 
     assert_eq!(change(&boss, json!({"remove_user": {"user": "boss"}})).await, 400);
     mc.expect(&[("admin user rm s boss", 1, "themselves")]).await;
@@ -62,7 +62,7 @@ async fn the_admin_api_and_mc_apply_the_same_rules() {
 async fn ten_thousand_keys_and_their_revocations_reach_a_peer_with_a_separate_store() {
     let mut pair = Pair::start().await;
     let _store = pair.split_ams("").await;
-    let [fra, ams] = [&pair.fra, &pair.ams].map(Client::of);
+    let [fra, ams] = [&pair.fra, &pair.ams].map(Site::admin);
     create_many(&fra, 10_000).await;
     for (site, file, switch) in
         [("fra", "rules/peer-ams.yaml", "giveUsers"), ("ams", "rules/peer-fra.yaml", "takeUsers")]
@@ -83,9 +83,9 @@ async fn ten_thousand_keys_and_their_revocations_reach_a_peer_with_a_separate_st
 #[ignore = "a measurement"]
 async fn the_cost_of_a_change_with_ten_and_with_ten_thousand_keys() {
     const ROUNDS: u32 = 200;
-    let sites = [Site::start("").await, Site::start("").await];
-    create_many(&sites[0].admin, 10).await;
-    create_many(&sites[1].admin, 10_000).await;
+    let sites = [Site::with_photos("").await, Site::with_photos("").await];
+    create_many(&sites[0].admin(), 10).await;
+    create_many(&sites[1].admin(), 10_000).await;
     let replace =
         |action| json!({"add_policy": {"policy": "team-0", "document": policy(allow(&[action])), "replace": true}});
     let add_user = json!({"add_user": {"user": "ann", "policies": ["team-0"], "groups": [], "key": {}}});

@@ -12,7 +12,7 @@ pub struct Audit(pub Vec<PathBuf>);
 
 impl Audit {
     fn of(site: &Site) -> Audit {
-        Audit(vec![site.dir.path().join("fra/audit")])
+        Audit(vec![site.root().join("fra/audit")])
     }
 
     /// Returns the lines that have all of these fields. Null stands for an absent one.
@@ -62,19 +62,19 @@ impl Audit {
 }
 
 fn at_socket(site: &Site, line: &str) -> (i32, String) {
-    isthmus(&format!("{line} --socket {}/fra", site.dir.path().display()), &[])
+    isthmus(&format!("{line} --socket {}/fra", site.root().display()), &[])
 }
 
 #[tokio::test]
 async fn a_change_is_finished_and_audited_after_its_client_has_disconnected() {
-    let site = Site::start(AUDITED).await;
+    let site = Site::with_photos(AUDITED).await;
     let audit = Audit::of(&site);
-    let keys = keys_of(&site.started).map(|(_, value)| value);
-    audit.check_disconnects(&site.admin.endpoint, keys, "photos").await;
+    let keys = keys_of(&site).map(|(_, value)| value);
+    audit.check_disconnects(&site.endpoint, keys, "photos").await;
 
     let body = json!({"add_group": {"group": "left", "policies": []}}).to_string();
     let head = format!("POST /accounts HTTP/1.1\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
-    let mut socket = tokio::net::UnixStream::connect(site.dir.path().join("fra/admin.sock")).await.unwrap();
+    let mut socket = tokio::net::UnixStream::connect(site.root().join("fra/admin.sock")).await.unwrap();
     socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
     drop(socket);
     audit.only(json!({"origin": "socket", "target": "group=left", "status": 200})).await;
@@ -87,9 +87,10 @@ async fn a_change_is_finished_and_audited_after_its_client_has_disconnected() {
 
 #[tokio::test]
 async fn an_incomplete_upload_stores_nothing_and_a_cancelled_read_has_an_unknown_outcome() {
-    let site = Site::start(&format!("{AUDITED}  limits: {{failed_logins_per_minute_max: 1}}\n")).await;
+    let site = Site::with_photos(&format!("{AUDITED}  limits: {{failed_logins_per_minute_max: 1}}\n")).await;
     let audit = Audit::of(&site);
-    let presigned = |method, body| site.admin.signed("s3", method, "/photos/cut", body, SignatureLocation::QueryParams);
+    let presigned =
+        |method, body| site.admin().signed("s3", method, "/photos/cut", body, SignatureLocation::QueryParams);
     until("the upload is refused", async || {
         raw::abandon(presigned("PUT", "the whole text"), 5, 50).await;
         !audit.lines(&json!({"key": "cut", "status": 400, "presigned": true})).is_empty()
@@ -98,7 +99,7 @@ async fn an_incomplete_upload_stores_nothing_and_a_cancelled_read_has_an_unknown
     assert_eq!(send(presigned("GET", "")).await.0, 404);
 
     // The answer to a repeated wrong signature is delayed.
-    let wrong = site.admin.with_keys("admin", SECRET, None);
+    let wrong = site.admin().with_keys("admin", SECRET, None);
     until("a request is cancelled", async || {
         raw::abandon(wrong.request("GET /store", SignatureLocation::Headers), 0, 50).await;
         !audit.lines(&json!({"access_key": "admin", "status": 499, "error": "OutcomeUnknown"})).is_empty()
@@ -108,10 +109,10 @@ async fn an_incomplete_upload_stores_nothing_and_a_cancelled_read_has_an_unknown
 
 #[tokio::test]
 async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
-    let site = Site::start(AUDITED).await;
+    let site = Site::with_photos(AUDITED).await;
     site.until_relaying().await;
     let audit = Audit::of(&site);
-    let uid = std::os::unix::fs::MetadataExt::uid(&site.dir.path().metadata().unwrap());
+    let uid = std::os::unix::fs::MetadataExt::uid(&site.root().metadata().unwrap());
     for (command, operation, target, error) in [
         ("store user add ann --policy consoleAdmin", "AddUser", "user=ann&policy=consoleAdmin", None),
         ("store user disable ann", "DisableUser", "user=ann", None),
@@ -124,16 +125,16 @@ async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
             .await;
     }
     assert_eq!(at_socket(&site, "store user list").0, 0);
-    let (_, invitation) = at_endpoint(&site.started, "invite ams");
+    let (_, invitation) = at_endpoint(&site, "invite ams");
     assert_eq!(audit.lines(&json!({"origin": "socket"})).len(), 3, "reads and relayed commands add no line");
 
     // The socket ignores unknown names, so they must not hide what a command does.
     let request = json!({"remove_user": {"user": "ann", "other": 1}});
-    process::post::<Json>(&site.dir.path().join("fra/admin.sock"), "/accounts?other=1", &request).await.unwrap();
+    process::post::<Json>(&site.root().join("fra/admin.sock"), "/accounts?other=1", &request).await.unwrap();
     audit.only(json!({"operation": "RemoveUser", "target": "user=ann"})).await;
 
     let dir = tempfile::tempdir().unwrap();
-    let ams = Started::by(dir.path(), &["ams", "--listen", "127.0.0.1:0", "--bucket", "orders"]).await;
+    let ams = Site::serve(dir.path(), &["ams", "--listen", "127.0.0.1:0", "--bucket", "orders"]).await;
     for (command, operation, origin) in [
         (last_command(&invitation), "AcceptJoin", "site at 127.0.0.1"),
         ("replicate orders --to fra", "ReceiveBucket", "peer ams"),
@@ -143,18 +144,18 @@ async fn commands_on_the_socket_and_requests_of_a_peer_are_audited_once() {
         let line = audit.only(json!({"operation": operation, "origin": origin, "status": 200})).await;
         assert!(line["changes"].to_string().contains("peer-ams.yaml"), "{line}");
     }
-    process::kill(ams.process).await;
+    drop(ams);
 }
 
 #[tokio::test]
 async fn logins_shared_links_and_quotas_are_audited() {
-    let site = Site::start(AUDITED).await;
+    let site = Site::with_photos(AUDITED).await;
     let audit = Audit::of(&site);
-    assert_eq!(site.admin.call(r#"PUT /quota?bucket=photos {"bytes":7777777777}"#).await.0, 200);
+    assert_eq!(site.admin().call(r#"PUT /quota?bucket=photos {"bytes":7777777777}"#).await.0, 200);
     let change = "set the quota of bucket photos to 7777777777 bytes and unlimited objects";
     audit.only(json!({"operation": "SetQuota", "user": "admin", "changes": [change]})).await;
 
-    put(&site.started.client(), "photos", "cat").await;
+    put(&site.s3, "photos", "cat").await;
     site.user("readonly").await;
     for (access_key, audited) in [("readonly", Some("readonly")), (SECRET, None)] {
         assert!(Browser::log_in(&site, access_key, "wrong").await.is_none());

@@ -23,8 +23,8 @@ fn cases() -> Vec<Case> {
 
 #[tokio::test]
 async fn the_openapi_document_is_current_and_every_route_has_a_case() {
-    let site = Site::start("").await;
-    let (_, document) = site.admin.call("GET /openapi.json").await;
+    let site = Site::with_photos("").await;
+    let (_, document) = site.admin().call("GET /openapi.json").await;
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/openapi.json");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(file, format!("{document:#}\n")).unwrap();
@@ -56,41 +56,41 @@ async fn the_openapi_document_is_current_and_every_route_has_a_case() {
 
 #[tokio::test]
 async fn without_admin_actions_every_route_is_denied() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     site.set_policy("all-buckets", json!([{"Effect": "Allow", "Action": "*", "Resource": "arn:aws:s3:::*"}])).await;
-    let anonymous = Client { endpoint: site.admin.endpoint.clone(), keys: None };
+    let anonymous = Client { endpoint: site.endpoint.clone(), keys: None };
     let clients = [anonymous, site.user("readwrite").await, site.user("all-buckets").await];
-    let before = site.admin.call("GET /accounts").await;
+    let before = site.admin().call("GET /accounts").await;
     for Case { request, .. } in cases() {
         for client in &clients {
             let (status, error) = client.call(request).await;
             assert_eq!((status, error["code"].as_str()), (403, Some("AccessDenied")), "{request}: {error}");
         }
         assert_eq!(
-            send(site.admin.request(request, SignatureLocation::QueryParams)).await.0,
+            send(site.admin().request(request, SignatureLocation::QueryParams)).await.0,
             403,
             "presigned {request}"
         );
     }
     // Repeated failures are delayed, so these are sent together.
-    let wrong_secret = site.admin.with_keys("admin", SECRET, None);
+    let wrong_secret = site.admin().with_keys("admin", SECRET, None);
     for (_, error) in join_all(cases().iter().map(|case| wrong_secret.call(case.request))).await {
         assert!(error["code"] == "SignatureDoesNotMatch" || error["code"] == "SlowDown", "{error}");
     }
     let mut altered =
-        site.admin.request(r#"POST /accounts {"remove_user":{"user":"123456789"}}"#, SignatureLocation::Headers);
+        site.admin().request(r#"POST /accounts {"remove_user":{"user":"123456789"}}"#, SignatureLocation::Headers);
     *altered.body_mut() = altered.body().replace("123456789", "readwrite");
     let (status, error) = send(altered).await;
     assert!(status == 400 && error.contains("x-amz-content-sha256"), "{error}");
-    assert_eq!(site.admin.call("GET /accounts").await, before);
+    assert_eq!(site.admin().call("GET /accounts").await, before);
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn every_request_needs_exactly_its_actions_and_is_audited() {
-    let site = Site::start("  audit_dir: audit\n").await;
+    let site = Site::with_photos("  audit_dir: audit\n").await;
     site.until_relaying().await;
-    put(&site.started.client(), "photos", "cat").await;
+    put(&site.s3, "photos", "cat").await;
     site.set_policy("probe", allow(&["s3:*"])).await;
     let probe = site.user("probe").await;
     let mut statuses = Vec::new();
@@ -127,7 +127,7 @@ async fn every_request_needs_exactly_its_actions_and_is_audited() {
 
 #[tokio::test]
 async fn denials_conditions_sessions_and_key_policies_limit_an_administrator() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     let statuses = async |client: &Client| [client.call("GET /store").await.0, client.call("GET /accounts").await.0];
     assert_eq!(statuses(&site.user("consoleAdmin").await).await, [200, 200]);
     assert_eq!(statuses(&site.user("diagnostics").await).await, [200, 403]);
@@ -147,8 +147,8 @@ async fn denials_conditions_sessions_and_key_policies_limit_an_administrator() {
     }
 
     for (parent, action, expected) in [
-        (&site.admin, "admin:ServerInfo", [200, 403]),
-        (&site.admin, "s3:*", [403, 403]),
+        (&site.admin(), "admin:ServerInfo", [200, 403]),
+        (&site.admin(), "s3:*", [403, 403]),
         (&probe, "admin:*", [403, 403]),
     ] {
         let limit = policy(allow(&[action])).to_string();
@@ -168,7 +168,7 @@ async fn denials_conditions_sessions_and_key_policies_limit_an_administrator() {
     let policies = json!({"limit": {"document": policy(allow(&["admin:ListUsers"]))}});
     site.change(json!({"replace": {"from": "test", "accounts": {"users": users, "policies": policies}}})).await;
     site.change(json!({"adopt": {"from": "test"}})).await;
-    let limited = site.admin.with_keys("limited", SECRET, None);
+    let limited = site.admin().with_keys("limited", SECRET, None);
     assert_eq!(statuses(&limited).await, [403, 200]);
     let (_, list) = limited.call("GET /accounts").await;
     assert_eq!([&list["policies"], &list["users"][0]["keys"]], [&json!([]); 2], "{list}");

@@ -12,7 +12,7 @@ pub struct Browser {
 impl Browser {
     /// Returns a browser that has logged in, or `None` if the login was refused.
     pub async fn log_in(site: &Site, access_key: &str, secret_key: &str) -> Option<Browser> {
-        let configuration = fs::read_to_string(site.dir.path().join("fra/site.yaml")).unwrap();
+        let configuration = fs::read_to_string(site.root().join("fra/site.yaml")).unwrap();
         let url = format!("http://{}", between(&configuration, "console: {listen: \"", "\""));
         let mut browser = Browser { url, cookies: BTreeMap::new(), csrf: String::new() };
         browser.open("/login").await;

@@ -19,7 +19,7 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     let run = |line: &str| isthmus(line, &[profiles]);
     for (name, site) in [("fra", &pair.fra), ("ams", &pair.ams)] {
         let [access_key, secret_key] = keys_of(site);
-        let line = format!("profile add {name} --endpoint {}", site.said("S3"));
+        let line = format!("profile add {name} --endpoint {}", site.endpoint);
         expect(isthmus(&line, &[profiles, access_key, secret_key]), 0, "DONE");
         until("the site answers", async || run(&format!("status --profile {name}")).0 == 0).await;
     }
@@ -27,9 +27,9 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     let invitation = expect(run("invite ams --profile fra"), 0, "INVITED");
     let (_, joined) = run(&format!("{} --profile ams", last_command(&invitation)));
     assert!(joined.contains("JOINED"), "{joined}");
-    create(&pair.ams.client(), "photos", "a+b&ü%41").await;
+    create(&pair.ams.s3, "photos", "a+b&ü%41").await;
     until("the bucket replicates", async || run("replicate photos --to fra --profile ams").0 == 0).await;
-    until_has(&pair.fra.client(), "photos", "a+b&ü%41", true).await;
+    until_has(&pair.fra.s3, "photos", "a+b&ü%41", true).await;
     expect(run("diff profile:fra profile:ams --bucket photos"), 0, "1 versions in A, 1 in B");
     until("the object is explained", async || run("explain photos/a+b&ü%41 --profile ams").1.starts_with("THERE"))
         .await;
@@ -58,8 +58,8 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
         assert_eq!(isthmus(line, &at_ams), (code, pair.run("ams", line, code)), "{line}");
     }
 
-    pair.fra.process.kill().await;
-    let admin = Client::of(&pair.ams);
+    pair.fra.kill().await;
+    let admin = pair.ams.admin();
     let (_, added) = admin.call(r#"POST /accounts {"add_key":{"user":"ann","key":{}}}"#).await;
     let [access_key, secret_key] = ["access_key", "secret_key"].map(|name| added["key"][name].as_str().unwrap());
     let as_ann = |line: &str| {
@@ -70,7 +70,7 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
     assert!(!run("status -o json --profile ams").1.contains("admin:InspectObjects"));
     expect(as_ann("workers"), 64, "may not do admin:InspectObjects");
 
-    pair.ams.process.kill().await;
+    pair.ams.kill().await;
     until("the replicator is missed", async || admin.call("GET /status").await.1["code"] == "ReplicatorUnavailable")
         .await;
     expect(run("lag --profile ams"), 2, "UNKNOWN  no replicator is connected");
@@ -79,10 +79,10 @@ async fn profiles_manage_two_sites_of_which_one_has_a_separate_replicator() {
 
 #[tokio::test]
 async fn an_endpoint_with_tls_needs_its_ca() {
-    let site = Site::start("  s3_tls_dir: ../tls/fra\n").await;
-    expect(at_endpoint(&site.started, "store user list"), 2, "--endpoint-ca");
-    let ca = site.dir.path().join("tls/fra/ca.crt");
-    expect(at_endpoint(&site.started, &format!("store user list --endpoint-ca {}", ca.display())), 0, "admin");
+    let site = Site::with_photos("  s3_tls_dir: ../tls/fra\n").await;
+    expect(at_endpoint(&site, "store user list"), 2, "--endpoint-ca");
+    let ca = site.root().join("tls/fra/ca.crt");
+    expect(at_endpoint(&site, &format!("store user list --endpoint-ca {}", ca.display())), 0, "admin");
 }
 
 #[test]

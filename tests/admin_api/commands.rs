@@ -6,7 +6,7 @@ use crate::own_site::pair::{Pair, assert_contains, put, until_has};
 #[track_caller]
 fn run(site: &Site, line: &str, code: i32) -> String {
     let mut command = process::command();
-    command.current_dir(site.dir.path()).envs(keys_of(&site.started)).env("ISTHMUS_PROFILES_FILE", "profiles.yaml");
+    command.current_dir(site.root()).envs(keys_of(site)).env("ISTHMUS_PROFILES_FILE", "profiles.yaml");
     let output = command.args(line.split(' ')).output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
@@ -15,14 +15,14 @@ fn run(site: &Site, line: &str, code: i32) -> String {
 
 #[tokio::test]
 async fn one_option_selects_a_profile_a_directory_or_an_endpoint() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     site.until_relaying().await;
-    let url = site.started.said("S3");
+    let url = site.endpoint.as_str();
     run(&site, &format!("profile add prod --endpoint {url}"), 0);
     for selected in ["fra", "fra/site.yaml", "prod", url] {
         assert_contains(&run(&site, &format!("-s {selected} user ls --json"), 0), &["\"admin\""]);
     }
-    until("the site is healthy", async || at_endpoint(&site.started, "status").0 == 0).await;
+    until("the site is healthy", async || at_endpoint(&site, "status").0 == 0).await;
     for line in ["status fra", "--socket fra status", "status --config fra/site.yaml", "policy show readonly"] {
         run(&site, line, 0);
     }
@@ -35,29 +35,26 @@ async fn one_option_selects_a_profile_a_directory_or_an_endpoint() {
     assert_contains(&run(&site, "user list", 2), &["does not use TLS"]);
     assert_contains(&run(&site, "storage recover", 64), &["on a node"]);
     let mut inside = process::command();
-    inside
-        .args(["user", "list"])
-        .current_dir(site.dir.path().join("fra"))
-        .env("ISTHMUS_PROFILES_FILE", "../profiles.yaml");
+    inside.args(["user", "list"]).current_dir(site.root().join("fra")).env("ISTHMUS_PROFILES_FILE", "../profiles.yaml");
     assert_contains(&process::ended(&inside.output().unwrap(), 64), &["--site ."]);
     run(&site, "user list --site ./fra", 0);
     run(&site, "profile rm fra", 0);
     run(&site, "user list", 0);
-    assert_eq!(isthmus("user list", &[("ISTHMUS_SITE", site.dir.path().to_str().unwrap())]).0, 0);
+    assert_eq!(isthmus("user list", &[("ISTHMUS_SITE", site.root().to_str().unwrap())]).0, 0);
 }
 
 #[tokio::test]
 async fn an_object_is_uploaded_restored_shared_locked_and_removed() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     let json = |line: &str| serde_json::from_str::<Json>(&run(&site, &format!("{line} -o json"), 0)).unwrap();
     let object = "records/a/ü+%";
     run(&site, "bucket add records --object-lock", 0);
     for (index, data) in ["first".to_owned(), "0123456789".repeat(900_000)].into_iter().enumerate() {
-        fs::write(site.dir.path().join("ü+%"), &data).unwrap();
+        fs::write(site.root().join("ü+%"), &data).unwrap();
         run(&site, "object upload ü+% records/a/ --content-type text/csv", 0);
         assert_eq!(json(&format!("object show {object}"))["content_type"], "text/csv");
         run(&site, &format!("object download {object} copy-{index}"), 0);
-        assert!(fs::read_to_string(site.dir.path().join(format!("copy-{index}"))).unwrap() == data);
+        assert!(fs::read_to_string(site.root().join(format!("copy-{index}"))).unwrap() == data);
     }
     run(&site, &format!("object download {object} copy-0"), 64);
     assert_contains(&run(&site, "object ls records", 0), &["a/", "folder"]);
@@ -83,13 +80,13 @@ async fn an_object_is_uploaded_restored_shared_locked_and_removed() {
 
 #[tokio::test]
 async fn a_bucket_is_created_configured_and_removed() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     let json = |line: &str| serde_json::from_str::<Json>(&run(&site, &format!("{line} -o json"), 0)).unwrap();
     run(&site, "bucket add logs", 0);
     assert_contains(&run(&site, "bucket create logs", 64), &["already exists"]);
     let public =
         json!([{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::logs/*"}]);
-    fs::write(site.dir.path().join("policy.json"), policy(public).to_string()).unwrap();
+    fs::write(site.root().join("policy.json"), policy(public).to_string()).unwrap();
     run(&site, "bucket set logs --tags team=web,tier=gold --policy policy.json --retention none", 0);
     let shown = json("bucket show logs");
     assert_eq!(shown["tags"], json!({"team": "web", "tier": "gold"}));
@@ -110,7 +107,7 @@ async fn a_bucket_is_created_configured_and_removed() {
     run(&site, "bucket add records --object-lock", 0);
     run(&site, "bucket set records --retention governance:30d", 0);
     assert_eq!(json("bucket show records")["retention"], "governance:30d");
-    put(&site.started.client(), "photos", "cat.jpg").await;
+    put(&site.s3, "photos", "cat.jpg").await;
     run(&site, "bucket remove photos", 64);
 }
 
@@ -138,9 +135,9 @@ async fn peers_and_rules_are_changed_without_editing_files() {
     assert!(rule.contains("managed by isthmus") && rule.contains("5m") && !rule.contains("10Mi"), "{rule}");
 
     assert_contains(&fra("rule suspend photos", 0), &["isthmus rule resume photos"]);
-    put(&pair.fra.client(), "photos", "cat.jpg").await;
+    put(&pair.fra.s3, "photos", "cat.jpg").await;
     fra("rule resume photos", 0);
-    until_has(&pair.ams.client(), "photos", "cat.jpg", true).await;
+    until_has(&pair.ams.s3, "photos", "cat.jpg", true).await;
     until("the rule is verified", async || pair.output("fra", "rule verify photos").starts_with("EQUAL")).await;
     assert_contains(&fra("rule list", 0), &["photos-to-ams", "to ams"]);
     assert_contains(&fra("replicate photos --with ams --version-deletes", 64), &["--with fra"]);

@@ -5,14 +5,14 @@ use super::*;
 
 #[tokio::test]
 async fn a_new_key_is_offered_exactly_where_it_is_allowed() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     let actions = ["admin:ListUsers", "admin:CreateUser", "admin:CreateServiceAccount"];
     site.set_policy("helpdesk", json!([{"Effect": "Allow", "Action": actions}])).await;
     site.user("helpdesk").await;
     site.user("consoleAdmin").await;
     site.change(json!({"replace": {"from": "site ams", "accounts": {"users": {"guest": {}}}}})).await;
     for (visitor, secret, for_admin) in
-        [("admin", site.started.said("secret key"), true), ("consoleAdmin", SECRET, true), ("helpdesk", SECRET, false)]
+        [("admin", site.secret_key.as_str(), true), ("consoleAdmin", SECRET, true), ("helpdesk", SECRET, false)]
     {
         let mut browser = Browser::log_in(&site, visitor, secret).await.unwrap();
         for (user, expected) in [("admin", for_admin), ("consoleAdmin", true), ("guest", false)] {
@@ -27,8 +27,8 @@ async fn a_new_key_is_offered_exactly_where_it_is_allowed() {
 
 #[tokio::test]
 async fn a_large_form_that_the_console_refuses_is_audited() {
-    let site = Site::start("  audit_dir: audit\n").await;
-    let audit = Audit(vec![site.dir.path().join("fra/audit")]);
+    let site = Site::with_photos("  audit_dir: audit\n").await;
+    let audit = Audit(vec![site.root().join("fra/audit")]);
     for (user, bytes, status) in [("readonly", 20_000, 403), ("consoleAdmin", 1 << 20, 413)] {
         site.user(user).await;
         let mut browser = Browser::log_in(&site, user, SECRET).await.unwrap();
@@ -39,7 +39,7 @@ async fn a_large_form_that_the_console_refuses_is_audited() {
 
 #[tokio::test]
 async fn editing_a_lifecycle_rule_keeps_what_the_form_does_not_show() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     let tag = "<Tag><Key>a&amp;b</Key><Value> c </Value></Tag>";
     let kept = "<NewerNoncurrentVersions>3</NewerNoncurrentVersions>";
     let rules = format!(
@@ -52,14 +52,14 @@ async fn editing_a_lifecycle_rule_keeps_what_the_form_does_not_show() {
     );
     site.until_relaying().await;
     let request = format!("POST /lifecycle {}", json!({"bucket": "photos", "sets": true, "rules": rules}));
-    let (status, answer) = site.admin.call(&request).await;
+    let (status, answer) = site.admin().call(&request).await;
     assert_eq!(status, 200, "{answer}");
-    let request = site.admin.signed("s3", "GET", "/photos?lifecycle", "", SignatureLocation::Headers);
+    let request = site.admin().signed("s3", "GET", "/photos?lifecycle", "", SignatureLocation::Headers);
     let original = send(request.clone()).await.1;
     let narrowed = original.replace(tag, &format!("<And><Prefix>&lt;x/</Prefix>{tag}</And>")).replace(">5<", ">7<");
     let action =
         format!("<NoncurrentVersionExpiration>{kept}<NoncurrentDays>5</NoncurrentDays></NoncurrentVersionExpiration>");
-    let mut browser = Browser::log_in(&site, "admin", site.started.said("secret key")).await.unwrap();
+    let mut browser = Browser::log_in(&site, "admin", &site.secret_key).await.unwrap();
     for (fields, expected) in [
         ("enabled=true&rule_prefix=%3Cx/&noncurrent_days=7", narrowed),
         ("enabled=true&noncurrent_days=5", original.clone()),

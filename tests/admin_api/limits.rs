@@ -24,11 +24,11 @@ async fn expect_all(request: Request<String>, count: usize, expected: u16) {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn refused_requests_stay_within_the_memory_budget() {
-    let site = Site::start(SMALLEST_BUDGET).await;
+    let site = Site::with_photos(SMALLEST_BUDGET).await;
     site.set_policy("viewer", allow(&["admin:ListUsers"])).await;
     let viewer = site.user("viewer").await;
     let browser = Browser::log_in(&site, "viewer", SECRET).await.unwrap();
-    let peak_mib = || site.started.process.memory_mib("VmHWM");
+    let peak_mib = || site.memory_mib("VmHWM");
     let minio = "/minio/admin/v3/add-canned-policy?name=p";
     let form = |fields: &str| browser.form("/accounts?change=add-policy&name=p", fields);
     let before = peak_mib();
@@ -41,8 +41,8 @@ async fn refused_requests_stay_within_the_memory_budget() {
         (add_policy(&viewer, &dense(400)), 403),
         (viewer.signed("s3", "PUT", minio, &dense(40_000), SignatureLocation::Headers), 403),
         (viewer.signed("sts", "POST", "/?Action=AssumeRole", &"a&".repeat(16_000), SignatureLocation::Headers), 400),
-        (add_policy(&site.admin, &dense(40_000)), 413),
-        (site.admin.signed("s3", "PUT", minio, &dense(40_000), SignatureLocation::Headers), 400),
+        (add_policy(&site.admin(), &dense(40_000)), 413),
+        (site.admin().signed("s3", "PUT", minio, &dense(40_000), SignatureLocation::Headers), 400),
     ] {
         let uri = request.uri().to_string();
         expect_all(request, 24, status).await;
@@ -53,13 +53,13 @@ async fn refused_requests_stay_within_the_memory_budget() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn large_requests_of_an_administrator_take_turns_in_the_smallest_budget() {
-    let site = Site::start(SMALLEST_BUDGET).await;
+    let site = Site::with_photos(SMALLEST_BUDGET).await;
     let resources = Vec::from_iter((0..200).map(|number| format!("arn:aws:s3:::photos/{number:0200}")));
     let document = policy(json!({"Effect": "Allow", "Action": "s3:GetObject", "Resource": resources})).to_string();
-    let browser = Browser::log_in(&site, "admin", site.started.said("secret key")).await.unwrap();
+    let browser = Browser::log_in(&site, "admin", &site.secret_key).await.unwrap();
     let padded = format!("document={document}{}", "+".repeat(800_000));
     let form = browser.form("/accounts?change=add-policy&name=p&replace=true", &padded);
-    tokio::join!(expect_all(form, 4, 303), expect_all(add_policy(&site.admin, &document), 8, 200));
+    tokio::join!(expect_all(form, 4, 303), expect_all(add_policy(&site.admin(), &document), 8, 200));
 
     let import = |client: &Client, mib: usize| {
         let line =
@@ -68,6 +68,6 @@ async fn large_requests_of_an_administrator_take_turns_in_the_smallest_budget() 
     };
     site.set_policy("author", allow(&["admin:CreatePolicy"])).await;
     expect_all(import(&site.user("author").await, 3), 1, 403).await;
-    expect_all(import(&site.admin, 3), 2, 200).await;
-    expect_all(import(&site.admin, 32), 1, 413).await;
+    expect_all(import(&site.admin(), 3), 2, 200).await;
+    expect_all(import(&site.admin(), 32), 1, 413).await;
 }

@@ -8,7 +8,7 @@ const NEW_SECRET: &str = "another-secret-of-a-test-user";
 
 /// Starts a site with `ann` and `bob`, who may use the bucket `photos`.
 async fn start(store_lines: &str) -> (Site, Client) {
-    let site = Site::start(store_lines).await;
+    let site = Site::with_photos(store_lines).await;
     for name in ["ann", "bob"] {
         site.set_policy(name, photos()).await;
     }
@@ -111,7 +111,7 @@ async fn no_key_has_more_rights_or_a_longer_life_than_the_credentials_that_ask()
     site.set_policy("ann", json!([photos(), {"Effect": "Deny", "Action": "admin:CreateUser"}])).await;
     expect(&ann, &reset("ann"), 403, "admin:CreateUser").await;
 
-    let audit = Audit(vec![site.dir.path().join("fra/audit")]);
+    let audit = Audit(vec![site.root().join("fra/audit")]);
     for (target, decided) in [("access_key=wide", "allowed: users manage"), ("user=bob", "denied")] {
         let line = audit.only(json!({"operation": "AddKey", "user": "ann", "target": target})).await;
         assert!(line["decided"].to_string().contains(decided), "{line}");
@@ -120,7 +120,7 @@ async fn no_key_has_more_rights_or_a_longer_life_than_the_credentials_that_ask()
     // A rotation spares the limited keys that an administrator issued, unless the user has taken them over.
     let limit = json!({"policy": policy(photos()), "secret_key": SECRET});
     for access_key in ["issued", "taken"] {
-        expect(&site.admin, &format!("POST /keys?user=ann&access_key={access_key} {limit}"), 200, "").await;
+        expect(&site.admin(), &format!("POST /keys?user=ann&access_key={access_key} {limit}"), 200, "").await;
     }
     expect(&ann, &change("taken", json!({"secret_key": SECRET})), 200, "").await;
     site.change(json!({"rotate_key": {"user": "ann", "key": {}, "overlap_millis": 0}})).await;
@@ -132,7 +132,7 @@ async fn no_key_has_more_rights_or_a_longer_life_than_the_credentials_that_ask()
 #[tokio::test]
 async fn the_cli_and_the_console_manage_keys_up_to_the_limit() {
     let (site, ann) = start("").await;
-    let [limit, secret] = ["limit.json", "secret"].map(|name| site.dir.path().join(name).display().to_string());
+    let [limit, secret] = ["limit.json", "secret"].map(|name| site.root().join(name).display().to_string());
     fs::write(&limit, policy(allow(&["s3:GetObject"])).to_string()).unwrap();
     fs::write(&secret, NEW_SECRET).unwrap();
     let app = ann.with_keys("app", NEW_SECRET, None);
@@ -160,9 +160,9 @@ async fn the_cli_and_the_console_manage_keys_up_to_the_limit() {
     run("remove app", "removed", 403).await;
     run(&format!("set ann --secret-key-file {secret}"), "changed", 403).await;
     assert_eq!(s3(&ann, "GET", "/photos").await, 403);
-    let (code, text) = isthmus(&format!("key add --name laptop --site {}/fra", site.dir.path().display()), &[]);
+    let (code, text) = isthmus(&format!("key add --name laptop --site {}/fra", site.root().display()), &[]);
     assert_eq!(code, 0, "{text}");
-    expect(&site.admin, "GET /keys", 200, "laptop").await;
+    expect(&site.admin(), "GET /keys", 200, "laptop").await;
 
     let mut browser = Browser::log_in(&site, "ann", NEW_SECRET).await.unwrap();
     for (current, repeated, status) in [(SECRET, SECRET, 403), (NEW_SECRET, "other", 400), (NEW_SECRET, SECRET, 303)] {
@@ -180,10 +180,10 @@ async fn the_cli_and_the_console_manage_keys_up_to_the_limit() {
 #[ignore = "needs mc"]
 async fn mc_manages_only_ones_own_keys_and_secret() {
     let (site, ann) = start("").await;
-    let mc = Mc::new(site.dir.path(), &ann.endpoint, &format!("ann:{SECRET}")).expect("mc is installed");
-    fs::write(site.dir.path().join("limit.json"), policy(json!([photos()])).to_string()).unwrap();
+    let mc = Mc::new(site.root(), &ann.endpoint, &format!("ann:{SECRET}")).expect("mc is installed");
+    fs::write(site.root().join("limit.json"), policy(json!([photos()])).to_string()).unwrap();
     let denial = policy(json!([photos(), {"Effect": "Deny", "Action": ["admin:CreateServiceAccount"]}]));
-    fs::write(site.dir.path().join("deny.json"), denial.to_string()).unwrap();
+    fs::write(site.root().join("deny.json"), denial.to_string()).unwrap();
     add(&ann.with_keys("bob", SECRET, None), "of-bob", json!({})).await;
     let create = "admin accesskey create s";
     mc.expect(&[
@@ -202,7 +202,7 @@ async fn mc_manages_only_ones_own_keys_and_secret() {
     ])
     .await;
     mc.with_keys(&format!("app:{SECRET}")).expect(&[("ls s/photos", 0, ""), (create, 1, "own policy")]).await;
-    let admin = mc.with_keys(&format!("admin:{}", site.started.said("secret key")));
+    let admin = mc.with_keys(&format!("admin:{}", site.secret_key));
     admin.expect(&[("admin policy create s ann deny.json", 0, "")]).await;
     let reset = format!("admin user add s ann {NEW_SECRET}");
     mc.expect(&[(create, 1, "denies"), ("admin accesskey rm s app", 0, ""), (&reset, 0, "")]).await;

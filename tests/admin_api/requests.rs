@@ -3,7 +3,7 @@ use super::*;
 
 #[tokio::test]
 async fn errors_have_the_code_and_status_of_their_cause() {
-    let site = Site::start("").await;
+    let site = Site::with_photos("").await;
     site.until_relaying().await;
     site.user("readonly").await;
     let add = |name: &str, key: Json| {
@@ -28,12 +28,12 @@ async fn errors_have_the_code_and_status_of_their_cause() {
         (r#"POST /accounts {"remove_user":{"user":"admin"}}"#, 409, "Conflict", "site.yaml"),
         (r#"POST /access-check?user=none {"action":"s3:GetObject"}"#, 404, "NotFound", "none"),
     ] {
-        let (actual, error) = site.admin.call(request).await;
+        let (actual, error) = site.admin().call(request).await;
         assert!(actual == status && error["code"] == code && error.to_string().contains(text), "{request}: {error}");
     }
     let may_read = async |query: &str| {
         let request = format!(r#"POST /access-check{query} {{"action":"s3:GetObject","resource":"photos/cat"}}"#);
-        site.admin.call(&request).await.1["allowed"].as_bool().unwrap()
+        site.admin().call(&request).await.1["allowed"].as_bool().unwrap()
     };
     assert!(may_read("?user=readonly").await && !may_read("").await);
     site.change(json!({"disable_user": {"user": "readonly", "disabled": true}})).await;
@@ -42,10 +42,10 @@ async fn errors_have_the_code_and_status_of_their_cause() {
 
 #[tokio::test]
 async fn a_disabled_admin_api_leaves_only_the_socket() {
-    let site = Site::start("  disable_admin_api: true\n").await;
+    let site = Site::with_photos("  disable_admin_api: true\n").await;
     for path in [&format!("{PREFIX}/store"), "/minio/admin/v3/info"] {
-        let (status, error) = send(site.admin.signed("s3", "GET", path, "", SignatureLocation::Headers)).await;
+        let (status, error) = send(site.admin().signed("s3", "GET", path, "", SignatureLocation::Headers)).await;
         assert!(status == 403 && error.contains("AdminApiDisabled"), "{path}: {error}");
     }
-    assert_eq!(isthmus(&format!("store user list --socket {}", site.dir.path().display()), &[]).0, 0);
+    assert_eq!(isthmus(&format!("store user list --socket {}", site.root().display()), &[]).0, 0);
 }

@@ -11,23 +11,22 @@ const LEVEL: &str = "trace,s3s::service=trace,aws_sigv4=trace";
 
 /// Starts a site in the directory `fra`, and restarts it with an empty log, because the first start prints its keys.
 async fn traced(name: &str) -> Site {
-    let dir = tempfile::tempdir().unwrap();
-    let mut started =
-        Started::by(dir.path(), &["fra", "--name", name, "--listen", "127.0.0.1:0", "--bucket", name]).await;
-    started.process.kill().await;
+    let dir = Scratch::create();
+    let mut site = Site::serve(dir.path(), &["fra", "--name", name, "--listen", "127.0.0.1:0", "--bucket", name]).await;
+    site.kill().await;
     process::rewrite(&dir.path().join("fra/site.yaml"), "\nstore:\n", "\nstore:\n  audit_dir: audit\n");
-    started.process = process::Process::new(dir.path(), &["site", "--config", "fra/site.yaml"]);
-    started.process.set("ISTHMUS_LOG", LEVEL);
-    started.process.clear_log();
+    site.processes[0] = process::Process::new(dir.path(), &["site", "--config", "fra/site.yaml"]);
+    site.set("ISTHMUS_LOG", LEVEL);
+    site.clear_log();
     crate::external::rig::until("the site runs", async || {
         // Another test may have one of the site's ports for a while.
-        if !started.process.is_running() {
-            started.process.spawn();
+        if !site.is_running() {
+            site.spawn();
         }
         isthmus(&format!("store user list --socket {}/fra", dir.path().display()), &[]).0 == 0
     })
     .await;
-    Site { admin: Client::of(&started), started, dir }
+    site.alone_in(dir)
 }
 
 /// Runs a command in a site's directory and returns its standard output. Its log is added to that of the site.
@@ -42,8 +41,8 @@ fn run(dir: &Path, line: &str, environment: &[(&str, &str)]) -> String {
 }
 
 fn assert_absent(site: &Site, secrets: &[&str]) {
-    let log = fs::read_to_string(site.dir.path().join("log")).unwrap() + &site.audit_log();
-    for secret in secrets.iter().chain([&site.started.said("secret key")]) {
+    let log = fs::read_to_string(site.root().join("log")).unwrap() + &site.audit_log();
+    for secret in secrets.iter().chain([&site.secret_key.as_str()]) {
         assert!(secret.len() >= 12, "{secret:?} is not a secret");
         let bytes = format!("{:?}", secret.as_bytes()).replace(['[', ']'], "");
         for form in [secret.to_string(), encode_component(secret).to_string(), bytes.replace(' ', ""), bytes] {
@@ -58,19 +57,19 @@ async fn accounts_joining_sessions_and_the_console_log_no_secret() {
     let (fra, ams) = tokio::join!(traced("fra"), traced("ams"));
     let user = fra.user("consoleAdmin").await;
     let (_, by_api) = user.call(r#"POST /accounts {"add_key":{"user":"consoleAdmin","key":{}}}"#).await;
-    run(fra.dir.path(), "store user add ann", &[]);
-    run(fra.dir.path(), &format!("store user add bob --endpoint {}", user.endpoint), &keys_of(&fra.started));
+    run(fra.root(), "store user add ann", &[]);
+    run(fra.root(), &format!("store user add bob --endpoint {}", user.endpoint), &keys_of(&fra));
 
     let (_, invited) = user.call("POST /invite?site=ams").await;
-    let invitation = run(fra.dir.path(), "invite ams", &[]);
+    let invitation = run(fra.root(), "invite ams", &[]);
     let join = last_command(&invitation);
-    run(ams.dir.path(), join, &[]);
+    run(ams.root(), join, &[]);
     assert!(ams.audit_log().contains(r#""operation":"JoinSite","target":"peer=fra""#));
     for (site, peer, switch) in [(&fra, "ams", "giveUsers"), (&ams, "fra", "takeUsers")] {
-        let file = site.dir.path().join(format!("fra/rules/peer-{peer}.yaml"));
+        let file = site.root().join(format!("fra/rules/peer-{peer}.yaml"));
         process::rewrite(&file, "    offers:", &format!("    {switch}: Enabled\n    offers:"));
     }
-    until("the users arrive", async || ams.admin.call("GET /accounts").await.1.to_string().contains("\"ann\"")).await;
+    until("the users arrive", async || ams.admin().call("GET /accounts").await.1.to_string().contains("\"ann\"")).await;
 
     let sts = |query: &str| {
         send(user.signed("sts", "POST", &format!("/?Version=2011-06-15&{query}"), "", SignatureLocation::Headers))
@@ -83,7 +82,7 @@ async fn accounts_joining_sessions_and_the_console_log_no_secret() {
     let web_token = "the.token-of-another.issuer";
     assert_ne!(sts(&format!("Action=AssumeRoleWithWebIdentity&WebIdentityToken={web_token}")).await.0, 200);
 
-    put(&fra.started.client(), "fra", "cat").await;
+    put(&fra.s3, "fra", "cat").await;
     assert!(Browser::log_in(&fra, SECRET, "consoleAdmin").await.is_none());
     let mut browser = Browser::log_in(&fra, "consoleAdmin", SECRET).await.unwrap();
     assert_eq!(browser.post("/accounts?change=add-user", "name=carol").await.0, 200);
@@ -114,7 +113,7 @@ async fn accounts_joining_sessions_and_the_console_log_no_secret() {
 async fn a_migration_and_mc_log_no_secret() {
     let (site, minio) = tokio::join!(traced("fra"), Minio::start());
     let minio = minio.expect("MinIO is installed");
-    let (dir, old) = (site.dir.path(), &minio.endpoint);
+    let (dir, old) = (site.root(), &minio.endpoint);
     let mc = Mc::new(dir, &old.url, &format!("{}:{}", old.access_key, old.secret_key)).unwrap();
     mc.expect(&[("mb s/old", 0, ""), ("admin user add s ann the-imported-secret", 0, "")]).await;
     put(&old.client().await, "old", "copied").await;
@@ -122,12 +121,12 @@ async fn a_migration_and_mc_log_no_secret() {
     let migrate = |step: &str| run(dir, &format!("migrate {step} --from {}", old.url), &keys);
     migrate("plan");
     migrate("start");
-    put(&site.started.client(), "old", "forwarded").await;
+    put(&site.s3, "old", "forwarded").await;
     migrate("cutover");
-    assert!(site.admin.call(r#"POST /accounts "export""#).await.1.to_string().contains("the-imported-secret"));
+    assert!(site.admin().call(r#"POST /accounts "export""#).await.1.to_string().contains("the-imported-secret"));
 
     site.user("consoleAdmin").await;
-    let mc = Mc::new(dir, &site.admin.endpoint, &format!("consoleAdmin:{SECRET}")).unwrap();
+    let mc = Mc::new(dir, &site.endpoint, &format!("consoleAdmin:{SECRET}")).unwrap();
     mc.expect(&[("admin user add s bob the-secret-from-mc", 0, "")]).await;
     assert!(site.audit_log().contains("ChangeMigration"));
     assert_absent(&site, &[&old.secret_key, "the-imported-secret", "the-secret-from-mc", SECRET]);

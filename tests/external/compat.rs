@@ -7,9 +7,9 @@ mod monitoring;
 mod policy_meaning;
 mod provisioning;
 
-use crate::external::rig::{Endpoint, Site};
+use crate::external::rig::Endpoint;
 use crate::mc::Mc;
-use crate::process::http;
+use crate::process::{Site, http};
 use hyper::Method;
 use isthmus::store::s3::rest::{Request, Rest};
 use std::fs;
@@ -42,7 +42,7 @@ impl Store {
     /// Starts the site. `settings` are further lines of its `store` section.
     async fn start(settings: &[&str]) -> Store {
         let root = tempfile::tempdir().unwrap();
-        let mut site = Site::write(root.path(), "fra", "{name: box, versioning: true}");
+        let site = Site::with_buckets(root.path(), "fra", "{name: box, versioning: true}");
         let file = site.dir.join("site.yaml");
         let text = fs::read_to_string(&file).unwrap().replace("drives/0", "drives/0, drives/1, drives/2, drives/3");
         fs::write(file, text.replace("  users:\n", &format!("  {}\n{ACCOUNTS}", settings.join("\n  ")))).unwrap();
@@ -51,17 +51,17 @@ impl Store {
             (0..6).for_each(|slot| fs::create_dir_all(site.dir.join(format!("more/{slot}"))).unwrap());
         }
         site.start().await;
-        Store { admin: Rest::new(&site.s3().settings()).await.unwrap(), site, _root: root }
+        Store { admin: Rest::new(&site.access().settings()).await.unwrap(), site, _root: root }
     }
 
     /// Returns `mc` with the administrator's keys, if it is installed.
     fn mc(&self) -> Option<Mc> {
-        let keys = self.site.s3();
+        let keys = self.site.access();
         Mc::new(&self.site.dir, &keys.url, &format!("{}:{}", keys.access_key, keys.secret_key))
     }
 
     async fn user(&self, name: &str) -> Rest {
-        Rest::new(&Endpoint { access_key: name.into(), ..self.site.s3() }.settings()).await.unwrap()
+        Rest::new(&Endpoint { access_key: name.into(), ..self.site.access() }.settings()).await.unwrap()
     }
 
     /// Sends a request as the administrator, expects success, and returns the body.
@@ -73,7 +73,7 @@ impl Store {
 
     /// Sends a request without a signature, and returns the status and the whole response.
     async fn unsigned(&self, head: &str) -> (u16, String) {
-        let response = http::send(self.site.s3().url, head, "").await.unwrap();
+        let response = http::send(self.site.access().url, head, "").await.unwrap();
         (response.status, response.text())
     }
 }

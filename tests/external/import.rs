@@ -158,7 +158,7 @@ async fn imported_versions_replicate_onward_like_local_writes() {
         minio.endpoint.url
     );
     pair.ams.write("rules/import.yaml", &resources);
-    pair.fra.holds(&bucket, "in/k", Some("text")).await;
+    pair.fra.until_reads(&bucket, "in/k", Some("text")).await;
     purge(source, "old", "in/k", &id).await;
     until("the delete reaches the peer", async || get(source, &bucket, "in/k").await.is_none()).await;
     assert_eq!(get(&pair.ams.s3, &bucket, "outside").await, None);

@@ -7,7 +7,8 @@ mod safety;
 mod under_load;
 mod whole_path;
 
-use super::rig::{self, Endpoint, Minio, Site};
+use super::rig::{self, Endpoint, Minio};
+use crate::process::Site;
 use crate::wait;
 use anyhow::ensure;
 use aws_sdk_s3::Client;
@@ -32,7 +33,7 @@ struct Stores {
 
 impl Stores {
     async fn start() -> Stores {
-        let mut stores = Stores::without_starting_the_site().await;
+        let stores = Stores::without_starting_the_site().await;
         stores.site.start().await;
         stores
     }
@@ -40,10 +41,10 @@ impl Stores {
     async fn without_starting_the_site() -> Stores {
         let minio = Minio::start_with(&[("MINIO_KMS_SECRET_KEY", MASTER_KEY)]).await;
         let dir = tempfile::tempdir().unwrap();
-        let site = Site::write(dir.path(), "fra", "");
+        let site = Site::with_buckets(dir.path(), "fra", "");
         std::fs::write(site.dir.join("keys"), MASTER_KEY).unwrap();
         crate::process::rewrite(&site.dir.join("site.yaml"), "store:\n", "store:\n  encryption_keys_file: keys\n");
-        let (old, new) = (minio.endpoint.client().await, site.s3().client().await);
+        let (old, new) = (minio.endpoint.client().await, site.access().client().await);
         Stores { from: minio.endpoint.clone(), minio, site, old, new, _dir: dir }
     }
 

@@ -2,7 +2,8 @@
 mod proxy;
 
 pub use crate::foreign::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
-pub use crate::foreign::site::{Site, TIMEOUT};
+pub use crate::foreign::site::TIMEOUT;
+pub use crate::process::isthmus_with_keys as isthmus;
 pub use proxy::{Fault, Proxy, Seen};
 
 use crate::process::{self, Process};
@@ -129,14 +130,4 @@ pub async fn set_versioning(client: &Client, bucket: &str, is_enabled: bool) {
 pub async fn get(client: &Client, bucket: &str, key: &str) -> Option<String> {
     let object = client.get_object().bucket(bucket).key(key).send().await.ok()?;
     String::from_utf8(object.body.collect().await.ok()?.to_vec()).ok()
-}
-
-/// Runs `isthmus` in a directory, with an endpoint's keys in the AWS variables. Returns the exit code, and the standard
-/// output followed by the standard error.
-pub async fn isthmus(dir: &Path, keys: &Endpoint, args: &[&str]) -> (i32, String) {
-    let mut command = process::async_command();
-    command.args(args).current_dir(dir).envs(keys.environment()).env_remove("AWS_SESSION_TOKEN").kill_on_drop(true);
-    let output = tokio::time::timeout(TIMEOUT, command.output()).await;
-    let output = output.unwrap_or_else(|_| panic!("isthmus {args:?} does not end")).expect("run isthmus");
-    (output.status.code().unwrap_or(-1), process::text(&output))
 }

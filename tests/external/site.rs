@@ -6,9 +6,10 @@ mod settings;
 
 use super::rig::{Endpoint, Minio, ceph, delete, get, purge, put, put_parts, read, tag};
 use crate::foreign::endpoint::Key;
+use crate::process::Site;
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::ObjectLockLegalHold;
-use pair::{Member, Pair};
+use pair::Pair;
 use std::cell::Cell;
 use std::fs;
 use std::time::Duration;
@@ -46,7 +47,7 @@ async fn the_first_event_of_ceph_after_a_pause_arrives() {
         // The admin listener closes idle connections sooner than this.
         tokio::time::sleep(Duration::from_secs(15)).await;
         put(&pair.fra.s3, bucket, key, "text").await;
-        pair.ams.holds(bucket, key, Some("text")).await;
+        pair.ams.until_reads(bucket, key, Some("text")).await;
     }
 }
 
@@ -73,10 +74,10 @@ async fn replicates_and_passes_drills(store: &Endpoint, options: &str) {
     locks_arrive(&pair, bucket).await;
     concurrent_writes_converge(&pair, bucket).await;
 
-    let status = pair.fra.until_ok("status").await;
+    let status = pair.fra.until_succeeds("status").await;
     assert!(status.contains("STORE  external") && status.contains("SCANS"), "{status}");
-    pair.fra.until_ok("lag").await;
-    pair.fra.until_ok("workers").await;
+    pair.fra.until_succeeds("lag").await;
+    pair.fra.until_succeeds("workers").await;
     for (command, code) in [("store heal-status", 2), ("store usage", 2), ("store lost", 2), ("store user list", 64)] {
         assert!(pair.fra.run(command, code).await.contains("tools"), "{command}");
     }
@@ -95,9 +96,9 @@ async fn history_arrives(pair: &Pair, bucket: &str) {
         let key = &format!("{}/ü+ %", from.name);
         let first = put(&from.s3, bucket, key, "first").await;
         let second = put(&from.s3, bucket, key, "second").await;
-        to.holds(bucket, key, Some("second")).await;
+        to.until_reads(bucket, key, Some("second")).await;
         delete(&from.s3, bucket, key).await;
-        to.holds(bucket, key, None).await;
+        to.until_reads(bucket, key, None).await;
         tag(&from.s3, bucket, key, &second, "done").await;
         purge(&from.s3, bucket, key, &first).await;
         put_parts(&from.s3, bucket, &format!("{}/large", from.name), &[5 << 20, 12 << 20, 100]).await;
@@ -114,7 +115,7 @@ async fn locks_arrive(pair: &Pair, bucket: &str) {
     for (from, to) in [(&pair.fra, &pair.ams), (&pair.ams, &pair.fra)] {
         let write = from.s3.put_object().bucket(bucket).key(format!("locked-{}", from.name));
         write.object_lock_mode("GOVERNANCE".into()).object_lock_retain_until_date(until).send().await.unwrap();
-        to.holds(bucket, &format!("locked-{}", from.name), Some("")).await;
+        to.until_reads(bucket, &format!("locked-{}", from.name), Some("")).await;
         let hold = to.s3.put_object_legal_hold().bucket(bucket).key(format!("locked-{}", from.name));
         hold.legal_hold(ObjectLockLegalHold::builder().status("ON".into()).build()).send().await.unwrap();
     }
@@ -136,7 +137,7 @@ async fn concurrent_writes_converge(pair: &Pair, bucket: &str) {
     put(&pair.fra.s3, bucket, "contested", "newer").await;
     pair.ams.run("resume --peer fra", 0).await;
     pair.verify(bucket).await;
-    pair.fra.holds(bucket, "contested", Some("newer")).await;
+    pair.fra.until_reads(bucket, "contested", Some("newer")).await;
     assert_eq!(get(&pair.ams.s3, bucket, "contested").await.as_deref(), Some("newer"));
     assert_eq!(read(&pair.ams.s3, bucket).await["contested"].objects.len(), 2);
 }
@@ -144,7 +145,7 @@ async fn concurrent_writes_converge(pair: &Pair, bucket: &str) {
 /// Kills the replicator `ISTHMUS_KILLS` times while clients write at both sites.
 async fn survives_kills(store: &Endpoint, options: &str) {
     let kills: u64 = std::env::var("ISTHMUS_KILLS").map_or(2, |n| n.parse().expect("ISTHMUS_KILLS is a number"));
-    let mut pair = Pair::start(store, options).await;
+    let pair = Pair::start(store, options).await;
     let bucket = &pair.replicate(false).await;
     let clients = [pair.fra.s3.clone(), pair.ams.s3.clone()];
     let written = Cell::new(0);
@@ -165,7 +166,7 @@ async fn survives_kills(store: &Endpoint, options: &str) {
         let restart = async {
             tokio::time::sleep(Duration::from_millis(round * 37 % 200)).await;
             pair.fra.kill().await;
-            pair.fra.start("").await;
+            pair.fra.start_with("site fra").await;
         };
         tokio::join!(write_some(), restart);
     }
@@ -176,17 +177,14 @@ async fn survives_kills(store: &Endpoint, options: &str) {
 
     // The bundled site gets everything back from the external one, including what it wrote itself.
     pair.ams.kill().await;
-    fs::remove_dir_all(pair.ams.path("drive")).unwrap();
+    fs::remove_dir_all(pair.ams.dir.join("drive")).unwrap();
     pair.ams.edit("site.yaml", "buckets: []", &format!("buckets: [{{name: {bucket}, versioning: true}}]"));
-    pair.ams.start("--new-store").await;
+    pair.ams.start_with("site ams --new-store").await;
     pair.assert_same(bucket).await;
     assert_eq!(read(&pair.ams.s3, bucket).await, before);
 
-    pair.fra.kill().await;
-    for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
-        let _ = fs::remove_file(pair.fra.path(file));
-    }
-    pair.fra.start("").await;
+    pair.fra.lose_journal().await;
+    pair.fra.start_with("site fra").await;
     pair.verify(bucket).await;
     assert!(pair.fra.run("status", 1).await.contains("CatalogRebuilt"));
     let after = read(&pair.ams.s3, bucket).await;
@@ -203,26 +201,28 @@ async fn survives_kills(store: &Endpoint, options: &str) {
 async fn two_replicators_on_postgres_share_the_links_of_an_external_store() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let database = postgres::Server::start(&["fsync=off"]).await.expect("start PostgreSQL");
-    let mut pair = Pair::start(&minio.endpoint, "").await;
+    let pair = Pair::start(&minio.endpoint, "").await;
     let journal = format!("journal: {{postgres: {{url_file: {:?}, tls: \"off\"}}}}", database.url_file());
     pair.fra.kill().await;
     pair.fra.edit("replicator.yaml", "journal: journal.sqlite", &journal);
-    pair.fra.start("").await;
+    pair.fra.start_with("site fra").await;
     let buckets = [pair.replicate(false).await, pair.replicate(false).await];
 
-    let mut second = Member::new("fra", &minio.endpoint).await;
-    let shared = format!("rules_dir: {:?}\nrefs_dir: {:?}", pair.fra.path("rules"), pair.fra.path("refs"));
+    let second = Site::on_store("fra", &minio.endpoint).await;
+    let shared = format!("rules_dir: {:?}\nrefs_dir: {:?}", pair.fra.dir.join("rules"), pair.fra.dir.join("refs"));
     let ports = "peer_listen: \"127.0.0.1:0\"\nadmin_listen: \"127.0.0.1:0\"";
     second.write("replicator.yaml", &format!("{journal}\n{shared}\n{ports}\n"));
-    second.spawn("replicator --config fra/replicator.yaml").await;
+    second.start_with("replicator --config fra/replicator.yaml").await;
     for process in [&second, &pair.fra] {
-        process.shows("one link", |site| site.links.iter().filter(|link| link.state == "live").count() == 1).await;
+        process
+            .until_status("one link", |site| site.links.iter().filter(|link| link.state == "live").count() == 1)
+            .await;
     }
     for text in ["shared", "taken over"] {
         for bucket in &buckets {
             for (from, to) in [(&pair.fra, &pair.ams), (&pair.ams, &pair.fra)] {
                 put(&from.s3, bucket, from.name, text).await;
-                to.holds(bucket, from.name, Some(text)).await;
+                to.until_reads(bucket, from.name, Some(text)).await;
             }
         }
         second.kill().await;

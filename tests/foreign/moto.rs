@@ -3,7 +3,8 @@
 //! It needs a Python with `moto[server]`: `ISTHMUS_PYTHON`, or the one that `.ci/run` installs in `target/clients`.
 //! Behaviour in which moto differs from S3 is not tested.
 use crate::foreign::endpoint::{Endpoint, delete, purge, put, put_parts, read, tag};
-use crate::foreign::site::{Rule, Site, TIMEOUT};
+use crate::foreign::site::{Rule, TIMEOUT};
+use crate::process::Site;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -47,11 +48,11 @@ async fn an_independent_server_holds_what_was_written_here() {
     there.put_bucket_versioning().bucket("archive").versioning_configuration(enabled).send().await.expect("enable");
 
     let dir = tempfile::tempdir().expect("make a directory");
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     fra.peer("moto", &endpoint, "Auto");
     fra.rule(Rule { name: "to-moto", bucket: "orders", peer: "moto", target: "archive", more: "" });
     fra.start().await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     let first = put(&here, "orders", "a", "first").await;
     let second = put(&here, "orders", "a", "second").await;
     // moto's times are whole seconds, and its lists go by them.
@@ -69,10 +70,7 @@ async fn an_independent_server_holds_what_was_written_here() {
     assert_eq!(read(&there, "archive").await["a"].objects.len(), 1);
 
     // A lost journal: everything is found again, nothing sent twice.
-    fra.kill().await;
-    for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
-        let _ = std::fs::remove_file(fra.dir.join(file));
-    }
+    fra.lose_journal().await;
     fra.start().await;
     fra.drained("to-moto").await;
     assert_eq!(read(&there, "archive").await, read(&here, "orders").await);

@@ -1,7 +1,8 @@
 //! Tests replication to an isthmus store used as an external S3 target: preserved metadata, loop prevention, crashes,
 //! journal loss, and conditions that pause a link.
 use crate::foreign::endpoint::{self, Key, delete, purge, put, put_parts, read, tag};
-use crate::foreign::site::{Rule, Site};
+use crate::foreign::site::Rule;
+use crate::process::Site;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{
     DefaultRetention, ObjectLockConfiguration, ObjectLockEnabled, ObjectLockRetentionMode, ObjectLockRule,
@@ -28,20 +29,17 @@ impl Pair {
 
     async fn with(dialect: &str, buckets: &str) -> Pair {
         let dir = tempfile::Builder::new().prefix("isthmus-foreign-").tempdir().expect("make a directory");
-        let (mut fra, mut ams) = sites(dir.path(), buckets);
-        fra.peer("ams", &ams.s3(), dialect);
+        let (fra, ams) = sites(dir.path(), buckets);
+        fra.peer("ams", &ams.access(), dialect);
         fra.rule(TO_AMS);
         ams.start().await;
         fra.start().await;
-        let (here, there) = (fra.s3().client().await, ams.s3().client().await);
+        let (here, there) = (fra.access().client().await, ams.access().client().await);
         Pair { fra, ams, here, there, dir }
     }
 
-    async fn lose_the_journal(&mut self) {
-        self.fra.kill().await;
-        for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
-            let _ = std::fs::remove_file(self.fra.dir.join(file));
-        }
+    async fn lose_the_journal(&self) {
+        self.fra.lose_journal().await;
         self.fra.start().await;
     }
 
@@ -63,7 +61,7 @@ impl Drop for Pair {
 }
 
 fn sites(root: &Path, buckets: &str) -> (Site, Site) {
-    (Site::write(root, "fra", buckets), Site::write(root, "ams", buckets).over_tls())
+    (Site::with_buckets(root, "fra", buckets), Site::with_buckets(root, "ams", buckets).over_tls())
 }
 
 /// Versions of every kind, changed and ended in every way.
@@ -127,16 +125,16 @@ async fn all_that_plain_s3_can_hold_reaches_it_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_default_retention_at_the_target_keeps_no_canary() {
     let dir = tempfile::tempdir().expect("make a directory");
-    let (mut fra, mut ams) = sites(dir.path(), "{name: orders, versioning: true, object_lock: true}");
+    let (fra, ams) = sites(dir.path(), "{name: orders, versioning: true, object_lock: true}");
     // Without the right to bypass it the canaries stay for a minute or two.
     let file = ams.dir.join("site.yaml");
     let text = std::fs::read_to_string(&file).expect("it was written");
     assert!(text.contains("{access_key: "), "{text}");
     std::fs::write(&file, text.replace("{access_key: ", "{bypass_governance: true, access_key: ")).expect("write it");
-    fra.peer("ams", &ams.s3(), "Auto");
+    fra.peer("ams", &ams.access(), "Auto");
     fra.rule(TO_AMS);
     ams.start().await;
-    let there = ams.s3().client().await;
+    let there = ams.access().client().await;
     let days = DefaultRetention::builder().mode(ObjectLockRetentionMode::Governance).days(365).build();
     let rule = ObjectLockRule::builder().default_retention(days).build();
     let lock = ObjectLockConfiguration::builder().object_lock_enabled(ObjectLockEnabled::Enabled).rule(rule).build();
@@ -144,7 +142,7 @@ async fn a_default_retention_at_the_target_keeps_no_canary() {
     set.send().await.expect("set a default retention");
     for body in ["first", "second"] {
         fra.start().await;
-        put(&fra.s3().client().await, "orders", "a", body).await;
+        put(&fra.access().client().await, "orders", "a", body).await;
         fra.drained("to-ams").await;
         fra.kill().await;
     }
@@ -155,7 +153,7 @@ async fn a_default_retention_at_the_target_keeps_no_canary() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: several resyncs"]
 async fn a_lost_journal_sends_nothing_twice_and_finds_every_version_again() {
-    let mut pair = Pair::start("Auto").await;
+    let pair = Pair::start("Auto").await;
     write_everything(&pair.here).await;
     let before = pair.alike().await;
     let ids = all_ids(&pair.there, "orders").await;
@@ -178,7 +176,7 @@ pub async fn all_ids(s3: &Client, bucket: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
-    let mut pair = Pair::start("AWS").await;
+    let pair = Pair::start("AWS").await;
     // Background verification must not repair the differences before the command reports them.
     pair.fra.kill().await;
     let file = pair.fra.dir.join("site.yaml");
@@ -207,7 +205,7 @@ async fn what_is_lost_there_is_found_and_sent_again_in_its_place() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: many kills"]
 async fn killed_in_the_middle_it_sends_the_rest_and_nothing_twice() {
-    let mut pair = Pair::start("AWS").await;
+    let pair = Pair::start("AWS").await;
     for round in 0..4 {
         for n in 0..15 {
             let key = format!("key-{}", n % 5);
@@ -228,7 +226,7 @@ async fn killed_in_the_middle_it_sends_the_rest_and_nothing_twice() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_without_tags_and_permanent_deletes_still_removes_delete_markers_there() {
-    let mut pair = Pair::start("AWS").await;
+    let pair = Pair::start("AWS").await;
     pair.fra.kill().await;
     pair.fra.rule(Rule { more: "  replicate: {tags: Disabled}\n", ..TO_AMS });
     pair.fra.start().await;
@@ -269,8 +267,8 @@ async fn retention_and_legal_hold_stand_there_too() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: several sites"]
 async fn two_sites_that_see_each_other_as_s3_do_not_send_copies_back() {
-    let mut pair = Pair::start("AWS").await;
-    pair.ams.peer("fra", &pair.fra.s3(), "AWS");
+    let pair = Pair::start("AWS").await;
+    pair.ams.peer("fra", &pair.fra.access(), "AWS");
     pair.ams.rule(Rule { name: "to-fra", bucket: "orders", peer: "fra", target: "orders", more: "" });
     pair.ams.shows("to-fra", "up", |l| l.state == "live").await;
     for n in 0..5 {
@@ -293,17 +291,17 @@ async fn two_sites_that_see_each_other_as_s3_do_not_send_copies_back() {
     assert_eq!(counts, [(1, 1), (1, 0), (1, 0), (1, 0), (1, 0), (1, 1), (1, 0), (1, 0), (1, 0), (1, 0), (2, 0)]);
     pair.fra.kill().await;
     pair.fra.start().await;
-    assert_eq!(read(&pair.fra.s3().client().await, "orders").await, there);
+    assert_eq!(read(&pair.fra.access().client().await, "orders").await, there);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
     let dir = tempfile::tempdir().expect("make a directory");
-    let (mut fra, _) = sites(dir.path(), VERSIONED);
+    let (fra, _) = sites(dir.path(), VERSIONED);
     let all = "{name: orders, versioning: true}, {name: plain, versioning: false}, {name: locked, versioning: true, object_lock: true}";
-    let mut ams = Site::write(dir.path(), "ams", all).over_tls();
-    let good = ams.s3();
+    let ams = Site::with_buckets(dir.path(), "ams", all).over_tls();
+    let good = ams.access();
     let stranger = endpoint::Endpoint { access_key: "nobody".into(), ..good.clone() };
     let nobody = endpoint::Endpoint { url: "https://127.0.0.1:9".into(), ..good.clone() };
     let forged = endpoint::Endpoint { ca: Some(dir.path().join("certs/fra/s3/ca.crt")), ..good.clone() };
@@ -327,7 +325,7 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
     }
     ams.start().await;
     fra.start().await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     put(&here, "orders", "good", "goes on").await;
     let reasons = [
         ("wrong-keys", "CredentialsInvalid"),
@@ -355,12 +353,12 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
     // Mended, it goes on by itself.
     fra.peer("stranger", &good, "Auto");
     fra.drained("wrong-keys").await;
-    ams.s3().client().await.create_bucket().bucket("nowhere").send().await.expect("make the bucket");
+    ams.access().client().await.create_bucket().bucket("nowhere").send().await.expect("make the bucket");
     fra.stopped_by("missing", "TargetNotVersioned").await;
     let enabled = aws_sdk_s3::types::VersioningConfiguration::builder()
         .status(aws_sdk_s3::types::BucketVersioningStatus::Enabled)
         .build();
-    let there = ams.s3().client().await;
+    let there = ams.access().client().await;
     there.put_bucket_versioning().bucket("nowhere").versioning_configuration(enabled).send().await.expect("enable");
     fra.drained("missing").await;
     assert_eq!(read(&there, "nowhere").await.len(), 1);
@@ -375,7 +373,7 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metadata_of_full_size_travels_with_our_mark_in_a_tag() {
-    let mut pair = Pair::start("AWS").await;
+    let pair = Pair::start("AWS").await;
     let full = pair.here.put_object().bucket("orders").key("full").metadata("a", "y".repeat(2_047));
     let id = full.send().await.expect("S3 takes 2,048 bytes").version_id.expect("a version");
     pair.fra.drained("to-ams").await;

@@ -5,7 +5,8 @@
 use crate::external::rig::{Minio, ceph};
 use crate::foreign::endpoint::{Endpoint, purge, put, put_parts, read};
 use crate::foreign::plain::{all_ids, write_everything};
-use crate::foreign::site::{Rule, Site};
+use crate::foreign::site::Rule;
+use crate::process::Site;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use isthmus::report::LinkReport;
 use isthmus::store::s3::Dialect;
@@ -21,7 +22,7 @@ async fn sending(dir: &Path, endpoint: &Endpoint) -> (Site, String) {
     there.create_bucket().bucket(bucket).send().await.expect("make the bucket");
     let enabled = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
     there.put_bucket_versioning().bucket(bucket).versioning_configuration(enabled).send().await.expect("enable");
-    let mut fra = Site::write(dir, "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir, "fra", "{name: orders, versioning: true}");
     fra.peer("real", endpoint, "Auto");
     fra.rule(Rule { name: "to-real", bucket: "orders", peer: "real", target: bucket, more: "" });
     fra.start().await;
@@ -46,9 +47,9 @@ async fn minio_keeps_ids_and_order() {
 /// Both ends hold a key from before versioning. The target would store ours under the same ID as its own.
 async fn its_own_null_version_is_not_overwritten(endpoint: &Endpoint) {
     let dir = tempfile::tempdir().expect("make a directory");
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: false}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: false}");
     fra.start().await;
-    let (here, there) = (fra.s3().client().await, endpoint.client().await);
+    let (here, there) = (fra.access().client().await, endpoint.client().await);
     there.create_bucket().bucket("orders").send().await.expect("create the bucket");
     for (s3, key, content) in [(&there, "both", "theirs"), (&here, "both", "ours"), (&here, "only-here", "ours")] {
         s3.put_object().bucket("orders").key(key).body(content.as_bytes().to_vec().into()).send().await.expect("put");
@@ -74,7 +75,7 @@ async fn keeps_ids_and_order(endpoint: Endpoint, dialect: &str) {
     let dir = tempfile::tempdir().expect("make a directory");
     let (fra, bucket) = sending(dir.path(), &endpoint).await;
     let bucket = bucket.as_str();
-    let (here, there) = (fra.s3().client().await, endpoint.client().await);
+    let (here, there) = (fra.access().client().await, endpoint.client().await);
     write_everything(&here).await;
     fra.drained("to-real").await;
     let link = fra.shows("to-real", "the dialect", |l| l.dialect.is_some()).await;
@@ -107,7 +108,7 @@ async fn to_other_users_ceph_is_any_s3() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (fra, bucket) = sending(dir.path(), &endpoint).await;
     let bucket = bucket.as_str();
-    let (here, there) = (fra.s3().client().await, endpoint.client().await);
+    let (here, there) = (fra.access().client().await, endpoint.client().await);
     let first = put(&here, "orders", "a", "first").await;
     put(&here, "orders", "a", "second").await;
     put_parts(&here, "orders", "large", &[5 << 20, 100]).await;
@@ -123,7 +124,7 @@ async fn to_other_users_ceph_is_any_s3() {
 /// MinIO holds `a/b` beside `a`, but shows it in no list.
 async fn hidden_versions_are_compared_and_purged(fra: &Site, there: &aws_sdk_s3::Client, bucket: &str) {
     verify(fra, &[]).await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     let hidden = here.list_object_versions().bucket("orders").prefix("a/b").send().await.expect("list");
     for (id, held) in [(hidden.versions()[0].version_id(), 200), (hidden.delete_markers()[0].version_id(), 405)] {
         let id = id.expect("an id");

@@ -1,14 +1,14 @@
-//! A test fixture that runs one site as a real process, writes its resources and reads its status.
+//! Sets up a [`Site`] whose peers are S3 endpoints, and observes its links.
 use crate::foreign::endpoint::Endpoint;
 use crate::process::files::{self, API};
-use crate::process::{self, Process};
+use crate::process::{self, Process, Site};
 use crate::wait;
 use anyhow::Context;
 use isthmus::certificate;
 use isthmus::cli::status;
 use isthmus::report::LinkReport;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 const ACCESS_KEY: &str = "writer";
@@ -16,14 +16,6 @@ const SECRET_KEY: &str = "a-secret-key-of-the-tests";
 const TRUST_DOMAIN: &str = "foreign.isthmus.dev";
 /// What everything here may take on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// A site in a directory of its own.
-pub struct Site {
-    pub name: String,
-    /// The CA of its S3 listener, where that speaks TLS.
-    ca: Option<PathBuf>,
-    process: Process,
-}
 
 /// How a rule differs from the plain one.
 #[derive(Clone, Copy, Default)]
@@ -36,16 +28,9 @@ pub struct Rule<'a> {
     pub more: &'a str,
 }
 
-impl std::ops::Deref for Site {
-    type Target = Process;
-    fn deref(&self) -> &Process {
-        &self.process
-    }
-}
-
 impl Site {
     /// Writes everything and starts nothing. `buckets`: the store's, as its configuration names them.
-    pub fn write(root: &Path, name: &str, buckets: &str) -> Site {
+    pub fn with_buckets(root: &Path, name: &'static str, buckets: &str) -> Site {
         let dir = root.join(name);
         let loopback: &[&str] = &["127.0.0.1", "localhost"];
         certificate::make(&root.join("certs"), TRUST_DOMAIN, &[(name, loopback)]).expect("make certificates");
@@ -57,16 +42,17 @@ impl Site {
             "store:\n  drives: [drives/0]\n  s3_listen: \"127.0.0.1:{port}\"\n  users:\n    - {{access_key: {ACCESS_KEY}, secret_key_file: secret-key}}\n  buckets: [{buckets}]\nrules_dir: rules\nrefs_dir: refs\njournal: journal.sqlite\npeer_listen: \"127.0.0.1:0\"\nadmin_listen: \"127.0.0.1:0\"\nports_file: ports.json\n"
         );
         fs::write(dir.join("site.yaml"), configuration).expect("write a file");
-        fs::write(dir.join("port"), port.to_string()).expect("write a file");
         let process = Process::new(&dir, &["site", "--config", "site.yaml"]).with_deadline(TIMEOUT);
-        Site { name: name.into(), ca: None, process }
+        Site::new(name, vec![process], [port, 0, 0], [ACCESS_KEY, SECRET_KEY])
     }
 
     /// The same with a certificate at its S3 listener.
-    pub fn over_tls(self) -> Site {
-        let folder = self.dir.join("../certs").join(&self.name).join("s3");
+    pub fn over_tls(mut self) -> Site {
+        let folder = self.dir.join("../certs").join(self.name).join("s3");
         self.edit("site.yaml", "store:\n", &format!("store:\n  s3_tls_dir: {}\n", folder.display()));
-        Site { ca: Some(folder.join("ca.crt")), ..self }
+        self.ca = Some(folder.join("ca.crt"));
+        self.endpoint = self.endpoint.replace("http:", "https:");
+        self
     }
 
     /// Writes a document; it takes effect live.
@@ -100,23 +86,6 @@ impl Site {
             "kind: ReplicationRule\nmetadata: {{name: {name}}}\nspec:\n  siteRef: {{name: {}}}\n  bucket: {bucket}\n  destinations: [{{peer: {peer}, bucket: {target}}}]\n{replicate}{more}",
             self.name
         ));
-    }
-
-    /// Its own S3 front door.
-    pub fn s3(&self) -> Endpoint {
-        let port = fs::read_to_string(self.dir.join("port")).expect("it was written");
-        Endpoint {
-            url: format!("{}://127.0.0.1:{port}", if self.ca.is_some() { "https" } else { "http" }),
-            access_key: ACCESS_KEY.into(),
-            secret_key: SECRET_KEY.into(),
-            ca: self.ca.clone(),
-        }
-    }
-
-    /// Starts the process and waits until it shows its status.
-    pub async fn start(&mut self) {
-        self.spawn();
-        self.until_status("it has started", |_| true).await;
     }
 
     /// Waits until the link of a rule shows this.

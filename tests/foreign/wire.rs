@@ -1,7 +1,8 @@
 //! Tests against a mock S3 target that records requests. Like MinIO, RustFS and Ceph RGW, it preserves source version
 //! IDs when they are sent in its dialect.
 use crate::foreign::endpoint::{Endpoint, delete, purge, put, put_parts, tag};
-use crate::foreign::site::{Rule, Site};
+use crate::foreign::site::Rule;
+use crate::process::Site;
 use base64::Engine;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -310,11 +311,11 @@ fn uuid(id: &str) -> String {
 async fn sent_to(kind: Kind, dialect: &str) -> (Arc<StandIn>, Vec<String>) {
     let (stand_in, endpoint) = StandIn::start(kind).await;
     let dir = tempfile::tempdir().expect("make a directory");
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     fra.peer("far", &endpoint, "Auto");
     fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
     fra.start().await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     let object = put(&here, "orders", "object", "bytes").await;
     let parts = put_parts(&here, "orders", "parts", &[5 << 20, 10]).await;
     let marker = delete(&here, "orders", "object").await;
@@ -387,10 +388,10 @@ async fn ceph_is_given_the_id_and_an_acl_for_the_bucket_owner() {
 async fn tags_that_an_upload_in_parts_has_lost_are_set_after_it() {
     let (stand_in, endpoint) = StandIn::start(Kind::Ceph).await;
     let dir = tempfile::tempdir().expect("make a directory");
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     fra.peer("far", &endpoint, "Auto");
     fra.start().await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     let id = put_parts(&here, "orders", "parts", &[10]).await;
     tag(&here, "orders", "parts", &id, "before it is sent").await;
     fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
@@ -406,7 +407,7 @@ async fn tags_that_an_upload_in_parts_has_lost_are_set_after_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_link_and_says_so() {
     let dir = tempfile::tempdir().expect("make a directory");
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     let mut all = Vec::new();
     for (name, ill) in [("good", None), ("drops", Some(Ill::DropsMetadata)), ("expired", Some(Ill::Expired))] {
         let (stand_in, endpoint) = StandIn::start(Kind::Ceph).await;
@@ -417,7 +418,7 @@ async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_lin
         all.push(stand_in);
     }
     fra.start().await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     for name in ["good", "drops", "expired"] {
         put(&here, "orders", &format!("{name}/key"), "bytes").await;
     }
@@ -436,11 +437,11 @@ async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_lin
 /// `fra` sends `orders` to a stand-in for MinIO.
 async fn at_minio(dir: &std::path::Path) -> (Arc<StandIn>, Site) {
     let (stand_in, endpoint) = StandIn::start(Kind::MinIO).await;
-    let mut fra = Site::write(dir, "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir, "fra", "{name: orders, versioning: true}");
     fra.peer("far", &endpoint, "Auto");
     fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
     fra.start().await;
-    put(&fra.s3().client().await, "orders", "before", "bytes").await;
+    put(&fra.access().client().await, "orders", "before", "bytes").await;
     fra.drained("to-far").await;
     (stand_in, fra)
 }
@@ -450,7 +451,7 @@ async fn at_minio(dir: &std::path::Path) -> (Arc<StandIn>, Site) {
 async fn what_a_target_does_not_keep_or_not_allow_yet_waits_and_arrives_once() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, fra) = at_minio(dir.path()).await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     for (ill, reason) in [(Ill::NotYetVersioned, "TargetNotVersioned"), (Ill::Denied, "AccessDenied")] {
         *stand_in.ill.lock().unwrap() = Some(ill);
         let mut ids = vec![put(&here, "orders", reason, "first").await, put(&here, "orders", reason, "second").await];
@@ -486,7 +487,7 @@ async fn a_target_that_denies_unsigned_bodies_gets_signed_ones() {
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, fra) = at_minio(dir.path()).await;
     *stand_in.ill.lock().unwrap() = Some(Ill::NeedsSignedBodies);
-    let id = put(&fra.s3().client().await, "orders", "medium", &"x".repeat(300 << 10)).await;
+    let id = put(&fra.access().client().await, "orders", "medium", &"x".repeat(300 << 10)).await;
     fra.shows("to-far", "the object", |_| stand_in.ids().contains(&uuid(&id))).await;
     assert_eq!(stand_in.said("medium", Method::PUT).len(), 2);
 }
@@ -532,11 +533,11 @@ async fn a_part_that_a_distant_target_throttles_is_sent_again_in_the_same_attemp
     let dir = tempfile::tempdir().expect("make a directory");
     let (stand_in, endpoint) = StandIn::start(Kind::MinIO).await;
     *stand_in.ill.lock().unwrap() = Some(Ill::Distant);
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     fra.peer("far", &endpoint, "Auto");
     fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
     fra.start().await;
-    let id = put_parts(&fra.s3().client().await, "orders", "parts", &[5 << 20, 10]).await;
+    let id = put_parts(&fra.access().client().await, "orders", "parts", &[5 << 20, 10]).await;
     fra.shows("to-far", "the object", |_| stand_in.ids().contains(&uuid(&id))).await;
     let count =
         |method| stand_in.said("parts", method).iter().filter(|said| said.query.contains_key("uploadId")).count();

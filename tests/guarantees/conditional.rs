@@ -1,8 +1,9 @@
 //! Conditional writes with a deciding site. `fra` decides, so the writes at `ams` are forwarded.
 use super::decided_by;
 use super::s3::{self, BUCKET, Failure, MIB, content, download, settled, status};
-use super::sites::{Layout, Site, Sites};
+use super::sites::Sites;
 use crate::local::cores;
+use crate::process::{Layout, Site};
 use aws_sdk_s3::types::{
     DefaultRetention, ObjectLockConfiguration, ObjectLockEnabled, ObjectLockRetentionMode, ObjectLockRule,
     ServerSideEncryption,
@@ -20,8 +21,8 @@ const OTHER_ETAG: &str = "\"0123456789abcdef0123456789abcdef\"";
 pub async fn race(sites: &Sites, key: &str, size: usize) {
     let write = async |(number, site): (usize, &Site)| {
         let body = content(&format!("writer {number}"), size);
-        let created = site.create(key, &body).await;
-        let (read, listed) = tokio::join!(download(site.get(key)), site.keys(key));
+        let created = site.orders().create(key, &body).await;
+        let (read, listed) = tokio::join!(download(site.orders().get(key)), site.orders().keys(key));
         assert!(listed.iter().any(|it| it == key), "{key} is not listed at {}", site.name);
         (created.map(|id| (id, body)), read.expect("the winner is readable"))
     };
@@ -30,7 +31,7 @@ pub async fn race(sites: &Sites, key: &str, size: usize) {
     assert_eq!(winners.len(), 1, "the number of writers that created {key}");
     assert!(results.iter().all(|(_, read)| read == winners[0]), "a writer read another version of {key}");
     for site in &sites.all {
-        assert_eq!(site.versions(key).await, BTreeSet::from([winners[0].0.clone()]), "{key} at {}", site.name);
+        assert_eq!(site.orders().versions(key).await, BTreeSet::from([winners[0].0.clone()]), "{key} at {}", site.name);
     }
 }
 
@@ -43,7 +44,7 @@ async fn etag(site: &Site, key: &str) -> String {
 async fn assert_both_have(sites: &Sites, key: &str, id: Option<String>, body: &[u8]) {
     let id = id.expect("a version ID");
     for site in sites.pair() {
-        site.assert_has(key, &id, body).await;
+        site.orders().assert_has(key, &id, body).await;
     }
 }
 
@@ -51,13 +52,15 @@ async fn forward_puts(sites: &Sites) {
     let [_, ams] = sites.pair();
     for size in [0, 4096, 3 * MIB, 20 * MIB] {
         let (key, body) = (format!("put/{size}"), content("first", size));
-        assert_both_have(sites, &key, ams.create(&key, &body).await, &body).await;
+        assert_both_have(sites, &key, ams.orders().create(&key, &body).await, &body).await;
     }
     let (key, body) = ("put/4096", content("second", 100));
-    assert_eq!(ams.create(key, &content("late", 3 * MIB)).await, None);
+    assert_eq!(ams.orders().create(key, &content("late", 3 * MIB)).await, None);
     let replace = async |key: &str, etag: &str| {
-        settled(async || ams.put(key, &body).if_match(etag).tagging("team=data").metadata("job", "7").send().await)
-            .await
+        settled(async || {
+            ams.orders().put(key, &body).if_match(etag).tagging("team=data").metadata("job", "7").send().await
+        })
+        .await
     };
     assert_eq!(status(replace(key, OTHER_ETAG).await), 412);
     assert_eq!(status(replace("put/missing", OTHER_ETAG).await), 404);
@@ -65,9 +68,9 @@ async fn forward_puts(sites: &Sites) {
     assert_both_have(sites, key, replace(key, &first).await.unwrap().version_id, &body).await;
     assert_eq!(status(replace(key, &first).await), 412);
     for site in sites.pair() {
-        assert_eq!(site.tags(key).await, "team=data");
-        assert_eq!(settled(async || site.get(key).send().await).await.unwrap().metadata.unwrap()["job"], "7");
-        assert_eq!(site.versions(key).await.len(), 2);
+        assert_eq!(site.orders().tags(key).await, "team=data");
+        assert_eq!(settled(async || site.orders().get(key).send().await).await.unwrap().metadata.unwrap()["job"], "7");
+        assert_eq!(site.orders().versions(key).await.len(), 2);
     }
 }
 
@@ -75,7 +78,7 @@ async fn forward_copies(sites: &Sites) {
     let [_, ams] = sites.pair();
     for size in [0, 4096, 3 * MIB] {
         let (key, body) = (format!("copy/{size}"), content("source", size));
-        ams.write_object("source", &body).await;
+        ams.orders().write_object("source", &body).await;
         let copy = ams.s3.copy_object().bucket(BUCKET).key(&key).copy_source(format!("{BUCKET}/source"));
         let create = async || settled(async || copy.clone().if_none_match("*").send().await).await;
         assert_both_have(sites, &key, create().await.unwrap().version_id, &body).await;
@@ -86,17 +89,17 @@ async fn forward_copies(sites: &Sites) {
 async fn forward_multipart_uploads(sites: &Sites) {
     let [fra, ams] = sites.pair();
     let (key, parts) = ("multipart", [content("one", 5 * MIB), content("two", 1000)]);
-    let complete = ams.upload(key, &parts).await.if_none_match("*");
+    let complete = ams.orders().upload(key, &parts).await.if_none_match("*");
     let completed = settled(async || complete.clone().send().await).await.unwrap();
     assert_both_have(sites, key, completed.version_id, &parts.concat()).await;
     assert_eq!(Some(etag(fra, key).await), completed.e_tag);
 
     let part = content("other", 1000);
-    let complete = ams.upload(key, std::slice::from_ref(&part)).await;
+    let complete = ams.orders().upload(key, std::slice::from_ref(&part)).await;
     assert_eq!(status(settled(async || complete.clone().if_none_match("*").send().await).await), 412);
     // Under a deciding site, a 412 ends the upload.
     assert_eq!(status(settled(async || complete.clone().send().await).await), 404);
-    let complete = ams.upload(key, std::slice::from_ref(&part)).await;
+    let complete = ams.orders().upload(key, std::slice::from_ref(&part)).await;
     let replaced = settled(async || complete.clone().set_if_match(completed.e_tag.clone()).send().await).await;
     assert_both_have(sites, key, replaced.unwrap().version_id, &part).await;
 }
@@ -104,15 +107,15 @@ async fn forward_multipart_uploads(sites: &Sites) {
 async fn forward_deletes(sites: &Sites) {
     let [_, ams] = sites.pair();
     let key = "deleted";
-    ams.write_object(key, &content(key, 10)).await;
+    ams.orders().write_object(key, &content(key, 10)).await;
     let delete = async |etag: &str| {
         settled(async || ams.s3.delete_object().bucket(BUCKET).key(key).if_match(etag).send().await).await
     };
     assert_eq!(status(delete(OTHER_ETAG).await), 412);
     let marker = delete(&etag(ams, key).await).await.unwrap().version_id.unwrap();
     for site in sites.pair() {
-        assert_eq!(status(download(site.get(key)).await), 404);
-        assert!(site.versions(key).await.contains(&marker));
+        assert_eq!(status(download(site.orders().get(key)).await), 404);
+        assert!(site.orders().versions(key).await.contains(&marker));
     }
 }
 
@@ -121,7 +124,8 @@ async fn forward_encrypted_objects(sites: &Sites) {
     let [secret, md5] = CUSTOMER_KEY;
     for size in [0, 4096, 3 * MIB] {
         let (key, body) = (format!("sse-s3/{size}"), content("secret", size));
-        let put = || ams.put(&key, &body).if_none_match("*").server_side_encryption(ServerSideEncryption::Aes256);
+        let put =
+            || ams.orders().put(&key, &body).if_none_match("*").server_side_encryption(ServerSideEncryption::Aes256);
         assert_both_have(sites, &key, settled(async || put().send().await).await.unwrap().version_id, &body).await;
         for site in sites.pair() {
             let head = settled(async || site.s3.head_object().bucket(BUCKET).key(&key).send().await).await;
@@ -129,13 +133,13 @@ async fn forward_encrypted_objects(sites: &Sites) {
         }
 
         let key = format!("sse-c/{size}");
-        let put = || ams.put(&key, &body).sse_customer_algorithm("AES256").sse_customer_key(secret);
+        let put = || ams.orders().put(&key, &body).sse_customer_algorithm("AES256").sse_customer_key(secret);
         let created = settled(async || put().sse_customer_key_md5(md5).if_none_match("*").send().await).await;
         let expected = (created.unwrap().version_id.unwrap(), body);
         for site in sites.pair() {
-            let get = site.get(&key).sse_customer_algorithm("AES256").sse_customer_key(secret);
+            let get = site.orders().get(&key).sse_customer_algorithm("AES256").sse_customer_key(secret);
             assert!(download(get.sse_customer_key_md5(md5)).await.unwrap() == expected, "{key} at {}", site.name);
-            assert_eq!(status(download(site.get(&key)).await), 400);
+            assert_eq!(status(download(site.orders().get(&key)).await), 400);
         }
     }
 }
@@ -172,7 +176,7 @@ async fn a_forwarded_write_gets_the_default_retention_of_either_site_at_both() {
             let put = site.s3.put_object_lock_configuration().bucket(BUCKET).object_lock_configuration(lock.build());
             settled(async || put.clone().send().await).await.unwrap();
         }
-        let id = ams.create(key, &content(key, 100)).await.unwrap();
+        let id = ams.orders().create(key, &content(key, 100)).await.unwrap();
         let retention = async |site: &Site| {
             let get = async || site.s3.get_object_retention().bucket(BUCKET).key(key).send().await;
             settled(get).await.ok()?.retention
@@ -209,12 +213,12 @@ async fn a_conditional_write_sees_the_earlier_unconditional_writes_of_its_own_si
     let [_, ams] = sites.pair();
     for round in 0..10 {
         let body = content(&format!("holder {round}"), 100);
-        assert!(ams.create("lock", &body).await.is_some(), "the lock was released before round {round}");
-        ams.delete("lock").await;
+        assert!(ams.orders().create("lock", &body).await.is_some(), "the lock was released before round {round}");
+        ams.orders().delete("lock").await;
     }
     // A small forwarded write could overtake a large replicated one.
-    ams.write_object("large", &content("large", 3 * MIB)).await;
-    assert_eq!(ams.create("large", &content("small", 10)).await, None);
+    ams.orders().write_object("large", &content("large", 3 * MIB)).await;
+    assert_eq!(ams.orders().create("large", &content("small", 10)).await, None);
     sites.verify().await;
 }
 
@@ -223,29 +227,29 @@ async fn only_conditional_writes_fail_while_the_deciding_site_is_down() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
     let body = content("body", 100);
-    let before = ams.create("before", &body).await.unwrap();
+    let before = ams.orders().create("before", &body).await.unwrap();
     fra.kill().await;
     ams.until("a write finds no connection", async || {
-        let written = ams.put("during", &body).if_none_match("*").send().await.map_err(Failure::from);
+        let written = ams.orders().put("during", &body).if_none_match("*").send().await.map_err(Failure::from);
         written.is_err_and(|failure| failure.message.contains("site fra is unreachable"))
     })
     .await;
     assert_ne!(ams.guarantee().await.conditional_writes.and_then(|state| state.works), Some(true));
     ams.until_reason(|it| it.conditional_writes, "DecidingSiteUnreachable").await;
 
-    let failure = Failure::from(ams.put("during", &body).if_none_match("*").send().await.unwrap_err());
+    let failure = Failure::from(ams.orders().put("during", &body).if_none_match("*").send().await.unwrap_err());
     assert!(failure.status == 503 && failure.message.contains("deciding site"), "{failure:?}");
     let delete = ams.s3.delete_object().bucket(BUCKET).key("before").if_match(etag(ams, "before").await);
     assert_eq!(status(delete.send().await), 503);
-    let plain = ams.write_object("plain", &body).await;
-    ams.assert_has("plain", &plain, &body).await;
-    ams.assert_has("before", &before, &body).await;
-    assert_eq!(ams.keys("").await, ["before", "plain"]);
+    let plain = ams.orders().write_object("plain", &body).await;
+    ams.orders().assert_has("plain", &plain, &body).await;
+    ams.orders().assert_has("before", &before, &body).await;
+    assert_eq!(ams.orders().keys("").await, ["before", "plain"]);
 
-    fra.start();
+    fra.spawn_all();
     sites.until_ready().await;
-    assert!(ams.create("during", &body).await.is_some());
-    assert_eq!(ams.create("plain", &content("late", 10)).await, None);
+    assert!(ams.orders().create("during", &body).await.is_some());
+    assert_eq!(ams.orders().create("plain", &content("late", 10)).await, None);
     sites.verify().await;
 }
 
@@ -255,7 +259,7 @@ async fn forwarding_gives_a_restricted_user_no_further_permission() {
     let sites = Sites::start(decided_by("fra")).await;
     let [_, ams] = sites.pair();
     let body = content("body", 100);
-    let id = ams.create("private", &body).await;
+    let id = ams.orders().create("private", &body).await;
     let tag = etag(ams, "private").await;
     let put =
         |client: &aws_sdk_s3::Client, key: &str| client.put_object().bucket(BUCKET).key(key).body(body.clone().into());
@@ -276,6 +280,6 @@ async fn forwarding_gives_a_restricted_user_no_further_permission() {
     assert_eq!(status(settled(async || put(&uploader, "inbox/own").if_none_match("*").send().await).await), 200);
     assert_both_have(&sites, "private", id, &body).await;
     for site in sites.pair() {
-        assert_eq!(site.keys("").await, ["inbox/own", "private"]);
+        assert_eq!(site.orders().keys("").await, ["inbox/own", "private"]);
     }
 }

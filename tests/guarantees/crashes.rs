@@ -1,5 +1,6 @@
 //! A task that dies ends its process, and the site reports that after the restart.
-use super::sites::{Layout, Sites};
+use super::sites::Sites;
+use crate::process::Layout;
 use serde_json::json;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ async fn crash(layout: Layout, worker: &str, reason: &str) {
     assert!(process.take_panic().unwrap().contains("a test has asked"));
 
     process.set(PANICKING, "");
-    site.start();
+    site.spawn_all();
     let record = process.config().with_added_extension("crashed");
     let remedy = format!("delete {}", record.display());
     let is_reported = |report: &isthmus::report::SiteReport| {
@@ -56,7 +57,7 @@ async fn a_panic_fails_the_test_even_if_the_log_is_gone() {
     let mut sites = Sites::write(&[Layout::OneProcess; 2], json!({})).await;
     let site = sites.all.remove(0);
     site.set(PANICKING, "health/journal");
-    site.start();
+    site.spawn_all();
     site.ended().await;
     std::fs::remove_file(site.dir.join("log")).unwrap();
     assert!(catch_unwind(AssertUnwindSafe(move || drop(site))).is_err());

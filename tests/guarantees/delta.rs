@@ -1,9 +1,10 @@
 //! The `deltalake` Python package appends to one table at both sites, while the sites are killed in turn.
 //! `ISTHMUS_COMMITS` sets the number of commits.
 use super::s3::{BUCKET, download};
-use super::sites::{DEADLINE, Site, Sites};
+use super::sites::{DEADLINE, Sites};
 use super::{client_command, client_options, installed, size};
 use crate::local::cores;
+use crate::process::Site;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,9 +33,9 @@ async fn output(mut command: Command) -> String {
 
 /// Whether a site has the data files of a commit. It waits for a site that is down, but not for replication.
 async fn has_data_files(site: &Site, commit: &str) -> bool {
-    let files = site.keys(&format!("table/commit={commit}/")).await;
+    let files = site.orders().keys(&format!("table/commit={commit}/")).await;
     for file in &files {
-        if !download(site.get(file)).await.is_ok_and(|(_, data)| data.ends_with(b"PAR1")) {
+        if !download(site.orders().get(file)).await.is_ok_and(|(_, data)| data.ends_with(b"PAR1")) {
             return false;
         }
     }
@@ -50,7 +51,7 @@ async fn deltalake_with_a_writer_at_each_site_keeps_every_acknowledged_commit_th
     let sites = Sites::start(client_options()).await;
     let [fra, ams] = sites.pair();
     output(script(&python, fra, &["create"])).await;
-    ams.until("the table is replicated", async || !ams.keys("table/_delta_log/").await.is_empty()).await;
+    ams.until("the table is replicated", async || !ams.orders().keys("table/_delta_log/").await.is_empty()).await;
 
     let (acknowledged, unreadable) = (RefCell::new(BTreeSet::new()), RefCell::new(Vec::new()));
     let write = async |site: &Site| {
@@ -74,7 +75,7 @@ async fn deltalake_with_a_writer_at_each_site_keeps_every_acknowledged_commit_th
             if count % interval == 0 && count < 2 * each {
                 let victim = [fra, ams][kills % 2];
                 victim.kill().await;
-                victim.start();
+                victim.spawn_all();
                 kills += 1;
             }
         }

@@ -1,7 +1,7 @@
 //! Replication over pooled connections between real processes, and what the operator sees of it.
 use super::s3::{BUCKET, MIB, content};
-use super::sites::{Layout, Site, Sites};
-use crate::process;
+use super::sites::Sites;
+use crate::process::{self, Layout, Site};
 use aws_sdk_s3::types::ServerSideEncryption;
 use serde_json::{Value as Json, json};
 
@@ -18,19 +18,20 @@ async fn objects_of_every_kind_reach_two_distant_sites_through_a_kill() {
     let mut written = Vec::new();
     for (key, size) in [("inline", 300_000), ("streamed", 3 * MIB), ("chunked", 20 * MIB)] {
         let body = content(key, size);
-        written.push((key.to_owned(), fra.write_object(key, &body).await, body.clone()));
+        written.push((key.to_owned(), fra.orders().write_object(key, &body).await, body.clone()));
         let key = format!("encrypted/{key}");
-        let encrypted = fra.put(&key, &body).server_side_encryption(ServerSideEncryption::Aes256).send().await.unwrap();
+        let encrypted =
+            fra.orders().put(&key, &body).server_side_encryption(ServerSideEncryption::Aes256).send().await.unwrap();
         written.push((key, encrypted.version_id.unwrap(), body));
     }
     fra.until("a pool is open", async || transport(fra).await["connections"].as_u64() > Some(2)).await;
     ams.kill().await;
-    ams.start();
+    ams.spawn_all();
     for peer in &sites.all[1..] {
         fra.until_succeeds(&format!("explain --peer {}", peer.name)).await;
         peer.until_serving().await;
         for (key, version, body) in &written {
-            peer.assert_has(key, version, body).await;
+            peer.orders().assert_has(key, version, body).await;
         }
     }
 }
@@ -44,13 +45,13 @@ async fn a_link_can_be_measured_and_a_configured_limit_holds_and_is_named() {
     assert!(measured.starts_with("MEASURED") && measured.contains("\nLimited by"), "{measured}");
     let explained = process::text(&fra.cli(&["explain", "--peer", "ams"]).await);
     assert!(explained.contains("\nBacklog sent in"), "{explained}");
-    assert!(fra.run("explain --peer nobody --measure").await.unwrap_err().contains("not a peer site"));
+    assert!(fra.run_failing("explain --peer nobody --measure").await.contains("not a peer site"));
 
     sites.set_options(fra, &json!({"bandwidthLimit": "200Ki"}));
     let body = content("slow", 8 * MIB);
     fra.until("the limit applies", async || {
-        if fra.run("explain --peer ams").await.is_ok() {
-            fra.write_object("slow", &body).await;
+        if fra.try_run("explain --peer ams").await.0 == 0 {
+            fra.orders().write_object("slow", &body).await;
         }
         let report = transport(fra).await;
         let is_within = report["sent_bytes_per_second"].as_f64().is_some_and(|rate| (1e5..3e5).contains(&rate));
@@ -66,21 +67,21 @@ async fn a_new_write_overtakes_the_existing_objects_of_a_new_rule() {
     let sites = Sites::write(&[Layout::OneProcess; 2], json!({})).await;
     let [fra, ams] = sites.pair();
     std::fs::remove_file(fra.dir.join(format!("rules/ReplicationRule-{BUCKET}.yaml"))).unwrap();
-    sites.all.iter().for_each(Site::start);
+    sites.all.iter().for_each(Site::spawn_all);
     sites.until_ready().await;
     for number in 0..60 {
-        fra.write_object(&format!("old/{number}"), &content("old", 20_000)).await;
+        fra.orders().write_object(&format!("old/{number}"), &content("old", 20_000)).await;
     }
     sites.set_options(fra, &json!({"destinations": [{"peer": "ams", "bandwidthLimit": "20Ki"}]}));
-    ams.until("the backfill has begun", async || !ams.keys("old/").await.is_empty()).await;
-    fra.write_object("new", &content("new", 100)).await;
-    ams.until("the new object is there", async || !ams.keys("new").await.is_empty()).await;
-    assert!(ams.keys("old/").await.len() < 60);
+    ams.until("the backfill has begun", async || !ams.orders().keys("old/").await.is_empty()).await;
+    fra.orders().write_object("new", &content("new", 100)).await;
+    ams.until("the new object is there", async || !ams.orders().keys("new").await.is_empty()).await;
+    assert!(ams.orders().keys("old/").await.len() < 60);
 
     fra.kill().await;
     sites.set_options(fra, &json!({}));
-    fra.start();
-    ams.until("the backfill is complete", async || ams.keys("old/").await.len() == 60).await;
+    fra.spawn_all();
+    ams.until("the backfill is complete", async || ams.orders().keys("old/").await.len() == 60).await;
     fra.until_succeeds("explain --peer ams").await;
 }
 
@@ -98,15 +99,15 @@ async fn the_limits_of_the_peer_and_the_site_are_named() {
         let limited = format!("spec:\n  {setting}\n");
         fra.edit(file, "spec:\n", &limited);
         fra.until(limit, async || {
-            futures::future::join_all(["a", "b", "c", "d"].map(|key| fra.write_object(key, &body))).await;
+            futures::future::join_all(["a", "b", "c", "d"].map(|key| fra.orders().write_object(key, &body))).await;
             transport(fra).await["limit"] == limit
         })
         .await;
         fra.edit(file, &limited, "spec:\n");
     }
-    fra.run(&format!("suspend --rule {BUCKET}")).await.unwrap();
+    fra.run(&format!("suspend --rule {BUCKET}"), 0).await;
     fra.until("a backlog that is not sent has no known limit", async || {
-        fra.write_object("waits", &body).await;
+        fra.orders().write_object("waits", &body).await;
         let report = transport(fra).await;
         report["limit"] == "unknown" && report["backlog_seconds"].is_null()
     })
@@ -119,7 +120,7 @@ async fn a_measurement_stops_on_ctrl_c_and_says_when_the_peer_is_down() {
     let sites = Sites::write(&[Layout::OneProcess; 2], json!({})).await;
     let [fra, ams] = sites.pair();
     fra.edit("rules/site.yaml", "spec:\n", "spec:\n  bandwidthLimit: 500Ki\n");
-    sites.all.iter().for_each(Site::start);
+    sites.all.iter().for_each(Site::spawn_all);
     sites.until_ready().await;
     let rate = async || transport(fra).await["sent_bytes_per_second"].as_f64();
     let since = std::time::Instant::now();
@@ -133,5 +134,5 @@ async fn a_measurement_stops_on_ctrl_c_and_says_when_the_peer_is_down() {
 
     ams.kill().await;
     fra.until_status("the peer is down", |site| !site.peers[0].is_up).await;
-    assert!(fra.run("explain --peer ams --measure").await.unwrap_err().contains("UNREACHABLE  ams"));
+    assert!(fra.run_failing("explain --peer ams --measure").await.contains("UNREACHABLE  ams"));
 }

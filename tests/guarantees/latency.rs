@@ -24,7 +24,7 @@ async fn prints_the_latency_of_forwarded_and_synchronous_writes() {
     // The cases take turns, so that a change in the machine's load affects all alike.
     for round in 0..WARM_UP_ROUNDS + size("ISTHMUS_WRITES", 200) {
         for ((_, sites, is_conditional), samples) in cases.iter().zip(&mut samples) {
-            let put = sites.all[1].put(&format!("key/{round}"), &body);
+            let put = sites.all[1].orders().put(&format!("key/{round}"), &body);
             let put = put.set_if_none_match(is_conditional.then(|| "*".into()));
             let began = Instant::now();
             put.send().await.expect("write an object");

@@ -2,9 +2,10 @@
 use super::both_options;
 use super::conditional::{forward_every_kind_of_write, race};
 use super::s3::{MIB, content, status};
-use super::sites::{Layout, Site, Sites};
+use super::sites::Sites;
 use super::synchronous::change_and_check_the_peer;
 use crate::local::cores;
+use crate::process::{Layout, Site};
 use isthmus::report::guarantee::PEER_TOO_OLD;
 use serde_json::json;
 
@@ -29,8 +30,8 @@ async fn a_store_on_four_nodes_forwards_decides_and_replicates_synchronously() {
     let forward_and_race = async |from: &Site| {
         for size in [4096, 3 * MIB] {
             let (key, body) = (format!("{}/{size}", from.name), content("body", size));
-            let id = from.create(&key, &body).await.unwrap();
-            tokio::join!(fra.assert_has(&key, &id, &body), ams.assert_has(&key, &id, &body));
+            let id = from.orders().create(&key, &body).await.unwrap();
+            tokio::join!(fra.orders().assert_has(&key, &id, &body), ams.orders().assert_has(&key, &id, &body));
         }
         race(&sites, &format!("{}/race", from.name), 4096).await;
     };
@@ -52,16 +53,16 @@ async fn a_peer_of_a_release_without_the_options_is_reported_as_too_old() {
     let decides = json!({"decidingSite": "fra"});
     sites.set_options(fra, &json!({"conditionalWrites": decides, "synchronous": {"peers": "One", "timeout": "5s"}}));
     sites.set_options(ams, &json!({}));
-    sites.all.iter().for_each(Site::start);
+    sites.all.iter().for_each(Site::spawn_all);
     fra.until_reason(|it| it.conditional_writes, PEER_TOO_OLD).await;
     fra.until_reason(|it| it.synchronous, PEER_TOO_OLD).await;
 
     let body = content("body", 100);
-    assert_eq!(status(fra.put("synchronous", &body).send().await), 503, "an old peer cannot confirm a write");
+    assert_eq!(status(fra.orders().put("synchronous", &body).send().await), 503, "an old peer cannot confirm a write");
 
     sites.set_options(fra, &json!({"conditionalWrites": decides}));
-    let id = fra.write_object("plain", &body).await;
-    ams.until("the write arrives", async || ams.get("plain").send().await.is_ok()).await;
-    ams.assert_has("plain", &id, &body).await;
-    assert_eq!(status(fra.put("conditional", &body).if_none_match("*").send().await), 503);
+    let id = fra.orders().write_object("plain", &body).await;
+    ams.until("the write arrives", async || ams.orders().get("plain").send().await.is_ok()).await;
+    ams.orders().assert_has("plain", &id, &body).await;
+    assert_eq!(status(fra.orders().put("conditional", &body).if_none_match("*").send().await), 503);
 }

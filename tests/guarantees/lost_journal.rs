@@ -1,6 +1,7 @@
 //! Losing the journal neither ends a suspension nor releases the deletes that a brake holds.
 use super::s3::{BUCKET, content};
-use super::sites::{Layout, Site, Sites};
+use super::sites::Sites;
+use crate::process::{Layout, Site};
 use serde_json::json;
 
 async fn restart_without_journal(site: &Site) {
@@ -9,7 +10,7 @@ async fn restart_without_journal(site: &Site) {
     for suffix in ["wal", "shm"] {
         _ = std::fs::remove_file(site.dir.join(format!("journal.sqlite-{suffix}")));
     }
-    site.start();
+    site.spawn_all();
     site.until_ready_to_send().await;
 }
 
@@ -23,7 +24,8 @@ impl Site {
     }
 
     async fn until_listed(&self, prefix: &str, count: usize) {
-        self.until(&format!("{count} keys under {prefix}"), async || self.keys(prefix).await.len() == count).await;
+        self.until(&format!("{count} keys under {prefix}"), async || self.orders().keys(prefix).await.len() == count)
+            .await;
     }
 }
 
@@ -32,16 +34,16 @@ impl Site {
 async fn a_suspension_lasts_until_it_is_resumed() {
     let sites = Sites::start_as(&[Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
     let [fra, ams] = sites.pair();
-    fra.run("suspend --peer ams").await.unwrap();
+    fra.run("suspend --peer ams", 0).await;
     fra.until_status("the link is suspended", |report| report.links[0].state == "suspended").await;
-    fra.write_object("held", &content("body", 10)).await;
+    fra.orders().write_object("held", &content("body", 10)).await;
     restart_without_journal(fra).await;
     assert_eq!(fra.status().await.unwrap().links[0].state, "suspended");
-    assert!(ams.keys("").await.is_empty());
+    assert!(ams.orders().keys("").await.is_empty());
 
-    fra.run("resume --peer ams").await.unwrap();
+    fra.run("resume --peer ams", 0).await;
     restart_without_journal(fra).await;
-    fra.write_object("later", &content("body", 10)).await;
+    fra.orders().write_object("later", &content("body", 10)).await;
     ams.until_listed("", 2).await;
 }
 
@@ -52,25 +54,25 @@ async fn held_deletes_wait_until_they_are_released() {
     let sites = Sites::write(&[Layout::OneProcess; 2], brake).await;
     let [fra, ams] = sites.pair();
     let body = content("body", 10);
-    sites.all.iter().for_each(Site::start);
+    sites.all.iter().for_each(Site::spawn_all);
     fra.until_ready_to_send().await;
     for number in 0..5 {
-        fra.write_object(&format!("data/{number}"), &body).await;
+        fra.orders().write_object(&format!("data/{number}"), &body).await;
     }
     // The two deletes that are held would be too few to engage the brake again.
     for number in 0..5 {
         ams.until_listed("data/", 5 - number.min(3)).await;
-        fra.delete(&format!("data/{number}")).await;
+        fra.orders().delete(&format!("data/{number}")).await;
     }
     fra.until_status("the brake holds both", |report| report.links[0].braked_versions == 2).await;
     fra.stop().await;
     restart_without_journal(fra).await;
-    fra.write_object("other", &body).await;
+    fra.orders().write_object("other", &body).await;
     ams.until_listed("other", 1).await;
     assert!(fra.status().await.unwrap().links[0].braked_since.is_some());
-    assert_eq!(ams.keys("data/").await, ["data/3", "data/4"]);
+    assert_eq!(ams.orders().keys("data/").await, ["data/3", "data/4"]);
 
-    fra.run(&format!("release {BUCKET}")).await.unwrap();
+    fra.run(&format!("release {BUCKET}"), 0).await;
     ams.until_listed("data/", 0).await;
     fra.stop().await;
     restart_without_journal(fra).await;

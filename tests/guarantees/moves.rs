@@ -2,7 +2,8 @@
 use super::conditional::race;
 use super::decided_by;
 use super::s3::{Failure, content, settled, status};
-use super::sites::{Layout, PAUSE, ROUND_TRIP, Site, Sites};
+use super::sites::{PAUSE, ROUND_TRIP, Sites};
+use crate::process::{Layout, Site};
 use bytes::Bytes;
 use serde_json::json;
 use std::cell::{Cell, RefCell};
@@ -29,7 +30,7 @@ impl Counter {
 
     /// Returns the value and the ETag.
     async fn read(site: &Site) -> (u64, String) {
-        let object = settled(async || site.get(Self::KEY).send().await).await.expect("read the counter");
+        let object = settled(async || site.orders().get(Self::KEY).send().await).await.expect("read the counter");
         let body = object.body.collect().await.expect("read the counter").to_vec();
         (String::from_utf8_lossy(&body).parse().expect("a number"), object.e_tag.expect("an ETag"))
     }
@@ -38,7 +39,7 @@ impl Counter {
         while !self.is_stopped.get() {
             let (value, etag) = Self::read(site).await;
             let (next, began) = (value + 1, Instant::now());
-            let written = site.put(Self::KEY, &Bytes::from(next.to_string())).if_match(etag).send().await;
+            let written = site.orders().put(Self::KEY, &Bytes::from(next.to_string())).if_match(etag).send().await;
             match written.map_err(Failure::from) {
                 Ok(_) => assert!(self.acknowledged.borrow_mut().insert(next), "two writers wrote {next}"),
                 Err(Failure { status: 412, .. }) => {}
@@ -65,7 +66,7 @@ impl Counter {
 async fn under_load(sites: &Sites, steps: impl AsyncFnOnce(&Counter)) {
     let [fra, ams] = sites.pair();
     let counter = Counter::default();
-    ams.create(Counter::KEY, &Bytes::from("0")).await.expect("the key is new");
+    ams.orders().create(Counter::KEY, &Bytes::from("0")).await.expect("the key is new");
     let steps = Box::pin(async {
         counter.until_advanced_under(sites, "fra").await;
         steps(&counter).await;
@@ -117,25 +118,25 @@ async fn a_forced_takeover_fences_the_old_site_when_it_restarts() {
     let sites = Sites::start(decided_by("fra")).await;
     let [fra, ams] = sites.pair();
     let (body, other) = (content("body", 100), content("other", 100));
-    ams.create("before", &body).await.unwrap();
+    ams.orders().create("before", &body).await.unwrap();
     fra.kill().await;
     sites.set_network(LineState::Reset);
     ams.until_reason(|it| it.conditional_writes, "DecidingSiteUnreachable").await;
-    let refusal = ams.run("failover --peer fra --take-over").await.unwrap_err();
+    let refusal = ams.run_failing("failover --peer fra --take-over").await;
     assert!(refusal.contains("unreachable"), "{refusal}");
 
     ams.until_succeeds(FORCE).await;
-    assert_eq!(ams.create("before", &other).await, None);
-    let id = ams.create("after", &body).await.unwrap();
+    assert_eq!(ams.orders().create("before", &other).await, None);
+    let id = ams.orders().create("after", &body).await.unwrap();
 
     // The old site cannot know about the takeover yet, and its resources still name it.
-    fra.start();
+    fra.spawn_all();
     fra.until_serving().await;
-    assert_eq!(status(fra.put("after", &other).if_none_match("*").send().await), 503);
+    assert_eq!(status(fra.orders().put("after", &other).if_none_match("*").send().await), 503);
 
     sites.set_network(LineState::Up(ROUND_TRIP));
-    assert_eq!(fra.create("after", &other).await, None);
-    fra.assert_has("after", &id, &body).await;
+    assert_eq!(fra.orders().create("after", &other).await, None);
+    fra.orders().assert_has("after", &id, &body).await;
     fra.until_decided_by("ams").await;
     race(&sites, "race", 100).await;
     sites.verify().await;
@@ -152,7 +153,7 @@ async fn a_forced_takeover_fences_the_old_site_when_a_partition_ends() {
     // This is the risk of a forced takeover: a site that is only cut off still decides for its own clients.
     let mut ids = BTreeSet::new();
     for site in [fra, ams] {
-        ids.insert(site.create("contested", &content(site.name, 100)).await.unwrap());
+        ids.insert(site.orders().create("contested", &content(site.name, 100)).await.unwrap());
     }
 
     sites.set_network(LineState::Up(ROUND_TRIP));
@@ -160,13 +161,13 @@ async fn a_forced_takeover_fences_the_old_site_when_a_partition_ends() {
     race(&sites, "race", 100).await;
     sites.verify().await;
     for site in [fra, ams] {
-        assert_eq!(site.versions("contested").await, ids, "{} keeps both versions", site.name);
+        assert_eq!(site.orders().versions("contested").await, ids, "{} keeps both versions", site.name);
     }
 }
 
 /// Repeats a command until it is refused for this reason. It must never succeed.
 async fn until_refused(site: &Site, line: &str, why: &str) {
-    site.until(why, async || site.run(line).await.expect_err("the move is unsafe").contains(why)).await;
+    site.until(why, async || site.run_failing(line).await.contains(why)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,7 +177,7 @@ async fn a_suspended_link_is_reported_and_refuses_the_moves_that_would_wait_for_
     let [fra, ams] = sites.pair();
     let suspended = json!({"conditionalWrites": {"decidingSite": "fra"}, "suspend": true});
     sites.set_options(fra, &suspended);
-    sites.all.iter().for_each(Site::start);
+    sites.all.iter().for_each(Site::spawn_all);
     ams.until_serving().await;
     ams.until_reason(|it| it.conditional_writes, "DecidingSiteCannotSend").await;
     until_refused(ams, "failover --peer fra --take-over", "this site needs all writes first").await;
@@ -185,7 +186,7 @@ async fn a_suspended_link_is_reported_and_refuses_the_moves_that_would_wait_for_
 
     sites.set_options(ams, &suspended);
     ams.until_reason(|it| it.conditional_writes, "Suspended").await;
-    assert_eq!(status(ams.put("key", &content("key", 10)).if_none_match("*").send().await), 503);
+    assert_eq!(status(ams.orders().put("key", &content("key", 10)).if_none_match("*").send().await), 503);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -195,7 +196,7 @@ async fn a_move_leaves_other_rules_and_the_role_of_a_third_site_alone() {
     let sites = Sites::write(&[Layout::OneProcess; 3], under("orders/")).await;
     for site in &sites.all {
         sites.set_rule(site, "tables", &under("tables/"));
-        site.start();
+        site.spawn_all();
     }
     let until_decided_by = async |expected: [&str; 2]| {
         for site in &sites.all {

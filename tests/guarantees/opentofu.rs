@@ -1,9 +1,10 @@
 //! OpenTofu applies one configuration at both sites at once, with its state and lock file in the bucket, while the sites are
 //! killed in turn. `ISTHMUS_LOCK_ROUNDS` sets the number of rounds.
 use super::s3::{content, download};
-use super::sites::{DEADLINE, Site, Sites};
+use super::sites::{DEADLINE, Sites};
 use super::{client_command, client_options, installed, size};
 use crate::local::cores;
+use crate::process::Site;
 use std::fs;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,7 +43,7 @@ async fn opentofu_at_both_sites_never_holds_its_state_lock_twice_through_kills()
                 sleep(undisturbed * ((25 + round * 19) % 100) as u32 / 100).await;
                 let victim = [fra, ams][kills % 2];
                 victim.kill().await;
-                victim.start();
+                victim.spawn_all();
                 kills += 1;
             }
         };
@@ -60,10 +61,10 @@ async fn opentofu_at_both_sites_never_holds_its_state_lock_twice_through_kills()
         }
         sites.until_ready().await;
         // A kill can leave a lock that no client knows it has, which an operator removes with `tofu force-unlock`.
-        abandoned += usize::from(ams.create(LOCK, &content(&format!("probe {round}"), 20)).await.is_none());
-        fra.until("the lock has arrived", async || download(fra.get(LOCK)).await.is_ok()).await;
-        fra.delete(LOCK).await;
-        ams.until("the lock is gone", async || download(ams.get(LOCK)).await.is_err()).await;
+        abandoned += usize::from(ams.orders().create(LOCK, &content(&format!("probe {round}"), 20)).await.is_none());
+        fra.until("the lock has arrived", async || download(fra.orders().get(LOCK)).await.is_ok()).await;
+        fra.orders().delete(LOCK).await;
+        ams.until("the lock is gone", async || download(ams.orders().get(LOCK)).await.is_err()).await;
     }
     let (entries, overlaps) = (count("entries"), count("overlaps"));
     println!(

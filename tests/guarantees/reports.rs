@@ -1,7 +1,8 @@
 //! Tests what operators see: live drills on rules with the options, and conflicts between conditional writes without them.
 use super::s3::{BUCKET, content};
-use super::sites::{ROUND_TRIP, Site, Sites};
+use super::sites::{ROUND_TRIP, Sites};
 use super::{both_options, decided_by};
+use crate::process::Site;
 use isthmus::cli::socket;
 use isthmus::drill::report::{Report, Verdict};
 use isthmus::report::answer::ConflictReport;
@@ -57,7 +58,7 @@ async fn a_site_loss_drill_on_a_synchronous_rule_loses_nothing_and_forces_the_ro
     until_metric(ams, "rule_conditional_writes_available", "", 1).await;
     until_metric(ams, "rule_synchronous_available", "", 1).await;
     until_metric(ams, "rule_synchronous_degraded", "", 0).await;
-    ams.create("after", &content("after", 10)).await.unwrap();
+    ams.orders().create("after", &content("after", 10)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,8 +86,8 @@ async fn without_a_deciding_site_two_conditional_winners_are_a_conflict_of_their
     let sites = Sites::start(json!({})).await;
     sites.set_network(LineState::Reset);
     for site in sites.pair() {
-        site.create("lock", &content(site.name, 10)).await.unwrap();
-        site.put("plain", &content(site.name, 10)).send().await.unwrap();
+        site.orders().create("lock", &content(site.name, 10)).await.unwrap();
+        site.orders().put("plain", &content(site.name, 10)).send().await.unwrap();
     }
     sites.set_network(LineState::Up(ROUND_TRIP));
     let fra = sites.pair()[0];

@@ -1,7 +1,7 @@
 //! S3 requests for these tests. Most of them are repeated after a 503, which a busy machine can cause at any time. Any other
 //! response counts at once, so a version that arrives late is still noticed.
-use super::sites::{DEADLINE, PAUSE, Site};
-use crate::process::http;
+use super::sites::{DEADLINE, PAUSE};
+use crate::process::{Site, http};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
@@ -91,24 +91,37 @@ pub async fn download(request: GetObjectFluentBuilder) -> Result<(String, Bytes)
     .await
 }
 
+/// The bucket [`BUCKET`] at one site.
+#[derive(Clone, Copy)]
+pub struct Orders<'a> {
+    site: &'a str,
+    s3: &'a Client,
+}
+
 impl Site {
+    pub(super) fn orders(&self) -> Orders<'_> {
+        Orders { site: self.name, s3: &self.s3 }
+    }
+}
+
+impl Orders<'_> {
     /// Prepares a PutObject request.
-    pub fn put(&self, key: &str, body: &Bytes) -> PutObjectFluentBuilder {
+    pub fn put(self, key: &str, body: &Bytes) -> PutObjectFluentBuilder {
         self.s3.put_object().bucket(BUCKET).key(key).body(body.clone().into())
     }
 
     /// Prepares a GetObject request.
-    pub fn get(&self, key: &str) -> GetObjectFluentBuilder {
+    pub fn get(self, key: &str) -> GetObjectFluentBuilder {
         self.s3.get_object().bucket(BUCKET).key(key)
     }
 
     /// Writes an object unconditionally, and returns its version ID.
-    pub async fn write_object(&self, key: &str, body: &Bytes) -> String {
+    pub async fn write_object(self, key: &str, body: &Bytes) -> String {
         settled(async || self.put(key, body).send().await).await.expect(key).version_id.expect("a version ID")
     }
 
     /// Writes an object with `If-None-Match: *`. Returns its version ID, or `None` after a 412.
-    pub async fn create(&self, key: &str, body: &Bytes) -> Option<String> {
+    pub async fn create(self, key: &str, body: &Bytes) -> Option<String> {
         let mut attempts = 0;
         let result = settled(async || {
             attempts += 1;
@@ -122,18 +135,18 @@ impl Site {
                 let (id, stored) = download(self.get(key)).await.expect("the winner is readable after a 412");
                 (stored == *body).then_some(id)
             }
-            Err(failure) => panic!("cannot create {key} at {}: {failure:?}", self.name),
+            Err(failure) => panic!("cannot create {key} at {}: {failure:?}", self.site),
         }
     }
 
     /// Creates a delete marker, and returns its version ID.
-    pub async fn delete(&self, key: &str) -> String {
+    pub async fn delete(self, key: &str) -> String {
         let deleted = settled(async || self.s3.delete_object().bucket(BUCKET).key(key).send().await).await;
         deleted.expect(key).version_id.expect("a version ID")
     }
 
     /// Uploads the parts of a multipart upload, and prepares its completion.
-    pub async fn upload(&self, key: &str, parts: &[Bytes]) -> CompleteMultipartUploadFluentBuilder {
+    pub async fn upload(self, key: &str, parts: &[Bytes]) -> CompleteMultipartUploadFluentBuilder {
         let created = settled(async || self.s3.create_multipart_upload().bucket(BUCKET).key(key).send().await).await;
         let id = created.expect(key).upload_id.expect("an upload ID");
         let mut list = CompletedMultipartUpload::builder();
@@ -146,7 +159,7 @@ impl Site {
     }
 
     /// Lists the IDs of a key's versions and delete markers. There must be fewer than 1,000.
-    pub async fn versions(&self, key: &str) -> BTreeSet<String> {
+    pub async fn versions(self, key: &str) -> BTreeSet<String> {
         let list = async || self.s3.list_object_versions().bucket(BUCKET).prefix(key).send().await;
         let page = settled(list).await.expect("list versions");
         let objects = page.versions().iter().map(|it| (it.key(), it.version_id()));
@@ -155,22 +168,22 @@ impl Site {
     }
 
     /// Lists the keys below a prefix. There must be fewer than 1,000.
-    pub async fn keys(&self, prefix: &str) -> Vec<String> {
+    pub async fn keys(self, prefix: &str) -> Vec<String> {
         let page = settled(async || self.s3.list_objects_v2().bucket(BUCKET).prefix(prefix).send().await).await;
         page.expect("list objects").contents().iter().filter_map(|it| it.key.clone()).collect()
     }
 
     /// Returns the tags of an object as a query string.
-    pub async fn tags(&self, key: &str) -> String {
+    pub async fn tags(self, key: &str) -> String {
         let tags = settled(async || self.s3.get_object_tagging().bucket(BUCKET).key(key).send().await).await;
         tags.expect(key).tag_set.iter().map(|tag| format!("{}={}", tag.key, tag.value)).collect::<Vec<_>>().join("&")
     }
 
     /// Checks, without waiting for replication, that the latest version of a key has this ID and content.
-    pub async fn assert_has(&self, key: &str, id: &str, body: &[u8]) {
+    pub async fn assert_has(self, key: &str, id: &str, body: &[u8]) {
         let found = download(self.get(key)).await;
-        let (latest, stored) = found.unwrap_or_else(|failure| panic!("{key} at {}: {failure:?}", self.name));
-        assert_eq!(latest, id, "the latest version of {key} at {}", self.name);
-        assert!(stored == body, "{key} has other content at {}", self.name);
+        let (latest, stored) = found.unwrap_or_else(|failure| panic!("{key} at {}: {failure:?}", self.site));
+        assert_eq!(latest, id, "the latest version of {key} at {}", self.site);
+        assert!(stored == body, "{key} has other content at {}", self.site);
     }
 }

@@ -4,8 +4,7 @@
 //! The proxies run on the test's runtime. Give it worker threads, so that a busy client does not stall the network.
 use super::s3::{self, BUCKET, SECRET_KEY, WRITER};
 use crate::process::files::{self, Scratch};
-use crate::process::{self, Process, free_ports, tail};
-use aws_sdk_s3::Client;
+use crate::process::{Layout, Process, Site, free_ports, local};
 use isthmus::certificate;
 use isthmus::report::SiteReport;
 use isthmus::report::guarantee::{GuaranteeReport, OptionState};
@@ -14,7 +13,6 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 use test_support::latency::{LineState, Wire};
-use tokio::time::{Instant, sleep};
 
 /// The longest wait for something that must happen.
 pub const DEADLINE: Duration = Duration::from_secs(180);
@@ -24,32 +22,6 @@ pub const PAUSE: Duration = Duration::from_millis(100);
 pub const ROUND_TRIP: Duration = Duration::from_millis(50);
 const NAMES: [&str; 3] = ["fra", "ams", "nyc"];
 const TRUST_DOMAIN: &str = "guarantees.example";
-
-/// The processes of a site.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Layout {
-    /// One process with one drive.
-    OneProcess,
-    /// A replicator, and a store with four drives.
-    SeparateRoles,
-    /// A replicator, and a store on four nodes.
-    FourNodes,
-}
-
-pub struct Site {
-    pub name: &'static str,
-    /// The URL of the S3 endpoint.
-    pub endpoint: String,
-    /// A client with all permissions, which does not retry.
-    pub s3: Client,
-    peer_port: u16,
-    /// The first one has the admin socket. All have the same directory and log.
-    pub processes: Vec<Process>,
-}
-
-fn local(port: u16) -> String {
-    format!("127.0.0.1:{port}")
-}
 
 /// Returns a map with the fields of both maps.
 fn union(mut first: Json, second: &Json) -> Json {
@@ -78,114 +50,61 @@ fn store_section(dir: &Path, drives: &[usize], s3_port: u16) -> Json {
     })
 }
 
-impl std::ops::Deref for Site {
-    type Target = Process;
-    fn deref(&self) -> &Process {
-        &self.processes[0]
+/// Writes everything except the site's peers and its rule. The replicator of four nodes is a separate process, and the
+/// client does not retry.
+fn write_site(root: &Path, name: &'static str, layout: Layout) -> Site {
+    let dir = root.join(name);
+    let [s3_port, api_port, peer_port, admin_port] = free_ports();
+    files::write_site(&dir, name, TRUST_DOMAIN, &dir, [api_port, peer_port]);
+    fs::write(dir.join("secret-key"), SECRET_KEY).expect("write the secret key");
+    // Each site has another master key.
+    fs::write(dir.join("keys"), format!("first:{name}{}=\n", "A".repeat(40))).expect("write the master key");
+
+    let replicator = json!({"peer_listen": local(peer_port), "admin_listen": local(admin_port)});
+    let store = |section: Json, api_port: u16| {
+        let clients = [certificate::spiffe_id(TRUST_DOMAIN, name)];
+        let api = json!({"listen": local(api_port), "tls_dir": "store", "clients": clients});
+        json!({"origin": name, "store": section, "api": api, "admin_listen": local(0)})
+    };
+    let configurations = match layout {
+        Layout::OneProcess => {
+            vec![("site", union(replicator, &json!({"store": store_section(&dir, &[0], s3_port)})))]
+        }
+        Layout::SeparateRoles => {
+            vec![("replicator", replicator), ("store", store(store_section(&dir, &[0, 1, 2, 3], s3_port), api_port))]
+        }
+        Layout::FourNodes => {
+            let ports: [u16; 4] = free_ports();
+            let members = [0, 1, 2, 3].map(|node| json!({"name": format!("n{node}"), "address": local(ports[node])}));
+            // Clients and the replicator use different nodes, so at least one of them does not use the primary.
+            let node = |node: usize| {
+                let section = store_section(&dir, &[node], if node == 1 { s3_port } else { 0 });
+                let cluster = json!({"node": format!("n{node}"), "listen": local(ports[node]), "members": members});
+                let file = store(union(section, &json!({"parity": 2})), if node == 2 { api_port } else { 0 });
+                ("store", union(file, &json!({"cluster": cluster})))
+            };
+            [("replicator", replicator)].into_iter().chain((0..4).map(node)).collect()
+        }
+    };
+    let mut processes = Vec::new();
+    for (number, (role, configuration)) in configurations.into_iter().enumerate() {
+        let file = format!("{role}{number}.yaml");
+        fs::write(dir.join(&file), configuration.to_string()).expect("write a configuration");
+        processes.push(Process::new(&dir, &[role, "--config", &file]).with_deadline(DEADLINE));
     }
+    let mut site = Site::new(name, processes, [s3_port, peer_port, admin_port], [WRITER, SECRET_KEY]);
+    site.s3 = s3::client(&site.endpoint, WRITER);
+    site
 }
 
 impl Site {
-    /// Writes everything except the site's peers and its rule.
-    fn write(root: &Path, name: &'static str, layout: Layout) -> Site {
-        let dir = root.join(name);
-        let [s3_port, api_port, peer_port] = free_ports();
-        files::write_site(&dir, name, TRUST_DOMAIN, &dir, [api_port, peer_port]);
-        fs::write(dir.join("secret-key"), SECRET_KEY).expect("write the secret key");
-        // Each site has another master key.
-        fs::write(dir.join("keys"), format!("first:{name}{}=\n", "A".repeat(40))).expect("write the master key");
-
-        let replicator = json!({"peer_listen": local(peer_port), "admin_listen": local(0)});
-        let store = |section: Json, api_port: u16| {
-            let clients = [certificate::spiffe_id(TRUST_DOMAIN, name)];
-            let api = json!({"listen": local(api_port), "tls_dir": "store", "clients": clients});
-            json!({"origin": name, "store": section, "api": api, "admin_listen": local(0)})
-        };
-        let configurations = match layout {
-            Layout::OneProcess => {
-                vec![("site", union(replicator, &json!({"store": store_section(&dir, &[0], s3_port)})))]
-            }
-            Layout::SeparateRoles => {
-                vec![
-                    ("replicator", replicator),
-                    ("store", store(store_section(&dir, &[0, 1, 2, 3], s3_port), api_port)),
-                ]
-            }
-            Layout::FourNodes => {
-                let ports: [u16; 4] = free_ports();
-                let members =
-                    [0, 1, 2, 3].map(|node| json!({"name": format!("n{node}"), "address": local(ports[node])}));
-                // Clients and the replicator use different nodes, so at least one of them does not use the primary.
-                let node = |node: usize| {
-                    let section = store_section(&dir, &[node], if node == 1 { s3_port } else { 0 });
-                    let cluster = json!({"node": format!("n{node}"), "listen": local(ports[node]), "members": members});
-                    let file = store(union(section, &json!({"parity": 2})), if node == 2 { api_port } else { 0 });
-                    ("store", union(file, &json!({"cluster": cluster})))
-                };
-                [("replicator", replicator)].into_iter().chain((0..4).map(node)).collect()
-            }
-        };
-        let mut processes = Vec::new();
-        for (number, (role, configuration)) in configurations.into_iter().enumerate() {
-            let file = format!("{role}{number}.yaml");
-            fs::write(dir.join(&file), configuration.to_string()).expect("write a configuration");
-            processes.push(Process::new(&dir, &[role, "--config", &file]));
-        }
-        let endpoint = format!("http://{}", local(s3_port));
-        Site { name, s3: s3::client(&endpoint, WRITER), endpoint, peer_port, processes }
-    }
-
-    /// Creates or replaces a resource atomically.
-    fn write_resource(&self, kind: &str, name: &str, spec: Json) {
-        let version = "replication.isthmus.dev/v1alpha1";
-        let resource = json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
-        let draft = self.dir.join("draft");
-        fs::write(&draft, resource.to_string()).expect("write a resource");
-        fs::rename(draft, self.dir.join(format!("rules/{kind}-{name}.yaml"))).expect("rename a resource");
-    }
-
-    /// Starts the processes, and does not wait for them.
-    pub fn start(&self) {
-        self.processes.iter().for_each(Process::spawn);
-    }
-
-    /// Ends all processes with `kill -9`.
-    pub async fn kill(&self) {
-        futures::future::join_all(self.processes.iter().map(Process::kill)).await;
-    }
-
     /// Returns the state of the rule's options, or an empty one if the site does not report any.
-    pub async fn guarantee(&self) -> GuaranteeReport {
+    pub(super) async fn guarantee(&self) -> GuaranteeReport {
         self.status().await.ok().and_then(|report| report.guarantees.into_iter().next()).unwrap_or_default()
     }
 
-    /// Runs an `isthmus` command, whose arguments are separated by spaces. The error is its output.
-    pub async fn run(&self, line: &str) -> Result<(), String> {
-        let output = self.cli(&Vec::from_iter(line.split(' '))).await;
-        let text = process::text(&output);
-        println!("{}: isthmus {line}: {}\n{text}", self.name, output.status);
-        if output.status.success() { Ok(()) } else { Err(text) }
-    }
-
-    /// Waits until `fact` holds. A failure shows the state and the log of this site.
-    pub async fn until(&self, what: &str, mut fact: impl AsyncFnMut() -> bool) {
-        let deadline = Instant::now() + DEADLINE;
-        while !Box::pin(fact()).await {
-            if Instant::now() > deadline {
-                let (state, log) = (self.guarantee().await, tail(&self.dir.join("log")));
-                panic!("not within {DEADLINE:?} at {}: {what}\n{state:#?}\n{log}", self.name);
-            }
-            sleep(PAUSE).await;
-        }
-    }
-
-    /// Repeats a command until it succeeds.
-    pub async fn until_succeeds(&self, line: &str) {
-        self.until(line, async || self.run(line).await.is_ok()).await;
-    }
-
     /// Waits until `site` decides conditional writes, as far as this site knows.
-    pub async fn until_decided_by(&self, site: &str) {
+    pub(super) async fn until_decided_by(&self, site: &str) {
         self.until(&format!("{site} decides"), async || {
             let state = self.guarantee().await;
             state.deciding_site.as_deref() == Some(site) && state.conditional_writes.as_ref().is_some_and(works)
@@ -194,12 +113,12 @@ impl Site {
     }
 
     /// Waits until the option that `select` returns has this reason code.
-    pub async fn until_reason(&self, select: fn(GuaranteeReport) -> Option<OptionState>, reason: &str) {
+    pub(super) async fn until_reason(&self, select: fn(GuaranteeReport) -> Option<OptionState>, reason: &str) {
         self.until(reason, async || select(self.guarantee().await).is_some_and(|state| state.reason == reason)).await;
     }
 
     /// Waits until the S3 endpoint serves the bucket.
-    pub async fn until_serving(&self) {
+    pub(super) async fn until_serving(&self) {
         let lists = async || self.s3.list_objects_v2().bucket(BUCKET).max_keys(1).send().await.is_ok();
         self.until("the bucket can be listed", lists).await;
     }
@@ -226,7 +145,7 @@ impl Sites {
     /// Starts one site for each layout, and waits until the options work.
     pub async fn start_as(layouts: &[Layout], options: Json) -> Sites {
         let sites = Sites::write(layouts, options).await;
-        sites.all.iter().for_each(Site::start);
+        sites.all.iter().for_each(Site::spawn_all);
         sites.until_ready().await;
         sites
     }
@@ -236,7 +155,7 @@ impl Sites {
         let root = Scratch::create();
         let hosts: Vec<(&str, &[&str])> = NAMES.iter().map(|name| (*name, &["127.0.0.1"][..])).collect();
         certificate::make(root.path(), TRUST_DOMAIN, &hosts).expect("create certificates");
-        let all: Vec<Site> = layouts.iter().zip(NAMES).map(|(it, name)| Site::write(root.path(), name, *it)).collect();
+        let all: Vec<Site> = layouts.iter().zip(NAMES).map(|(it, name)| write_site(root.path(), name, *it)).collect();
         let mut wires = Vec::new();
         for peer in &all {
             let listener = ([127, 0, 0, 1], peer.peer_port).into();

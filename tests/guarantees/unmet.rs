@@ -1,20 +1,23 @@
 //! A rule whose options cannot take effect refuses the writes that they cover.
 use super::reports::until_metric;
 use super::s3::{BUCKET, Failure, content, status};
-use super::sites::{Layout, Site, Sites};
+use super::sites::Sites;
 use super::{decided_by, synchronous};
+use crate::process::{Layout, Site};
 use serde_json::json;
 use std::fs;
 
 /// Waits until a write under `wal/` is refused because its rule is not in effect.
 async fn until_refused(site: &Site, is_conditional: bool) {
-    let put = || site.put("wal/probe", &content("body", 10)).set_if_none_match(is_conditional.then(|| "*".into()));
+    let put =
+        || site.orders().put("wal/probe", &content("body", 10)).set_if_none_match(is_conditional.then(|| "*".into()));
     let is_refusal = |failure: Failure| failure.status == 503 && failure.message.contains("invalid or lacks a Peer");
     site.until("writes are refused", async || put().send().await.map_err(Failure::from).is_err_and(is_refusal)).await;
 }
 
 async fn until_accepted(site: &Site) {
-    site.until("writes succeed", async || site.put("wal/probe", &content("body", 10)).send().await.is_ok()).await;
+    site.until("writes succeed", async || site.orders().put("wal/probe", &content("body", 10)).send().await.is_ok())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,11 +26,11 @@ async fn an_invalid_synchronous_rule_refuses_the_writes_under_its_prefix() {
     let sites = Sites::write(&[Layout::OneProcess; 2], invalid.clone()).await;
     let [fra, _] = sites.pair();
     let body = content("body", 10);
-    fra.start();
+    fra.spawn_all();
     until_refused(fra, false).await;
-    assert_eq!(status(fra.put("wal/refused", &body).send().await), 503);
-    assert!(fra.keys("wal/refused").await.is_empty());
-    fra.write_object("other", &body).await;
+    assert_eq!(status(fra.orders().put("wal/refused", &body).send().await), 503);
+    assert!(fra.orders().keys("wal/refused").await.is_empty());
+    fra.orders().write_object("other", &body).await;
     assert_eq!(status(fra.s3.get_bucket_replication().bucket(BUCKET).send().await), 404);
     fra.until_reason(|it| it.synchronous, "RuleNotInEffect").await;
     until_metric(fra, "rule_synchronous_available", "", 0).await;
@@ -52,11 +55,11 @@ async fn a_rule_refuses_writes_without_a_peer_that_it_needs() {
     let body = content("body", 10);
     fs::remove_file(fra.dir.join("rules/Peer-nyc.yaml")).unwrap();
     until_refused(fra, true).await;
-    assert_eq!(status(ams.put("lock", &body).if_none_match("*").send().await), 503);
-    let complete = fra.upload("lock", std::slice::from_ref(&body)).await;
+    assert_eq!(status(ams.orders().put("lock", &body).if_none_match("*").send().await), 503);
+    let complete = fra.orders().upload("lock", std::slice::from_ref(&body)).await;
     assert_eq!(status(complete.if_none_match("*").send().await), 503);
-    assert!(fra.keys("lock").await.is_empty());
-    fra.write_object("unconditional", &body).await;
+    assert!(fra.orders().keys("lock").await.is_empty());
+    fra.orders().write_object("unconditional", &body).await;
 
     sites.set_options(fra, &synchronous("All", "60s", "Fail"));
     until_refused(fra, false).await;
@@ -66,5 +69,5 @@ async fn a_rule_refuses_writes_without_a_peer_that_it_needs() {
     until_refused(fra, false).await;
     sites.set_options(fra, &decided_by("fra"));
     until_accepted(fra).await;
-    assert_eq!(status(fra.put("lock", &body).if_none_match("*").send().await), 503);
+    assert_eq!(status(fra.orders().put("lock", &body).if_none_match("*").send().await), 503);
 }

@@ -4,12 +4,12 @@
 use super::cluster::Api;
 use super::mesh::until_alike;
 use super::ready;
-use super::sites::{BUCKET, Fleet, Site};
+use super::sites::{BUCKET, Fleet, Installation};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
 /// Runs a job at a site; its status when it has ended.
-async fn job(api: &Api, site: &Site, name: &str, kind: &str) -> Json {
+async fn job(api: &Api, site: &Installation, name: &str, kind: &str) -> Json {
     let spec = json!({"ruleRef": {"name": BUCKET}, "type": kind});
     api.apply(&site.namespace, "ReplicationJob", name, spec).await;
     api.until(&site.namespace, "ReplicationJob", name, |s| s["completionTime"].is_string()).await

@@ -1,13 +1,13 @@
 //! Tests that three sites writing to one bucket converge, while one site goes down and returns and a rule changes. Each
 //! site uses its own API server if three are available.
 use super::cluster::Api;
-use super::sites::{BUCKET, Fleet, Site};
+use super::sites::{BUCKET, Fleet, Installation};
 use super::{condition, ready};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// Waits until all sites show the same versions in the same order, and so many.
-pub async fn until_alike(sites: &[Site], count: usize) {
+pub async fn until_alike(sites: &[Installation], count: usize) {
     let by = Instant::now() + Duration::from_secs(90);
     loop {
         let mut all = Vec::new();

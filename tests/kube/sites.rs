@@ -1,9 +1,7 @@
 //! A fixture with two local site processes. Each has a namespace, a ServiceAccount with the Role from the manifests,
 //! and a connection to the API server that tests can interrupt.
 use super::cluster::Api;
-use crate::process::{self, Process, free_ports, http};
-use crate::wait;
-use aws_sdk_s3::Client;
+use crate::process::{self, Process, Site, free_ports, http};
 use aws_sdk_s3::types::{Tag, Tagging};
 use serde_json::{Value as Json, json};
 use std::fs;
@@ -22,23 +20,19 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Both sites, and what they need.
 pub struct Fleet {
-    pub sites: Vec<Site>,
+    pub sites: Vec<Installation>,
     cut: Arc<AtomicBool>,
     _root: tempfile::TempDir,
 }
 
-/// One site.
-pub struct Site {
+/// A site, with its namespace and certificates.
+pub struct Installation {
     pub namespace: String,
-    pub name: &'static str,
     /// Two issues of certificates, each of a CA of its own.
     pub certs: [PathBuf; 2],
-    pub s3: u16,
     /// Where its store's private API listens, where it has one.
     pub api: u16,
-    pub peer: u16,
-    pub admin: u16,
-    process: Process,
+    site: Site,
 }
 
 impl Fleet {
@@ -64,12 +58,12 @@ impl Fleet {
         let mut sites = Vec::new();
         for (name, api) in names.iter().copied().zip(apis.iter().cycle()) {
             let way = proxy(&api.address, cut.clone());
-            let [s3, peer, admin] = free_ports();
             let namespace = format!("isthmus-e2e-{}-{name}", storage_engine::entropy::id().as_simple());
             let dir = root.path().join(name);
             fs::create_dir_all(&dir).expect("make a directory");
             let process = Process::of_config("site", &dir.join("site.yaml")).with_deadline(TIMEOUT);
-            let site = Site { namespace, name, certs: certs.clone(), s3, api: 1, peer, admin, process };
+            let site = Site::new(name, vec![process], free_ports(), ["demo", SECRET]);
+            let site = Installation { namespace, certs: certs.clone(), api: 1, site };
             site.provision(api, way).await;
             sites.push(site);
         }
@@ -108,7 +102,7 @@ impl Fleet {
         for (site, api) in self.sites.iter().zip(apis.iter().cycle()) {
             let own = json!({"siteID": site.name, "trustDomain": "kube.example",
                 "store": {"apiEndpoint": format!("https://127.0.0.1:{}", site.api), "apiTlsSecretRef": tls},
-                "listener": {"advertisedEndpoint": format!("https://127.0.0.1:{}", site.peer), "tlsSecretRef": tls}});
+                "listener": {"advertisedEndpoint": format!("https://127.0.0.1:{}", site.peer_port), "tlsSecretRef": tls}});
             api.apply(&site.namespace, "Site", site.name, own).await;
         }
     }
@@ -119,7 +113,7 @@ impl Fleet {
         for (site, api) in self.sites.iter().zip(apis.iter().cycle()) {
             for other in self.sites.iter().filter(|other| other.name != site.name) {
                 let peer = json!({"type": "Replicator", "replicator": {"siteID": other.name,
-                    "endpoint": format!("https://127.0.0.1:{}", other.peer),
+                    "endpoint": format!("https://127.0.0.1:{}", other.peer_port),
                     "tls": {"caRef": {"kind": "Secret", "name": "tls"},
                         "identities": [format!("spiffe://kube.example/site/{}/replicator", other.name)]},
                     "inbound": [{"bucket": BUCKET, "origins": ["*"], "versionDeletes": "Enabled"}], "drills": "Enabled"}});
@@ -140,14 +134,14 @@ impl Fleet {
     }
 }
 
-impl std::ops::Deref for Site {
-    type Target = Process;
-    fn deref(&self) -> &Process {
-        &self.process
+impl std::ops::Deref for Installation {
+    type Target = Site;
+    fn deref(&self) -> &Site {
+        &self.site
     }
 }
 
-impl Site {
+impl Installation {
     async fn provision(&self, api: &Api, way: u16) {
         let ns = &self.namespace;
         api.apply_object("", json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": ns}})).await;
@@ -188,7 +182,7 @@ impl Site {
             "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u", "namespace": ns}}]});
         fs::write(self.dir.join("kubeconfig"), kubeconfig.to_string()).expect("write the kubeconfig");
         fs::write(self.dir.join("secret-key"), SECRET).expect("write the secret key");
-        let (s3, peer, admin) = (self.s3, self.peer, self.admin);
+        let (s3, peer, admin) = (self.s3_port, self.peer_port, self.admin_port);
         fs::write(self.dir.join("site.yaml"), format!(
             "store:\n  drives: [d0, d1, d2, d3]\n  s3_listen: \"127.0.0.1:{s3}\"\n  users: [{{access_key: demo, secret_key_file: secret-key}}]\n  buckets: [{{name: {BUCKET}, versioning: true}}]\nkubernetes: {{kubeconfig: kubeconfig}}\npeer_listen: \"127.0.0.1:{peer}\"\nadmin_listen: \"127.0.0.1:{admin}\"\n"
         )).expect("write the configuration");
@@ -254,16 +248,8 @@ impl Site {
         (self.ended().await.code(), self.log())
     }
 
-    fn get(&self, path: &str) -> Option<(u16, String)> {
-        http::get(self.admin, path)
-    }
-
     pub fn ready_code(&self) -> Option<u16> {
-        self.get("/readyz").map(|(code, _)| code)
-    }
-
-    async fn until(&self, what: &str, fact: impl AsyncFnMut() -> bool) {
-        wait::until_within(&format!("site {}: {what}", self.name), TIMEOUT, fact).await;
+        http::get(self.admin_port, "/readyz").map(|(code, _)| code)
     }
 
     pub async fn until_ready(&self) {
@@ -271,18 +257,17 @@ impl Site {
     }
 
     pub async fn until_metric(&self, line: &str) {
-        self.until(line, async || self.get("/metrics").is_some_and(|(_, text)| text.lines().any(|l| l == line))).await;
-    }
-
-    fn client(&self) -> Client {
-        http::s3_client(&format!("http://127.0.0.1:{}", self.s3), "demo", SECRET, None)
+        self.until_metrics(&[&format!("\n{line}\n")]).await;
     }
 
     pub async fn put(&self, prefix: &str, count: usize) {
-        let client = self.client();
         for i in 0..count {
-            let put =
-                client.put_object().bucket(BUCKET).key(format!("{prefix}/{i:03}")).body(vec![i as u8; 1000 * i].into());
+            let put = self
+                .s3
+                .put_object()
+                .bucket(BUCKET)
+                .key(format!("{prefix}/{i:03}"))
+                .body(vec![i as u8; 1000 * i].into());
             put.send().await.expect("put an object");
         }
     }
@@ -291,13 +276,13 @@ impl Site {
     pub async fn tag(&self, key: &str) {
         let tag = Tag::builder().key("class").value("gold").build().expect("it is whole");
         let tags = Tagging::builder().tag_set(tag).build().expect("it is whole");
-        self.client().put_object_tagging().bucket(BUCKET).key(key).tagging(tags).send().await.expect("tag an object");
+        self.s3.put_object_tagging().bucket(BUCKET).key(key).tagging(tags).send().await.expect("tag an object");
     }
 
     /// Waits until an object bears tags.
     pub async fn until_tagged(&self, key: &str) {
         let has_tags = async || {
-            let held = self.client().get_object_tagging().bucket(BUCKET).key(key).send().await;
+            let held = self.s3.get_object_tagging().bucket(BUCKET).key(key).send().await;
             held.is_ok_and(|held| !held.tag_set().is_empty())
         };
         self.until(&format!("{key} is tagged"), has_tags).await;
@@ -305,12 +290,12 @@ impl Site {
 
     /// Deletes an object as a client does: a marker stands on it.
     pub async fn delete(&self, key: &str) {
-        self.client().delete_object().bucket(BUCKET).key(key).send().await.expect("delete an object");
+        self.s3.delete_object().bucket(BUCKET).key(key).send().await.expect("delete an object");
     }
 
     /// Every version the bucket shows, markers too: key, version id, whether it is the latest.
     pub async fn versions(&self) -> Vec<(String, String, bool)> {
-        let list = self.client().list_object_versions().bucket(BUCKET).send().await.expect("list the versions");
+        let list = self.s3.list_object_versions().bucket(BUCKET).send().await.expect("list the versions");
         assert_eq!(list.is_truncated(), Some(false), "one page holds all");
         let objects = list.versions().iter().map(|v| (v.key(), v.version_id(), v.is_latest()));
         let markers = list.delete_markers().iter().map(|m| (m.key(), m.version_id(), m.is_latest()));
@@ -321,7 +306,7 @@ impl Site {
     }
 
     pub async fn count(&self, prefix: &str) -> usize {
-        let list = self.client().list_objects_v2().bucket(BUCKET).prefix(format!("{prefix}/")).send().await;
+        let list = self.s3.list_objects_v2().bucket(BUCKET).prefix(format!("{prefix}/")).send().await;
         list.expect("list the bucket").contents().len()
     }
 

@@ -1,5 +1,5 @@
 //! Tests a site that runs its store and two replicators as separate processes, with a shared PostgreSQL journal.
-use super::sites::{BUCKET, Site};
+use super::sites::{BUCKET, Installation};
 use crate::process::http::get;
 use crate::process::{Process, free_ports};
 use crate::wait::until_within;
@@ -19,18 +19,18 @@ pub struct Split {
 
 impl Split {
     /// Writes the configurations of all, over what `site` was provisioned with.
-    pub fn prepare(site: &mut Site, server: &postgres::Server) -> Split {
+    pub fn prepare(site: &mut Installation, server: &postgres::Server) -> Split {
         let [api, store_admin, other_peer, other_admin] = free_ports();
         site.api = api;
         let dir = site.dir.clone();
         let certs = site.certs[0].join(site.name).join("store");
-        let (s3, name) = (site.s3, site.name);
+        let (s3, name) = (site.s3_port, site.name);
         fs::write(dir.join("store.yaml"), format!(
             "origin: {name}\nstore:\n  drives: [d0, d1, d2, d3]\n  s3_listen: \"127.0.0.1:{s3}\"\n  users: [{{access_key: demo, secret_key_file: secret-key}}]\n  buckets: [{{name: {BUCKET}, versioning: true}}]\napi:\n  listen: \"127.0.0.1:{api}\"\n  tls_dir: {}\n  clients: [\"spiffe://kube.example/site/{name}/replicator\"]\nadmin_listen: \"127.0.0.1:{store_admin}\"\n",
             certs.display()
         )).expect("write the configuration");
         let mut replicators = Vec::new();
-        for (replicator, peer, admin) in [("one", site.peer, site.admin), ("two", other_peer, other_admin)] {
+        for (replicator, peer, admin) in [("one", site.peer_port, site.admin_port), ("two", other_peer, other_admin)] {
             let own = dir.join(replicator);
             fs::create_dir_all(&own).expect("make a directory");
             fs::write(own.join("replicator.yaml"), format!(

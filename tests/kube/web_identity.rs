@@ -79,5 +79,5 @@ async fn kube_a_service_account_logs_in_as_the_manual_describes() {
     ] {
         assert_eq!(element(&log_in(s3, &token).await.expect("the store answers"), "Code"), code);
     }
-    process::kill(store).await;
+    drop(store);
 }

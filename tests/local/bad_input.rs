@@ -1,8 +1,8 @@
 //! Tests the real binary with invalid input. A bad configuration gives one clear error and exit code 64 before any port
 //! is bound, a bad resource does not affect others, and an unauthenticated peer receives nothing.
 use crate::local::documents::configuration;
-use crate::local::site::{Fleet, Site};
-use crate::process::isthmus;
+use crate::local::site::Fleet;
+use crate::process::{Site, isthmus, local};
 use crate::wait;
 use anyhow::ensure;
 use isthmus::certificate;
@@ -66,7 +66,7 @@ async fn a_store_opened_with_another_layout_than_it_was_made_with_is_refused() {
     site.stop().await;
     edit(site, "  s3_listen", "  parity: 1\n  s3_listen");
     refused(site, &["parity"]);
-    fs::write(site.dir.join("site.yaml"), configuration(5)).expect("write the configuration");
+    fs::write(site.dir.join("site.yaml"), configuration(site, 5)).expect("write the configuration");
     refused(site, &["drives"]);
 }
 
@@ -108,7 +108,8 @@ async fn a_taken_port_is_named() {
     let address = taken.local_addr().expect("a bound port").to_string();
     for (key, what) in [("  s3_listen", "S3"), ("peer_listen", "peers"), ("admin_listen", "admin")] {
         let fleet = Fleet::write(&["fra"], 4).await;
-        edit(&fleet.sites[0], &format!("{key}: \"127.0.0.1:0\""), &format!("{key}: \"{address}\""));
+        // The previous value becomes a comment.
+        edit(&fleet.sites[0], &format!("{key}: "), &format!("{key}: \"{address}\" # "));
         refused(&fleet.sites[0], &[what, &address]);
     }
 }
@@ -171,5 +172,5 @@ async fn a_peer_with_a_wrong_certificate_is_refused_and_said() {
     wait::until_within("the refusal is logged", TIMEOUT, async || site.log().contains(r#""reason":"certificate""#))
         .await;
     assert!(site.s3().read("forged/1", &id).await.is_err(), "nothing of it is visible");
-    TcpStream::connect(site.door().expect("the site runs").peer).expect("the listener goes on");
+    TcpStream::connect(local(site.peer_port)).expect("the listener goes on");
 }

@@ -1,8 +1,8 @@
 //! Tests proxied reads: if the rule allows it, a site serves a version that it does not have yet from a peer and says
 //! so in the response. It never serves a version that it knows is deleted.
 use crate::local::proxy::Fault;
-use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process::http;
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::{Site, http};
 use crate::wait::until;
 use aws_sdk_s3::presigning::PresigningConfig;
 use bytes::Bytes;

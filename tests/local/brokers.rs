@@ -1,8 +1,8 @@
 //! Tests event notifications with real NATS and RabbitMQ servers and librdkafka's mock Kafka cluster.
 //! RabbitMQ is taken from `target/servers`.
 use crate::local::events::{configuration, until};
-use crate::local::site::{BUCKET, Fleet, SECRET_KEY, Site};
-use crate::process::{free_ports, rewrite};
+use crate::local::site::{BUCKET, Fleet, SECRET_KEY};
+use crate::process::{Site, free_ports, rewrite};
 use crate::wait;
 use amqprs::channel::{BasicGetArguments, QueueDeclareArguments};
 use amqprs::connection::{Connection, OpenConnectionArguments};

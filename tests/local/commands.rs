@@ -1,7 +1,7 @@
 //! Tests CLI commands against real sites: their output, exit codes and persistent effects.
-use crate::local::site::{Fleet, Site};
-use crate::process;
+use crate::local::site::Fleet;
 pub use crate::process::ended;
+use crate::process::{self, Site};
 use crate::wait::until;
 use bytes::Bytes;
 use std::time::Duration;

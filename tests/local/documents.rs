@@ -1,6 +1,7 @@
 //! Generates each test site's configuration, secrets, and Site, Peer and ReplicationRule resources.
 use crate::local::shape::Shape;
 use crate::local::site::{ACCESS_KEY, BUCKET, SECRET_KEY, TRUST_DOMAIN};
+use crate::process::Site;
 use crate::process::files::{self, API, write};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,17 +9,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 /// Everything but peers and rules.
-pub fn write_site(dir: &Path, name: &str, drives: usize) {
-    write(&dir.join("secret-key"), SECRET_KEY);
-    write(&dir.join("site.yaml"), configuration(drives));
-    files::write_site(dir, name, TRUST_DOMAIN, dir, [1, 1]);
+pub fn write_site(site: &Site, drives: usize) {
+    site.write("secret-key", SECRET_KEY);
+    site.write("site.yaml", &configuration(site, drives));
+    files::write_site(&site.dir, site.name, TRUST_DOMAIN, &site.dir, [1, 1]);
 }
 
-/// The configuration of a process; all ports are free ones.
-pub fn configuration(drives: usize) -> String {
+/// Returns the configuration of a site's process.
+pub fn configuration(site: &Site, drives: usize) -> String {
+    let Site { s3_port, peer_port, admin_port, .. } = site;
     let drives: Vec<String> = (0..drives).map(|d| format!("drives/{d}")).collect();
     format!(
-        "store:\n  drives: [{}]\n  s3_listen: \"127.0.0.1:0\"\n  users:\n    - {{access_key: {ACCESS_KEY}, secret_key_file: secret-key}}\n  buckets:\n    - {{name: {BUCKET}, versioning: true}}\nrules_dir: rules\nrefs_dir: refs\njournal: journal.sqlite\npeer_listen: \"127.0.0.1:0\"\nadmin_listen: \"127.0.0.1:0\"\nports_file: ports.json\n",
+        "store:\n  drives: [{}]\n  s3_listen: \"127.0.0.1:{s3_port}\"\n  users:\n    - {{access_key: {ACCESS_KEY}, secret_key_file: secret-key}}\n  buckets:\n    - {{name: {BUCKET}, versioning: true}}\nrules_dir: rules\nrefs_dir: refs\njournal: journal.sqlite\npeer_listen: \"127.0.0.1:{peer_port}\"\nadmin_listen: \"127.0.0.1:{admin_port}\"\nports_file: ports.json\n",
         drives.join(", ")
     )
 }

@@ -1,7 +1,7 @@
 //! Tests failover drills between real processes: their measurements, their refusals, and cleanup after a crash.
 use crate::local::proxy::Fault;
-use crate::local::site::{Fleet, Site};
-use crate::process::{self, tail};
+use crate::local::site::Fleet;
+use crate::process::{self, Site, tail};
 use crate::wait::{until, until_within};
 use bytes::Bytes;
 use std::collections::BTreeSet;

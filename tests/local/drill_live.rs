@@ -3,8 +3,8 @@
 use crate::local::drill::{drill, ended, is_at, let_drill, shown};
 use crate::local::s3::Miss;
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process;
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::{self, Site};
 use crate::wait::until_within;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

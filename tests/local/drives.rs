@@ -3,10 +3,10 @@
 use crate::local::load::{Load, Settings};
 use crate::local::oracle::Oracle;
 use crate::local::rng::Rng;
-use crate::local::site::{Fleet, Site};
+use crate::local::site::Fleet;
 use crate::local::view::{View, nothing};
 use crate::local::{cores, kills};
-use crate::process;
+use crate::process::{self, Site};
 use crate::wait;
 use anyhow::ensure;
 use isthmus::report::DriveReport;

@@ -1,6 +1,7 @@
 //! Tests that bucket events reach a webhook with the right names and in order, despite rejected deliveries and
 //! `kill -9`.
-use crate::local::site::{BUCKET, Fleet, SECRET_KEY, Site};
+use crate::local::site::{BUCKET, Fleet, SECRET_KEY};
+use crate::process::Site;
 use crate::wait;
 use aws_sdk_s3::types::{
     Event, FilterRule, FilterRuleName, NotificationConfiguration, NotificationConfigurationFilter, QueueConfiguration,

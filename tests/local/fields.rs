@@ -14,8 +14,8 @@ mod services;
 mod site_replication;
 mod store;
 
-use crate::local::site::{Site, TRUST_DOMAIN};
-use crate::process::{Process, files};
+use crate::local::site::TRUST_DOMAIN;
+use crate::process::{Process, Site, files};
 use isthmus::certificate::spiffe_id;
 use isthmus::report::{LinkReport, PeerReport};
 use serde_json::{Value as Json, json};
@@ -42,26 +42,21 @@ pub fn read(site: &Site, file: &str) -> Json {
     serde_saphyr::from_str(&fs::read_to_string(site.dir.join(file)).expect("read a file")).expect("it is YAML")
 }
 
-/// Writes a file in the directory of a site, with its parent directories.
-pub fn write(site: &Site, file: &str, text: &str) {
-    files::write(&site.dir.join(file), text);
-}
-
 /// Merges `change` into a YAML file of a site.
 pub fn patch(site: &Site, file: &str, change: Json) {
-    write(site, file, &merged(read(site, file), change).to_string());
+    site.write(file, &merged(read(site, file), change).to_string());
 }
 
 /// Configures a site as a store with its private API at `api`, and a replicator, each with these keys. Neither is started.
 pub fn separate_roles(site: &Site, api: &str, store: Json, replicator: Json) -> [Process; 2] {
     patch(site, "rules/site.yaml", json!({"spec": {"store": {"apiEndpoint": format!("https://{api}")}}}));
     let any = "127.0.0.1:0";
-    let api = json!({"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, &site.name)]});
+    let api = json!({"listen": api, "tls_dir": "store", "clients": [spiffe_id(TRUST_DOMAIN, site.name)]});
     let store =
         merged(json!({"origin": site.name, "store": {"s3_listen": any}, "api": api, "admin_listen": any}), store);
     let replicator = merged(json!({"peer_listen": any, "admin_listen": any}), replicator);
     [("store", store), ("replicator", replicator)].map(|(role, keys)| {
-        write(site, &format!("{role}.yaml"), &keys.to_string());
+        site.write(&format!("{role}.yaml"), &keys.to_string());
         Process::new(&site.dir, &[role, "--config", &format!("{role}.yaml")])
     })
 }
@@ -72,7 +67,7 @@ fn resource(kind: &str, name: &str, spec: Json) -> Json {
 
 /// Adds a resource to the `rules_dir` of a site.
 pub fn add(site: &Site, kind: &str, name: &str, spec: Json) {
-    write(site, &format!("rules/{kind}-{name}.yaml"), &resource(kind, name, spec).to_string());
+    site.write(&format!("rules/{kind}-{name}.yaml"), &resource(kind, name, spec).to_string());
 }
 
 /// Writes a Secret with S3 credentials.

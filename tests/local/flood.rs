@@ -2,7 +2,8 @@
 use crate::local::cores;
 use crate::local::events::until;
 use crate::local::s3::{S3, sha256};
-use crate::local::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY, Site};
+use crate::local::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY};
+use crate::process::{Site, local};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use bytes::Bytes;
@@ -113,8 +114,7 @@ async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody(
     // The budget is stated, because the default depends on the cgroup that the test runs in.
     crate::local::fields::patch(site, "site.yaml", serde_json::json!({"store": {"limits": {"memory_bytes": "384Mi"}}}));
     site.start().await;
-    let ports = crate::local::fields::read(site, "ports.json");
-    let address: SocketAddr = ports["s3"].as_str().and_then(|text| text.parse().ok()).expect("the S3 address");
+    let address = local(site.s3_port);
     let (s3, large) = (site.s3(), Bytes::from(vec![7; 12 * MIB]));
     s3.put("large", large.clone()).await.expect("store the large object");
     // Each of these keys takes 5 kB of XML in a listing.
@@ -125,14 +125,14 @@ async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody(
     let turns = (0..400).flat_map(|turn| kinds.iter().filter(move |(count, _)| turn < *count));
     let requests: Vec<Bytes> = turns.map(|(_, request)| request.clone()).collect();
     assert_eq!(requests.len(), 2000);
-    let (mut flood, door) = (JoinSet::new(), site.door().expect("the site runs"));
+    let mut flood = JoinSet::new();
     let connecting = async {
         for (number, request) in requests.into_iter().enumerate() {
             flood.spawn(stall(connect(address, number).await, request));
         }
         let half = Bytes::from_static(b"GET /livez HTTP/1.1\r\nho");
         for number in 0..200 {
-            flood.spawn(stall(connect(door.admin, number).await, half.clone()));
+            flood.spawn(stall(connect(local(site.admin_port), number).await, half.clone()));
             flood.spawn(stall(UnixStream::connect(site.socket()).await.expect("connect"), half.clone()));
         }
     };

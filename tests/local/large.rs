@@ -4,8 +4,8 @@
 //! `LARGE_MIB=2048 cargo test --workspace --test system local::large -- --include-ignored --nocapture` runs it with 2 GiB.
 use crate::local::cores;
 use crate::local::proxy::Fault;
-use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process::memory_bytes;
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::{Site, memory_bytes};
 use crate::wait;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};

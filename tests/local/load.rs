@@ -3,7 +3,7 @@
 use crate::local::oracle::{Gone, Oracle};
 use crate::local::rng::Rng;
 use crate::local::s3::{Miss, S3, Tags, sha256};
-use crate::local::site::Site;
+use crate::process::Site;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -68,8 +68,8 @@ struct Client {
 impl Client {
     async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            let done = match self.site.door() {
-                Some(door) => self.once(&door.s3).await,
+            let done = match self.site.s3_if_up() {
+                Some(s3) => self.once(&s3).await,
                 None => false,
             };
             tokio::time::sleep(if done { self.settings.pause } else { REST }).await;

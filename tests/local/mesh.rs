@@ -7,8 +7,9 @@ use crate::local::oracle::Oracle;
 use crate::local::proxy::Fault;
 use crate::local::rng::Rng;
 use crate::local::s3::Miss;
-use crate::local::site::{BUCKET, Fleet, Site};
+use crate::local::site::{BUCKET, Fleet};
 use crate::local::view::{View, nothing};
+use crate::process::Site;
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +97,7 @@ async fn pause(site: &Site, rng: &mut Rng) {
 
 /// All running sites show the same and what the oracle knows, through S3 and through `isthmus bucket diff`.
 pub async fn alike(fleet: &Fleet, oracle: &Oracle) -> Vec<View> {
-    let sites: Vec<_> = fleet.sites.iter().filter(|s| s.door().is_some()).collect();
+    let sites: Vec<_> = fleet.sites.iter().filter(|s| s.s3_if_up().is_some()).collect();
     let doors: Vec<_> = sites.iter().map(|s| s.s3()).collect();
     let views = join_all(doors.iter().map(|s3| View::read(s3, oracle, ""))).await;
     for (site, view) in sites.iter().zip(&views) {
@@ -122,7 +123,7 @@ pub async fn silent(fleet: &Fleet) {
 /// Every counter of versions, bytes and attempts of every link.
 async fn traffic(fleet: &Fleet) -> Vec<String> {
     let mut counters = Vec::new();
-    for site in fleet.sites.iter().filter(|s| s.door().is_some()) {
+    for site in fleet.sites.iter().filter(|s| s.s3_if_up().is_some()) {
         let text = site.metrics().await;
         let words = ["isthmus_link_versions_total", "isthmus_link_bytes_total", "isthmus_link_attempts_failed_total"];
         let lines = text.lines().filter(|l| words.iter().any(|w| l.starts_with(w)));
@@ -167,8 +168,8 @@ async fn look(sites: &[Arc<Site>], at: usize, oracle: &Oracle) -> u64 {
     for link in report.links.iter().filter(|l| l.backlog_versions == Some(0)) {
         let Some(version) = oracle.newest_before(at, link.measured_at) else { continue };
         let peer = sites.iter().find(|s| s.name == link.peer).expect("a peer is a site");
-        let Some(door) = peer.door() else { continue };
-        let there = door.s3.client.head_object().bucket(BUCKET).key(&version.key).version_id(&version.id).send().await;
+        let Some(s3) = peer.s3_if_up() else { continue };
+        let there = s3.client.head_object().bucket(BUCKET).key(&version.key).version_id(&version.id).send().await;
         match there.map_err(crate::local::s3::miss) {
             Ok(_) => right += 1,
             Err(Miss::Unknown(_)) => {}

@@ -9,8 +9,8 @@ mod vault;
 
 use crate::local::events::{configuration, until};
 use crate::local::fields::read;
-use crate::local::site::{BUCKET, Site};
-use crate::process::http;
+use crate::local::site::BUCKET;
+use crate::process::{Site, http};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;

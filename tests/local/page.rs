@@ -1,7 +1,7 @@
 //! Tests the status page of real processes, including a peer outage and items that need manual action. If Chromium is
 //! installed, the page is also loaded in the browser.
-use crate::local::site::{Fleet, LOOK, Site};
-use crate::process::http;
+use crate::local::site::{Fleet, LOOK};
+use crate::process::{Site, http, local};
 use crate::wait;
 use anyhow::ensure;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ const KEY: &str = "<img src=x onerror='go()'>&amp;";
 
 /// Head and body of an answer to a reader with this token.
 async fn get(site: &Site, path: &str, token: &str) -> (String, String) {
-    let admin = site.door().expect("the site runs").admin;
+    let admin = local(site.admin_port);
     let got = http::send(admin, &format!("GET {path}\nauthorization: Bearer {token}"), "").await.expect(path);
     (got.head.to_lowercase(), String::from_utf8(got.body).expect("UTF-8"))
 }
@@ -103,7 +103,7 @@ async fn in_a_browser(site: &Site, what: &[&str]) {
     let mut command = Command::new("chromium");
     command.args(["--headless", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr", "--window-size=400,900"]);
     command.arg(format!("--user-data-dir={}", site.dir.join("chromium").display())).arg("--dump-dom");
-    command.arg(format!("http://any:{TOKEN}@{}/", site.door().expect("it runs").admin)).kill_on_drop(true);
+    command.arg(format!("http://any:{TOKEN}@{}/", local(site.admin_port))).kill_on_drop(true);
     let ran = tokio::time::timeout(TIMEOUT, command.output()).await.expect("it ends").expect("start chromium");
     let (dom, log) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(ran.status.success() && what.iter().all(|what| dom.contains(what)), "{dom}\n{log}");

@@ -10,8 +10,8 @@ use crate::local::load::{Load, Settings, body};
 use crate::local::mesh::alike;
 use crate::local::oracle::Oracle;
 use crate::local::rng::Rng;
-use crate::local::site::{Fleet, Site};
-use crate::process::tail;
+use crate::local::site::Fleet;
+use crate::process::{Site, tail};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
@@ -47,7 +47,7 @@ fn says(output: &str, expected: &str) {
 /// Drains and removes pool 1, and deletes its drives.
 async fn retire_first_pool(site: &Site) {
     says(&pool(site, "drain 1 --wait", 0).await, "DRAINED");
-    until("pool 1 is removed", site, async || site.cli(&["store", "pool", "remove", "1"]).await.status.success()).await;
+    site.until_succeeds("store pool remove 1").await;
     fs::remove_dir_all(site.dir.join("drives")).unwrap();
 }
 

@@ -1,7 +1,7 @@
 //! A TCP proxy between two sites, one per direction, that can drop, stall, delay, throttle or reset connections. It
 //! works on bytes and does not parse frames.
 use crate::local::rng::Rng;
-use crate::local::site::Door;
+use crate::process::{Site, local};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,8 +66,10 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens, and sends everybody to where `door` says the site is at that moment.
-    pub async fn start(door: watch::Receiver<Option<Door>>) -> Proxy {
+    /// Listens, and forwards connections to the peer listener of a site while that is up.
+    pub async fn start(site: &Site) -> Proxy {
+        let serving = site.serving();
+        let peer = local(site.peer_port);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind a proxy");
         let addr = listener.local_addr().expect("a bound listener has an address");
         let fault = Arc::new(watch::channel(Fault::None).0);
@@ -75,7 +77,7 @@ impl Proxy {
         let (faults, counter) = (fault.clone(), counts.clone());
         let task = tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                let to = door.borrow().as_ref().map(|d| d.peer);
+                let to = serving.borrow().is_some().then_some(peer);
                 let is_cut = *faults.borrow() == Fault::Cut;
                 counter.bitten.fetch_add(u64::from(is_cut), Ordering::Relaxed);
                 if let Some(to) = to.filter(|_| !is_cut) {

@@ -2,8 +2,8 @@
 use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::fields::separate_roles;
-use crate::local::site::{Fleet, Site};
-use crate::process::{free_ports, http};
+use crate::local::site::Fleet;
+use crate::process::{Site, free_ports, http, local};
 use bytes::Bytes;
 use serde_json::json;
 use std::fs;
@@ -66,7 +66,7 @@ async fn a_site_is_healthy_only_when_returned_and_swapped_drives_hold_the_data()
     let metrics = site.metrics().await;
     assert!(metrics.contains(&format!("{TOLERATED} 1\n")) && metrics.matches(TOLERATED).count() == 1, "{metrics}");
     for probe in ["/livez", "/readyz"] {
-        get(site.door().expect("the site runs").admin, probe).await;
+        get(local(site.admin_port), probe).await;
     }
 
     assert!(site.stop().await.success());

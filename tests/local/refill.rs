@@ -4,9 +4,9 @@ use crate::local::oracle::Oracle;
 use crate::local::proxy::Fault;
 use crate::local::s3::{Miss, miss};
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, Site};
+use crate::local::site::{BUCKET, Fleet};
 use crate::local::view::{Seen, View, nothing};
-use crate::process::rewrite;
+use crate::process::{Site, rewrite};
 use crate::wait::until_within;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ async fn a_site_on_empty_drives_gets_everything_back_with_and_without_its_journa
             let ended = fra.ended().await;
             assert!(!ended.success(), "empty drives are refused where there was a store");
         }
-        fra.start_anew().await;
+        fra.start_with("--new-store").await;
         let read = async || fra.s3().client.get_object().bucket(BUCKET).key(format!("fra/{round}/1")).send().await;
         if round == "journal" {
             let is_unknown = async || matches!(read().await.map_err(miss), Err(Miss::Unknown(_)));
@@ -183,7 +183,7 @@ async fn a_peer_that_may_write_nothing_brings_nothing_back_until_it_may() {
     fra.stop().await;
     let expected = View::read(&ams.s3(), &Oracle::default(), "").await;
     fs::remove_dir_all(fra.dir.join("drives")).expect("empty the drives");
-    fra.start_anew().await;
+    fra.start_with("--new-store").await;
     let is_told = async || {
         reasons(fra).await.get("DataLost").is_some_and(|why| why.contains("add the bucket to that Peer's inbound"))
     };
@@ -224,7 +224,7 @@ async fn a_wiped_site_gets_back_the_objects_of_many_idle_buckets() {
     };
     for site in [fra, ams] {
         for bucket in &buckets {
-            site.s3().client.put_object().bucket(bucket).key(&site.name).send().await.expect("acked");
+            site.s3().client.put_object().bucket(bucket).key(site.name).send().await.expect("acked");
         }
     }
     let is_sent = async || fra.status().await.is_ok_and(|report| report.is_drained()) && counts().await == [2; 40];
@@ -232,7 +232,7 @@ async fn a_wiped_site_gets_back_the_objects_of_many_idle_buckets() {
 
     fra.stop().await;
     fs::remove_dir_all(fra.dir.join("drives")).expect("empty the drives");
-    fra.start_anew().await;
+    fra.start_with("--new-store").await;
     until_within("the loss is noticed", TIMEOUT, async || reasons(fra).await.contains_key("DataLost")).await;
     until_within("the resync ends", TIMEOUT, async || fra.status().await.is_ok_and(|it| it.refill.is_none())).await;
     assert_eq!(counts().await, [2; 40]);

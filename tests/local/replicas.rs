@@ -3,8 +3,8 @@
 use crate::local::commands::ended;
 use crate::local::s3::Miss;
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process::rewrite;
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::{Site, rewrite};
 use crate::wait;
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use aws_sdk_s3::types::{
@@ -197,7 +197,7 @@ async fn the_receiving_buckets_defaults_protect_replicas_by_every_path_and_the_s
     ended(&fra.cli(&["suspend", "--rule", BUCKET]).await, 0);
     ams.kill().await;
     std::fs::remove_dir_all(ams.dir.join("drives")).expect("remove the drives");
-    ams.start_anew().await;
+    ams.start_with("--new-store").await;
     enable_versioning(&ams).await;
     enable_lock(&ams, true).await;
     enable_encryption(&ams).await;

@@ -1,8 +1,8 @@
 //! Tests the replication state that S3 clients see: `x-amz-replication-status` and `GetBucketReplication`.
 use crate::local::s3::{Miss, miss};
 use crate::local::shape::{Shape, Way};
-use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process::rewrite;
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::{Site, rewrite};
 use crate::wait::until;
 use aws_sdk_s3::types::{Destination, ReplicationConfiguration, ReplicationRule, ReplicationRuleStatus};
 use std::fs;
@@ -35,7 +35,7 @@ async fn set_rule(fra: &Site, spec: &str, is_shown: impl Fn(&[ReplicationRule]) 
 }
 
 /// Site `fra` with these other sites as its peers. It sends the keys under `a/` to them.
-async fn sending_to(peers: &[&str]) -> Fleet {
+async fn sending_to(peers: &[&'static str]) -> Fleet {
     let ways = (1..=peers.len()).map(|to| Way { from: 0, to, prefix: "" }).collect();
     let fleet = Fleet::write_as(&[&["fra"], peers].concat(), 4, Shape { ways, relays: false }).await;
     rewrite(&fleet.sites[0].dir.join("rules/rule.yaml"), "  forward:", "  filter: {prefix: a/}\n  forward:");

@@ -1,6 +1,6 @@
 //! An S3 test client that never retries and classifies each outcome as succeeded, rejected or unknown.
 use crate::local::site::{ACCESS_KEY, BUCKET, SECRET_KEY};
-use crate::process::http;
+use crate::process::{Site, http};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
@@ -10,10 +10,6 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::Duration;
-
-/// A request that takes longer has an unknown outcome.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a client knows of a request that was not done.
 #[derive(Clone, Debug)]
@@ -35,7 +31,7 @@ pub struct S3 {
 impl S3 {
     pub fn new(addr: SocketAddr) -> S3 {
         let client = http::s3_client(&format!("http://{addr}"), ACCESS_KEY, SECRET_KEY, None);
-        S3 { client: http::without_retries(&client, TimeoutConfig::builder().operation_timeout(TIMEOUT)) }
+        S3 { client: http::without_retries(&client, TimeoutConfig::builder().operation_timeout(Site::REQUEST_TIMEOUT)) }
     }
 
     /// Puts an object; its version id.

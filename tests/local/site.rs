@@ -1,24 +1,19 @@
-//! Runs sites as real processes in a temporary directory, and can start, stop, kill and pause them. `shape.rs` defines
-//! the topology and `documents.rs` generates the resources. Listeners bind free ports and report them, and peers
-//! connect through fault injection proxies.
+//! [`Fleet`]: sites with handwritten files, which connect through fault injection proxies. `shape.rs` defines the topology
+//! and `documents.rs` generates the resources.
 use crate::local::documents;
 use crate::local::proxy::{Fault, Proxy};
 use crate::local::s3::S3;
 use crate::local::shape::Shape;
 use crate::process::files::Scratch;
-use crate::process::{Process, http};
-use anyhow::Context;
+use crate::process::{Process, Site, free_ports};
 use isthmus::certificate;
 use isthmus::cli::status;
 use isthmus::report::SiteReport;
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::SocketAddr;
-use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_engine::clock::{Clock, SystemClock};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub const BUCKET: &str = "orders";
@@ -28,88 +23,16 @@ pub const TRUST_DOMAIN: &str = "local.isthmus.dev";
 /// Pause between two looks at a fact.
 pub const LOOK: Duration = Duration::from_millis(25);
 
-/// One site: its folder, and its process while there is one.
-pub struct Site {
-    pub name: String,
-    /// Where its clients and peers reach it; nothing while it is down.
-    door: watch::Sender<Option<Door>>,
-    process: Process,
-}
-
-/// The listeners of a running site.
-#[derive(Clone, Debug)]
-pub struct Door {
-    pub s3: S3,
-    pub peer: SocketAddr,
-    pub admin: SocketAddr,
-}
-
-impl std::ops::Deref for Site {
-    type Target = Process;
-    fn deref(&self) -> &Process {
-        &self.process
-    }
-}
-
 impl Site {
-    /// Where it is reached now.
-    pub fn door(&self) -> Option<Door> {
-        self.door.borrow().clone()
+    /// Returns a client for [`BUCKET`] that does not retry, unless the site is down.
+    pub fn s3_if_up(&self) -> Option<S3> {
+        self.serving().borrow().clone().map(|client| S3 { client })
     }
-    /// Its S3 front door; the test knows that it runs.
+
+    /// Like [`Site::s3_if_up`], for a site that runs.
     #[track_caller]
     pub fn s3(&self) -> S3 {
-        self.door().expect("the site runs").s3
-    }
-
-    /// What the process shows to whoever scrapes it.
-    pub async fn metrics(&self) -> String {
-        http::send(self.door().expect("the site runs").admin, "GET /metrics", "").await.expect("get the metrics").text()
-    }
-
-    /// Starts the process and does not wait for it.
-    pub fn spawn(&self) {
-        _ = fs::remove_file(self.dir.join("ports.json"));
-        self.process.spawn();
-    }
-
-    /// Starts it on empty drives, although it had a store.
-    pub async fn start_anew(&self) {
-        _ = fs::remove_file(self.dir.join("ports.json"));
-        self.process.spawn_with(&["--new-store"]);
-        self.ready().await;
-    }
-
-    /// Waits until the process shows its status.
-    pub async fn ready(&self) {
-        let door =
-            self.eventually(async || self.status().await.and_then(|_| self.ports().context("no ports file"))).await;
-        self.door.send_replace(Some(door));
-    }
-
-    pub async fn start(&self) {
-        self.spawn();
-        self.ready().await;
-    }
-
-    /// kill -9, at once.
-    pub async fn kill(&self) {
-        self.door.send_replace(None);
-        self.process.kill().await;
-    }
-
-    /// SIGTERM, and waits for the end.
-    pub async fn stop(&self) -> ExitStatus {
-        let status = self.process.stop().await;
-        self.door.send_replace(None);
-        status
-    }
-
-    fn ports(&self) -> Option<Door> {
-        let text = fs::read_to_string(self.dir.join("ports.json")).ok()?;
-        let ports: serde_json::Value = serde_json::from_str(&text).ok()?;
-        let address = |name: &str| ports[name].as_str()?.parse::<SocketAddr>().ok();
-        Some(Door { s3: S3::new(address("s3")?), peer: address("peer")?, admin: address("admin")? })
+        self.s3_if_up().expect("the site runs")
     }
 }
 
@@ -125,24 +48,23 @@ pub struct Fleet {
 
 impl Fleet {
     /// Writes everything for sites of these names, in full mesh, every one writable, and starts nothing.
-    pub async fn write(names: &[&str], drives: usize) -> Fleet {
+    pub async fn write(names: &[&'static str], drives: usize) -> Fleet {
         Fleet::write_as(names, drives, Shape::mesh(0..names.len())).await
     }
 
     /// The same for any shape.
-    pub async fn write_as(names: &[&str], drives: usize, shape: Shape) -> Fleet {
+    pub async fn write_as(names: &[&'static str], drives: usize, shape: Shape) -> Fleet {
         let dir = Scratch::create();
         let loopback: &[&str] = &["127.0.0.1", "localhost"];
         let hosts: Vec<_> = names.iter().map(|n| (*n, loopback)).collect();
         certificate::make(dir.path(), TRUST_DOMAIN, &hosts).expect("make certificates");
-        let site = |name: &&str| {
+        let site = |name: &&'static str| {
             let process = Process::new(&dir.path().join(name), &["site", "--config", "site.yaml"]);
-            Arc::new(Site { name: (*name).into(), door: watch::channel(None).0, process })
+            let site = Site::new(name, vec![process], free_ports(), [ACCESS_KEY, SECRET_KEY]);
+            documents::write_site(&site, drives);
+            Arc::new(site)
         };
-        let sites: Vec<Arc<Site>> = names.iter().map(site).collect();
-        for site in &sites {
-            documents::write_site(&site.dir, &site.name, drives);
-        }
+        let sites = names.iter().map(site).collect();
         let (proxies, dialled) = Default::default();
         let mut fleet = Fleet { _dir: dir, sites, shape: Shape::default(), proxies, dialled };
         fleet.reshape(shape).await;
@@ -150,12 +72,12 @@ impl Fleet {
     }
 
     /// Writes and starts sites of these names, in full mesh.
-    pub async fn start(names: &[&str], drives: usize) -> Fleet {
+    pub async fn start(names: &[&'static str], drives: usize) -> Fleet {
         Fleet::start_as(names, drives, Shape::mesh(0..names.len())).await
     }
 
     /// The same for any shape.
-    pub async fn start_as(names: &[&str], drives: usize, shape: Shape) -> Fleet {
+    pub async fn start_as(names: &[&'static str], drives: usize, shape: Shape) -> Fleet {
         let fleet = Fleet::write_as(names, drives, shape).await;
         fleet.sites.iter().for_each(|s| s.spawn());
         for site in &fleet.sites {
@@ -171,21 +93,21 @@ impl Fleet {
             let address = match self.dialled.get(&(from, to)) {
                 Some(address) => *address,
                 None => {
-                    let proxy = Proxy::start(self.sites[to].door.subscribe()).await;
+                    let proxy = Proxy::start(&self.sites[to]).await;
                     let address = proxy.addr;
                     self.dialled.insert((from, to), address);
                     self.proxies.push(proxy);
                     address
                 }
             };
-            documents::write_peer(&self.sites[from].dir, &self.sites[to].name, address);
+            documents::write_peer(&self.sites[from].dir, self.sites[to].name, address);
         }
-        let names: Vec<&str> = self.sites.iter().map(|s| s.name.as_str()).collect();
+        let names: Vec<&str> = self.sites.iter().map(|s| s.name).collect();
         for (place, site) in self.sites.iter().enumerate() {
             documents::write_rules(&site.dir, place, &names, &shape);
         }
         for (from, to) in self.shape.pairs().difference(&shape.pairs()) {
-            documents::remove_peer(&self.sites[*from].dir, &self.sites[*to].name);
+            documents::remove_peer(&self.sites[*from].dir, self.sites[*to].name);
         }
         self.shape = shape;
     }
@@ -203,7 +125,7 @@ impl Fleet {
             let since = SystemClock.now_millis();
             loop {
                 let mut waiting = Vec::new();
-                for (place, site) in self.sites.iter().enumerate().filter(|(_, s)| s.door().is_some()) {
+                for (place, site) in self.sites.iter().enumerate().filter(|(_, s)| s.s3_if_up().is_some()) {
                     match site.status().await {
                         Ok(report) if self.is_drained(place, &report, since) => {}
                         Ok(report) => waiting.push(status::text(&report)),

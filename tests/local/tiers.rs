@@ -9,10 +9,8 @@ use bytes::Bytes;
 async fn a_site_checks_its_tiers_and_sets_rules_that_name_them() {
     let (cold, fleet) = (Fleet::start(&["cold"], 1).await, Fleet::write(&["fra"], 1).await);
     let (site, there) = (&fleet.sites[0], cold.sites[0].s3().client);
-    let ports: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(cold.sites[0].dir.join("ports.json")).unwrap()).unwrap();
-    let endpoint = ports["s3"].as_str().unwrap();
-    let login = format!("endpoint: 'http://{endpoint}', access_key: {ACCESS_KEY}, secret_key_file: secret-key");
+    let endpoint = &cold.sites[0].endpoint;
+    let login = format!("endpoint: '{endpoint}', access_key: {ACCESS_KEY}, secret_key_file: secret-key");
     let tiers = format!(
         "[{{class: COLD, bucket: {BUCKET}, prefix: fra/, {login}}}, {{class: WRONG, bucket: absent, {login}}}]"
     );

@@ -2,7 +2,8 @@
 //! produce no spans, and an unreachable collector has no effect on service.
 use crate::local::collector::{Collector, Span, tree};
 use crate::local::proxy::Fault;
-use crate::local::site::{BUCKET, Fleet, LOOK, Site};
+use crate::local::site::{BUCKET, Fleet, LOOK};
+use crate::process::Site;
 use aws_sdk_s3::config::http::HttpRequest;
 use aws_sdk_s3::primitives::{ByteStream, DateTime};
 use aws_sdk_s3::types::{

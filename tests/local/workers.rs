@@ -2,8 +2,8 @@
 use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::fields::separate_roles;
-use crate::local::site::{Fleet, Site};
-use crate::process::free_ports;
+use crate::local::site::Fleet;
+use crate::process::{Site, free_ports};
 use isthmus::report::WorkersReport;
 use serde_json::json;
 use std::fs;

@@ -2,12 +2,12 @@
 //! Every panel's query runs in each phase, and lag, backlog and counts are checked against what the clients observed.
 use crate::local::proxy::Fault;
 use crate::local::shape::Shape;
-use crate::local::site::{Fleet, Site};
+use crate::local::site::Fleet;
 use crate::monitoring::boards::asked;
 use crate::monitoring::catalogue::Held;
 use crate::monitoring::prometheus::{Prometheus, now};
 use crate::monitoring::rules;
-use crate::process;
+use crate::process::{self, Site, local};
 use bytes::Bytes;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ impl Writer {
     fn start(site: &Arc<Site>, phase: &str) -> Writer {
         let stop = CancellationToken::new();
         let (token, s3, phase) = (stop.clone(), site.s3(), phase.to_owned());
-        let (name, acked) = (site.name.clone(), Arc::<Mutex<Vec<f64>>>::default());
+        let (name, acked) = (site.name, Arc::<Mutex<Vec<f64>>>::default());
         let told = acked.clone();
         let task = tokio::spawn(async move {
             for number in 0.. {
@@ -204,7 +204,7 @@ async fn lag_is_what_the_client_sees(prometheus: &Prometheus, cut_at: f64, wrote
 async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     let began = Instant::now();
     let fleet = sites().await;
-    let scraped: Vec<_> = fleet.sites.iter().map(|s| (s.name.clone(), s.door().expect("it runs").admin)).collect();
+    let scraped: Vec<_> = fleet.sites.iter().map(|s| (s.name.to_owned(), local(s.admin_port))).collect();
     let prometheus = Prometheus::start(&scraped, &hasty_rules()).await;
     let ams_links: Vec<_> = Shape::mesh(0..3).pairs().into_iter().zip(&fleet.proxies).collect();
     let cut = |fault: Fault| {
@@ -243,7 +243,7 @@ async fn panels_and_alerts_show_a_partition_as_its_clients_see_it() {
     .await;
     let partition = stop(writers).await;
     for (site, peer) in [(0, "ams"), (2, "ams"), (AMS, "fra"), (AMS, "waw")] {
-        let name = &fleet.sites[site].name;
+        let name = fleet.sites[site].name;
         let backlog = format!("isthmus_link_backlog_versions{{bucket=\"orders\", site=\"{name}\", peer=\"{peer}\"}}");
         // What a third site wrote here meanwhile its own link brings: it does not count.
         let own = partition[site] as f64;
@@ -300,7 +300,7 @@ async fn every_panel_answers_with_compact_metrics() {
         crate::local::fields::patch(site, "site.yaml", serde_json::json!({"compact_metrics": true}));
         site.start().await;
     }
-    let scraped: Vec<_> = fleet.sites.iter().map(|s| (s.name.clone(), s.door().expect("it runs").admin)).collect();
+    let scraped: Vec<_> = fleet.sites.iter().map(|s| (s.name.to_owned(), local(s.admin_port))).collect();
     let prometheus = Prometheus::start(&scraped, &hasty_rules()).await;
     // A request that writes nothing gives the store's panels their data, and leaves the links idle.
     fleet.sites[0].s3().ids("orders", "").await;

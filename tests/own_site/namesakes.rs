@@ -22,7 +22,7 @@ fn users(pair: &Pair, name: &str, secrets: [&str; 2]) -> [Client; 2] {
             &format!("store user add {name} --policy {name} --access-key {name} --secret-key-file {path}"),
             0,
         );
-        started.client_with(name, secret)
+        started.client(name, secret)
     })
 }
 
@@ -42,7 +42,7 @@ async fn a_namesake_gets_neither_a_new_bucket_nor_a_copied_policy() {
     assert_contains(&pair.run("fra", "replicate anns --with ams", 64), &["\"ann\" owns bucket anns"]);
     assert_contains(&pair.run("fra", "replicate bobs --to ams --copy-settings", 64), &["\"ann\" is named in"]);
     assert_eq!(pair.manifests(), before);
-    assert!(pair.ams.client().list_buckets().send().await.unwrap().buckets().is_empty());
+    assert!(pair.ams.s3.list_buckets().send().await.unwrap().buckets().is_empty());
     pair.run("fra", "replicate bobs --to ams", 0);
     assert!(has(&bob_at_ams, "bobs", "k").await && !has(&other_ann, "bobs", "k").await);
 
@@ -60,7 +60,7 @@ async fn a_namesake_gets_neither_a_new_bucket_nor_a_copied_policy() {
 async fn object_acls_do_not_apply_to_a_namesake_until_it_inherits_them() {
     let mut pair = Pair::start().await;
     let _store = pair.split_ams("").await;
-    let [fra, ams] = [pair.fra.client(), pair.ams.client()];
+    let [fra, ams] = [pair.fra.s3.clone(), pair.ams.s3.clone()];
     let [ann, other_ann] = users(&pair, "ann", UNRELATED);
     let [_, bob_at_ams] = users(&pair, "bob", SAME);
     let create = fra.create_bucket().bucket("media").object_ownership("ObjectWriter".into());

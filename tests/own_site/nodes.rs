@@ -2,7 +2,7 @@
 mod pools;
 mod takeover;
 
-use super::{Started, arrives, files, isthmus, said, until};
+use super::{Site, arrives, files, isthmus, said, until};
 use crate::process;
 use isthmus::setup::node::token::NodeToken;
 use std::fs;
@@ -13,20 +13,20 @@ fn addresses() -> String {
 }
 
 /// Runs `isthmus serve` in a directory that stands for a machine.
-async fn start(dir: &Path, machine: &str, line: &str) -> Started {
+async fn start(dir: &Path, machine: &str, line: &str) -> Site {
     fs::create_dir_all(dir.join(machine)).unwrap();
-    Started::by(&dir.join(machine), &line.split(' ').collect::<Vec<_>>()).await
+    Site::serve(&dir.join(machine), &line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Like [`start`], with `ISTHMUS_ZONE` set to `zone`.
-async fn start_with_zone_variable(dir: &Path, machine: &str, line: &str, zone: &str) -> Started {
+async fn start_with_zone_variable(dir: &Path, machine: &str, line: &str, zone: &str) -> Site {
     fs::create_dir_all(dir.join(machine)).unwrap();
-    Started::with_environment(&dir.join(machine), &Vec::from_iter(line.split(' ')), &[("ISTHMUS_ZONE", zone)]).await
+    Site::serve_with(&dir.join(machine), &Vec::from_iter(line.split(' ')), &[("ISTHMUS_ZONE", zone)]).await
 }
 
 /// Returns the arguments of the commands that the first node has printed.
-async fn printed(first: &Started) -> Vec<String> {
-    let log = || first.process.log();
+async fn printed(first: &Site) -> Vec<String> {
+    let log = || first.log();
     until("the commands are printed", async || log().contains("--node node4") && log().ends_with('\n')).await;
     commands_in(&log())
 }
@@ -39,7 +39,7 @@ fn commands_in(text: &str) -> Vec<String> {
     text.lines().filter_map(arguments).collect()
 }
 
-async fn start_others(dir: &Path, lines: &[String]) -> [Started; 3] {
+async fn start_others(dir: &Path, lines: &[String]) -> [Site; 3] {
     [start(dir, "2", &lines[0]).await, start(dir, "3", &lines[1]).await, start(dir, "4", &lines[2]).await]
 }
 
@@ -53,7 +53,7 @@ async fn succeeds(dir: &Path, line: &str) {
 }
 
 /// Creates a site with the bucket `photos`, whose nodes are in the directories `1` to `4`, and in two zones.
-async fn four_nodes(dir: &Path) -> [Started; 4] {
+async fn four_nodes(dir: &Path) -> [Site; 4] {
     let line = format!("fra --listen 127.0.0.1:0 --bucket photos --encryption --zone a --nodes {}", addresses());
     let first = start(dir, "1", &line).await;
     let lines = printed(&first).await;
@@ -75,13 +75,13 @@ async fn prints(dir: &Path, line: &str, expected: &[&str]) {
     .await;
 }
 
-async fn put(site: &Started, key: &str) {
-    let request = || site.client().put_object().bucket("photos").key(key).body(key.as_bytes().to_vec().into());
+async fn put(site: &Site, key: &str) {
+    let request = || site.s3.put_object().bucket("photos").key(key).body(key.as_bytes().to_vec().into());
     until(key, async || request().send().await.is_ok()).await;
 }
 
 /// Starts a second site, and replicates the bucket of `1/fra` with it.
-async fn peer(dir: &Path) -> Started {
+async fn peer(dir: &Path) -> Site {
     let ams = start(dir, "peer", "ams --listen 127.0.0.1:0").await;
     let invitation = said(dir, "invite ams --socket 1/fra", 0);
     let join = invitation.lines().last().unwrap().trim_start_matches("isthmus ");
@@ -113,28 +113,28 @@ async fn four_commands_create_a_site_that_replicates_and_outlives_its_first_node
     }
     let ams = peer(dir).await;
     put(&second, "out").await;
-    assert_eq!(arrives(&ams.client(), "out").await, b"out");
-    assert_eq!(arrives(&third.client_with("ann", "the secret of ann"), "out").await, b"out");
+    assert_eq!(arrives(&ams.s3, "out").await, b"out");
+    assert_eq!(arrives(&third.client("ann", "the secret of ann"), "out").await, b"out");
 
-    process::kill(first.process).await;
+    drop(first);
     fs::remove_dir_all(dir.join("1")).unwrap();
     put(&third, "meanwhile").await;
     fs::write(dir.join("token"), said(dir, "site 2/fra-node2 --print-token", 0)).unwrap();
     let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;
     succeeds(dir, "store heal-status --socket 1/fra").await;
-    assert_eq!(arrives(&first.client(), "meanwhile").await, b"meanwhile");
+    assert_eq!(arrives(&first.s3, "meanwhile").await, b"meanwhile");
 
-    let (client, secret) = (first.client(), first.said("secret key").to_owned());
-    first.process.kill().await;
-    first.process.clear_log();
+    let (client, secret) = (first.s3.clone(), first.secret_key.clone());
+    first.kill().await;
+    first.clear_log();
     let _service = process::spawn(&dir.join("1"), &["site", "--config", "fra/store.yaml"]);
     succeeds(dir, "store heal-status --socket 1/fra").await;
     assert_eq!(arrives(&client, "meanwhile").await, b"meanwhile");
-    assert!(!first.process.log().contains(&secret));
+    assert!(!first.log().contains(&secret));
 
-    process::kill(fourth.process).await;
+    drop(fourth);
     let fourth = start(dir, "4", &lines[2]).await;
-    assert_eq!(arrives(&fourth.client(), "out").await, b"out");
+    assert_eq!(arrives(&fourth.s3, "out").await, b"out");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +143,7 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let line = format!("fra --listen 127.0.0.1:0 --bucket photos --nodes {}", addresses());
-    process::kill(start(dir, "1", &line).await.process).await;
+    drop(start(dir, "1", &line).await);
     let member = |(n, address)| serde_json::json!({ "name": format!("node{n}"), "address": address });
     let added = addresses();
     let members: Vec<_> = (5..).zip(added.split(',')).map(member).collect();
@@ -164,7 +164,7 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
     assert!(String::from_utf8_lossy(&table).contains("3006,3007"));
     assert_eq!(storage_engine::drive::folder::inspect(&dir.join("8/b")).unwrap().parity, 3);
     put(&nodes[7], "key").await;
-    assert_eq!(arrives(&nodes[1].client(), "key").await, b"key");
+    assert_eq!(arrives(&nodes[1].s3, "key").await, b"key");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,10 +177,10 @@ async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     let ams = peer(dir).await;
     put(&single, "before").await;
     succeeds(dir, "store heal-status --socket 1/fra").await;
-    let secret = single.said("secret key").to_owned();
+    let secret = single.secret_key.clone();
     let line = format!("{line} --nodes {}", addresses());
     assert!(said(dir, &format!("site {line} --convert"), 64).contains("already running"));
-    process::kill(single.process).await;
+    drop(single);
     assert!(said(dir, &format!("site {line}"), 64).contains("add --convert"));
     assert!(said(dir, &format!("site {line},127.0.0.1:1 --convert"), 64).contains("divided equally"));
     let keys = format!("first:{}=", "A".repeat(43));
@@ -194,11 +194,11 @@ async fn a_converted_site_keeps_its_objects_keys_and_peers() {
     }
     let [second, third, fourth] = start_others(dir, &lines).await;
     assert_eq!(fs::read_to_string(dir.join("1/fra-node4/keys")).unwrap(), keys);
-    assert_eq!(arrives(&second.client_with("admin", &secret), "before").await, b"before");
+    assert_eq!(arrives(&second.client("admin", &secret), "before").await, b"before");
     put(&third, "out").await;
     put(&ams, "in").await;
-    assert_eq!(arrives(&ams.client(), "out").await, b"out");
-    assert_eq!(arrives(&fourth.client(), "in").await, b"in");
+    assert_eq!(arrives(&ams.s3, "out").await, b"out");
+    assert_eq!(arrives(&fourth.s3, "in").await, b"in");
     succeeds(dir, "store nodes --config 1/fra/store.yaml").await;
 }
 
@@ -209,7 +209,7 @@ async fn wrong_tokens_and_member_lists_are_refused_and_write_nothing() {
     let nodes = addresses();
     let line = format!("fra --listen 127.0.0.1:0 --nodes {nodes} --parity 1");
     for machine in ["1", "other"] {
-        process::kill(start(dir, machine, &line).await.process).await;
+        drop(start(dir, machine, &line).await);
     }
     let [token, other] =
         ["1", "other"].map(|at| said(dir, &format!("site {at}/fra --print-token"), 0).trim().to_owned());
@@ -268,7 +268,7 @@ async fn a_node_reloads_its_users_and_reports_that_changed_members_need_a_restar
     process::rewrite(&file, "node4", "spare");
     process::rewrite(&file, "access_key: admin", "access_key: other");
     for message in ["The cluster section has changed; restart", "Reloaded users"] {
-        until(message, async || first.process.log().contains(message)).await;
+        until(message, async || first.log().contains(message)).await;
     }
-    assert_eq!(first.process.stop().await.code(), Some(0));
+    assert_eq!(first.stop().await.code(), Some(0));
 }

@@ -1,14 +1,15 @@
 //! A fixture with two sites, `fra` and `ams`, joined as in the README, and helpers that run commands against them.
-use super::{Started, process, said};
+use super::{Site, process, said};
 use crate::process::Process;
+pub use crate::process::objects::{has, put};
 use crate::wait;
 use aws_sdk_s3::Client;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 pub struct Pair {
-    pub fra: Started,
-    pub ams: Started,
+    pub fra: Site,
+    pub ams: Site,
     dir: tempfile::TempDir,
 }
 
@@ -22,7 +23,7 @@ impl Pair {
         let dir = tempfile::tempdir().unwrap();
         let start = async |at: &str, name: &str| {
             fs::create_dir(dir.path().join(at)).unwrap();
-            Started::by(&dir.path().join(at), &["site", "--name", name, "--listen", "127.0.0.1:0"]).await
+            Site::serve(&dir.path().join(at), &["site", "--name", name, "--listen", "127.0.0.1:0"]).await
         };
         let (fra, ams) = tokio::join!(start("fra", first), start("ams", second));
         let pair = Pair { fra, ams, dir };
@@ -66,14 +67,14 @@ impl Pair {
 
     /// Restarts `fra` with these lines in its store's configuration.
     pub async fn restart_fra(&mut self, store_lines: &str) {
-        self.fra.process.kill().await;
+        self.fra.kill().await;
         process::rewrite(&self.path("fra", "site.yaml"), "\nstore:\n", &format!("\nstore:\n{store_lines}"));
-        self.fra = Started::by(&self.dir.path().join("fra"), &["site"]).await;
+        self.fra = Site::serve(&self.dir.path().join("fra"), &["site"]).await;
     }
 
     /// Restarts `ams` as two processes, as on Kubernetes, with these lines in its store's configuration. Returns the store.
     pub async fn split_ams(&mut self, store_lines: &str) -> Process {
-        self.ams.process.kill().await;
+        self.ams.kill().await;
         let dir = self.path("ams", "");
         said(&dir, "certs refs/secrets --trust-domain ams.isthmus.internal --site ams=127.0.0.1", 0);
         let [port] = process::free_ports();
@@ -91,7 +92,7 @@ impl Pair {
         fs::write(dir.join("store.yaml"), format!("{store}{store_lines}{api}")).unwrap();
         fs::write(dir.join("replicator.yaml"), replicator).unwrap();
         let store = process::spawn(&dir, &["store", "--config", "store.yaml"]);
-        self.ams.process = process::spawn(&dir, &["replicator", "--config", "replicator.yaml"]);
+        self.ams.processes[0] = process::spawn(&dir, &["replicator", "--config", "replicator.yaml"]);
         for site in ["ams", "fra"] {
             super::until("both sites are healthy", async || self.output(site, "status").starts_with("HEALTHY")).await;
         }
@@ -110,16 +111,6 @@ pub fn last_command(output: &str) -> &str {
 pub async fn create(client: &Client, bucket: &str, key: &str) {
     client.create_bucket().bucket(bucket).send().await.expect("create a bucket");
     put(client, bucket, key).await;
-}
-
-/// Writes an object whose content is its key; returns its version id.
-pub async fn put(client: &Client, bucket: &str, key: &str) -> Option<String> {
-    let put = client.put_object().bucket(bucket).key(key).body(key.as_bytes().to_vec().into());
-    put.send().await.expect("put an object").version_id
-}
-
-pub async fn has(client: &Client, bucket: &str, key: &str) -> bool {
-    client.head_object().bucket(bucket).key(key).send().await.is_ok()
 }
 
 /// Waits until an object is present, or absent.

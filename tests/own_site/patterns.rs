@@ -12,7 +12,7 @@ const PEER: &str = "rules/peer-fra.yaml";
 async fn a_pattern_grants_writes_reads_and_comparisons_except_in_the_audit_bucket() {
     let mut pair = Pair::start().await;
     let _store = pair.split_ams("  audit_dir: audit\n  audit_bucket: {name: team-audit, keep_days: 1}\n").await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     let pattern = "inbound:\n      - {bucket: \"team-*\", documents: Enabled}";
     pair.edit("ams", (PEER, "inbound: []", pattern), "may write team-*").await;
     let peer = fs::read_to_string(pair.path("ams", PEER)).unwrap();
@@ -59,7 +59,7 @@ async fn replicate_adds_a_grant_to_a_peer_that_has_1024() {
     let pair = Pair::start().await;
     let grants: Vec<String> = (0..1024).map(|number| format!("\n      - {{bucket: team-{number}}}")).collect();
     pair.edit("ams", (PEER, "inbound: []", &format!("inbound:{}", grants.concat())), "team-0").await;
-    create(&pair.fra.client(), "one-more", "key").await;
+    create(&pair.fra.s3, "one-more", "key").await;
     assert_contains(&pair.run("fra", "replicate one-more --to ams", 0), &["REPLICATED"]);
-    assert!(has(&pair.ams.client(), "one-more", "key").await);
+    assert!(has(&pair.ams.s3, "one-more", "key").await);
 }

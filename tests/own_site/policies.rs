@@ -1,6 +1,6 @@
 //! What an administrator sees and decides on a real site: policy warnings, other findings of `isthmus check`, and which
 //! buckets may use a notification target.
-use super::{Started, isthmus, process};
+use super::{Site, isthmus, process};
 use crate::wait::until;
 use aws_sdk_s3::error::DisplayErrorContext;
 use aws_sdk_s3::types::{NotificationConfiguration, QueueConfiguration};
@@ -14,11 +14,11 @@ fn deny_delete() -> Json {
 }
 
 /// Creates a site with three buckets, and restarts it with more keys in its `store` section.
-async fn site_with(dir: &Path, keys: &str) -> Started {
-    let first = Started::by(dir, &["fra", "--listen", "127.0.0.1:0", "--bucket", "team-a", "team-b", "other"]).await;
-    process::kill(first.process).await;
+async fn site_with(dir: &Path, keys: &str) -> Site {
+    let first = Site::serve(dir, &["fra", "--listen", "127.0.0.1:0", "--bucket", "team-a", "team-b", "other"]).await;
+    drop(first);
     process::rewrite(&dir.join("fra/site.yaml"), "store:\n", &format!("store:\n  {keys}\n"));
-    Started::by(dir, &["fra"]).await
+    Site::serve(dir, &["fra"]).await
 }
 
 /// The problems or the warnings of `isthmus check`, each as `field: message`.
@@ -50,9 +50,9 @@ async fn a_policy_warning_reaches_the_administrator_wherever_the_policy_is_set()
     assert!(added.status.success() && String::from_utf8_lossy(&added.stderr).contains(REMEDY), "{added:?}");
     let mut of_bucket = deny_delete();
     of_bucket["Statement"]["Principal"] = "*".into();
-    site.client().put_bucket_policy().bucket("team-a").policy(of_bucket.to_string()).send().await.expect("it is valid");
+    site.s3.put_bucket_policy().bucket("team-a").policy(of_bucket.to_string()).send().await.expect("it is valid");
     until("each policy is logged once", async || ["configured", "added", "team-a"].map(logged) == [1; 3]).await;
-    process::kill(site.process).await;
+    drop(site);
 
     let user = json!({"keys": [{"secretRef": {"name": "keys"}}], "policy": deny_delete().to_string()});
     fs::write(dir.join("user.yaml"), resource("StoreUser", &user)).unwrap();
@@ -77,7 +77,7 @@ async fn only_allowed_buckets_use_a_notification_target_also_after_access_is_wit
     let dir = dir.path();
     let target = format!("event_receivers: [{{name: hook, webhook: {{url: '{url}'}}, allowed_buckets: ['team-*']}}]");
     let site = site_with(dir, &target).await;
-    let client = site.client();
+    let client = site.s3.clone();
     let subscribe = async |bucket: &str| {
         let queue = QueueConfiguration::builder().queue_arn("arn:minio:sqs::hook:webhook");
         let queue = queue.events("s3:ObjectCreated:*".into()).build().unwrap();
@@ -99,12 +99,12 @@ async fn only_allowed_buckets_use_a_notification_target_also_after_access_is_wit
     until("the change is applied without a restart", async || is_withdrawn()).await;
     until("no events of the bucket are kept", async || !has_consumer()).await;
     subscribe("team-a").await.expect_err("access was withdrawn");
-    process::kill(site.process).await;
+    drop(site);
 
-    let site = Started::by(dir, &["fra"]).await;
+    let site = Site::serve(dir, &["fra"]).await;
     until("the stored configuration is checked at start", async || is_withdrawn()).await;
     for bucket in ["team-a", "team-b"] {
-        site.client().put_object().bucket(bucket).key("2").send().await.unwrap();
+        site.s3.put_object().bucket(bucket).key("2").send().await.unwrap();
     }
     until("the allowed bucket still sends events", async || has("team-b/2")).await;
     assert!(!has("team-a/2") && !has_consumer());

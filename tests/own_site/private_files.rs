@@ -50,7 +50,7 @@ async fn files_are_private_and_those_of_an_earlier_release_are_restricted() {
     let (child, log) = start(dir).await;
     assert!(isthmus(dir, &["store", "user", "add", "ann"]).status.success());
     assert!(isthmus(dir, &["invite", "ams"]).status.success());
-    process::kill(child).await;
+    drop(child);
     assert_eq!(mode(&site), 0o700);
     for file in files(&site) {
         assert_eq!((mode(&file) | mode(file.parent().unwrap())) & 0o077, 0, "{}", file.display());
@@ -62,7 +62,7 @@ async fn files_are_private_and_those_of_an_earlier_release_are_restricted() {
     fs::write(site.join("audit/audit-20200101T000000.jsonl"), "{}\n").unwrap();
     set_modes(dir, 0o755, 0o644);
     let (child, log) = start(dir).await;
-    process::kill(child).await;
+    drop(child);
     for shift in [0, 3] {
         let readable = readable(&site, shift);
         assert!(!readable.iter().any(|file| is_data(file)), "{readable:?}");
@@ -75,7 +75,7 @@ async fn files_are_private_and_those_of_an_earlier_release_are_restricted() {
     // A volume with fsGroup. If its root lost the group's bits, the kubelet would change every file at each start.
     set_modes(&site, 0o2775, 0o664);
     let (child, _) = start(dir).await;
-    process::kill(child).await;
+    drop(child);
     assert_eq!(mode(&site.join("drives/0")), 0o2770);
     assert!(!readable(&site, 0).iter().any(|file| is_data(file)), "{:?}", readable(&site, 0));
     let of_group = readable(&site, 3);

@@ -1,7 +1,7 @@
 //! Tests `isthmus replicate`, `leave`, `status` and `failover` between two real sites, with the commands in different
 //! orders.
 use super::pair::{Pair, assert_contains, create, has, is_versioned, last_command, put, until_has, write_keys};
-use super::{Started, until};
+use super::{Site, until};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types as s3;
 use serde_json::{Value as Json, json};
@@ -11,7 +11,7 @@ use std::fs;
 #[ignore = "slow"]
 async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
     let pair = Pair::start().await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     // In one direction, the destination's own object stays a difference, which the source may not read.
     for (bucket, flag, mirrored, verdict) in
         [("one", "--to", "--from", "SENT"), ("both", "--with", "--with", "REPLICATED")]
@@ -71,7 +71,7 @@ async fn an_existing_bucket_is_shared_only_after_a_command_at_each_site() {
 #[ignore = "slow"]
 async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
     let pair = Pair::start().await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     create(&fra, "photos", "first").await;
     assert_contains(&pair.run("fra", "replicate photos --to ams", 0), &["bucket photos", "REPLICATED"]);
     put(&ams, "photos", "of-ams").await;
@@ -111,7 +111,7 @@ async fn widening_needs_the_peer_and_narrowing_says_what_stays() {
 async fn sites_with_awkward_names_replicate_again_after_leaving() {
     let long = format!("1e{}", "3".repeat(30));
     let pair = Pair::named(["null", &long]).await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     let bucket = format!("1.{}", "5".repeat(61));
     create(&fra, &bucket, "first").await;
     let replicate = format!("replicate {bucket} --with {long}");
@@ -134,7 +134,7 @@ async fn sites_with_awkward_names_replicate_again_after_leaving() {
 #[tokio::test(flavor = "multi_thread")]
 async fn between_existing_buckets_the_settings_of_the_first_command_win() {
     let pair = Pair::start().await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     for (client, team) in [(&fra, "of-fra"), (&ams, "of-ams")] {
         client.create_bucket().bucket("both").send().await.unwrap();
         tag(client, "both", team).await;
@@ -200,11 +200,11 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
     pair.restart_fra("  encryption_keys_file: keys\n").await;
     let audit = "  audit_dir: audit\n  audit_bucket: {name: audit, keep_days: 1}\n";
     let _store = pair.split_ams(&format!("  encryption_keys_file: keys\n{audit}")).await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     for (site, name) in [("fra", "red"), ("ams", "red"), ("fra", "blue"), ("ams", "green")] {
         add_user(&pair, site, name, "a shared secret");
     }
-    let user = |site: &Started, name| site.client_with(name, "a shared secret");
+    let user = |site: &Site, name| site.client(name, "a shared secret");
     let (red_at_fra, red_at_ams) = (user(&pair.fra, "red"), user(&pair.ams, "red"));
 
     create_vault(&red_at_fra, &fra).await;
@@ -250,7 +250,7 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
     let gaps = pair.run("fra", "failover --dry-run --peer ams", 1);
     assert!(!gaps.contains("of bucket vault") && !gaps.contains("key red"), "{gaps}");
 
-    pair.ams.process.kill().await;
+    pair.ams.kill().await;
     until("the gaps are unknown", async || pair.output("fra", "failover --dry-run --peer ams").contains("UNCHECKED"))
         .await;
 }
@@ -258,7 +258,7 @@ async fn a_created_bucket_is_ready_for_failover_also_with_the_store_in_its_own_p
 #[tokio::test(flavor = "multi_thread")]
 async fn a_different_lifecycle_minimum_size_is_reported_and_can_be_copied() {
     let pair = Pair::start().await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     let set_lifecycle = async |client: &Client, minimum: Option<&str>| {
         let rule = s3::LifecycleRule::builder()
             .status("Enabled".into())
@@ -315,10 +315,10 @@ async fn buckets_that_cannot_be_shared_are_refused(pair: &Pair, fra: &Client, am
 async fn sites_that_start_at_the_same_moment_choose_different_ports() {
     let dirs: [_; 4] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
     let listen = super::process::free_ports::<4>().map(|port| format!("127.0.0.1:{port}"));
-    let start = async |index: usize| Started::by(dirs[index].path(), &["fra", "--listen", &listen[index]]).await;
+    let start = async |index: usize| Site::serve(dirs[index].path(), &["fra", "--listen", &listen[index]]).await;
     let sites = futures::future::join_all((0..4).map(start)).await;
     // A site prints how to reach it only once all of its listeners are bound.
     for (site, address) in sites.iter().zip(&listen) {
-        assert_eq!(site.said("S3"), format!("http://{address}"));
+        assert_eq!(site.endpoint, format!("http://{address}"));
     }
 }

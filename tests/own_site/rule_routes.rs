@@ -41,7 +41,7 @@ fn git(dir: &Path, line: &str) {
 #[ignore = "slow"]
 async fn a_rule_is_previewed_created_and_removed() {
     let pair = Pair::start().await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     create(&fra, "photos", "a").await;
     let before = pair.manifests();
     let both = RuleRequest { both: true, version_deletes: true, ..request("photos") };
@@ -91,7 +91,7 @@ async fn a_rule_is_previewed_created_and_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_in_git_are_not_changed_at_either_site() {
     let pair = Pair::start().await;
-    let (fra, ams) = (pair.fra.client(), pair.ams.client());
+    let (fra, ams) = (pair.fra.s3.clone(), pair.ams.s3.clone());
     let track = |site| ["init", "add rules"].map(|line| git(&pair.path(site, ""), line));
     create(&fra, "photos", "a").await;
     create(&fra, "logs", "a").await;

@@ -12,7 +12,7 @@ async fn status_names_the_release_of_the_site_and_of_a_connected_peer() {
     let line = format!("RELEASE  {release}, peer ams: {release}\n");
     until(&line, async || pair.output("fra", "status").contains(&line)).await;
 
-    pair.ams.process.kill().await;
+    pair.ams.kill().await;
     let line = format!("RELEASE  {release}, peer ams: unknown\n");
     until(&line, async || pair.output("fra", "status").contains(&line)).await;
 }

@@ -307,7 +307,7 @@ impl Caller {
 #[ignore = "slow"]
 async fn a_peer_without_a_grant_can_neither_read_nor_change_anything() {
     let pair = Pair::start().await;
-    let (fra, caller) = (pair.fra.client(), Caller::of(&pair).await);
+    let (fra, caller) = (pair.fra.s3.clone(), Caller::of(&pair).await);
     create(&fra, BUCKET, KEY).await;
     let state = async || {
         let versions = fra.list_object_versions().bucket(BUCKET).send().await.unwrap();
@@ -352,7 +352,7 @@ async fn a_peer_without_a_grant_can_neither_read_nor_change_anything() {
 async fn an_earlier_version_may_have_a_new_bucket_sent_back_but_no_existing_one() {
     let pair = Pair::start().await;
     let caller = Caller::of(&pair).await;
-    pair.fra.client().create_bucket().bucket(BUCKET).send().await.unwrap();
+    pair.fra.s3.create_bucket().bucket(BUCKET).send().await.unwrap();
     let parsed = |json| serde_json::from_value::<Question>(json).unwrap();
     let offer = |bucket| parsed(serde_json::json!({"offer": {"bucket": bucket, "object_lock": false}}));
     let send_back = |bucket| parsed(serde_json::json!({"send_back": {"bucket": bucket}}));

@@ -1,4 +1,4 @@
-//! [`Process`]: the builder and handle that every fixture uses to run a server.
+//! [`Process`]: the builder and handle of one server.
 use super::{http, tail};
 use crate::wait;
 use anyhow::{Result, ensure};
@@ -22,7 +22,7 @@ pub struct Process {
     args: Vec<String>,
     working_dir: PathBuf,
     log: PathBuf,
-    deadline: Duration,
+    pub(super) deadline: Duration,
     state: Mutex<State>,
 }
 

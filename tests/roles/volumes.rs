@@ -9,14 +9,10 @@ const DRIVES: [&str; 4] = ["d0", "d1", "d2", "d3"];
 
 /// Site `a` as two processes, and its peer `b`.
 struct Sites {
-    store: Process,
-    replicator: Process,
-    peer: Process,
-    at_a: Client,
-    at_b: Client,
+    /// Its first process is the replicator.
+    a: Site,
+    b: Site,
     store_admin: u16,
-    /// The directory of site `a`.
-    dir: PathBuf,
     _root: tempfile::TempDir,
 }
 
@@ -38,79 +34,68 @@ impl Sites {
         let user =
             "{apiVersion: replication.isthmus.dev/v1alpha1, kind: StoreUser, metadata: {name: airflow}, spec: {}}";
         fs::write(a.join("rules/user.yaml"), user).unwrap();
-        let sites = Sites {
-            store: Process::start(store_command, a.join("store.yaml")),
-            replicator: Process::start("replicator", a.join("replicator.yaml")),
-            peer: Process::start("site", b.join("site.yaml")),
-            at_a: client(s3_a, None).await,
-            at_b: client(s3_b, None).await,
-            store_admin,
-            dir: a,
-            _root: root,
-        };
+        let store = Process::start(store_command, a.join("store.yaml"));
+        let replicator = Process::start("replicator", a.join("replicator.yaml"));
+        let peer = Process::start("site", b.join("site.yaml"));
+        let a = site_of("a", vec![replicator, store], [s3_a, peer_a, admin_a]).await;
+        let b = site_of("b", vec![peer], [s3_b, peer_b, admin_b]).await;
+        let sites = Sites { a, b, store_admin, _root: root };
         sites.until_readiness(200).await;
-        assert_eq!(put(&sites.at_a, "old", 3).await.len(), 3);
+        assert_eq!(put(&sites.a.s3, "old", 3).await.len(), 3);
         sites.until_healthy_with(3).await;
         sites
     }
 
-    async fn until(&self, what: &str, fact: impl AsyncFnMut() -> bool) {
-        until(what, &[&self.store, &self.replicator, &self.peer], fact).await;
+    fn replicator(&self) -> &Process {
+        &self.a.processes[0]
+    }
+
+    fn store(&self) -> &Process {
+        &self.a.processes[1]
     }
 
     async fn until_readiness(&self, status: u16) {
         let answers = async || get(self.store_admin, "/readyz").is_some_and(|(code, _)| code == status);
-        self.until(&format!("the store's /readyz answers {status}"), answers).await;
+        self.a.until(&format!("the store's /readyz answers {status}"), answers).await;
     }
 
     async fn until_healthy_with(&self, count: usize) {
-        self.until(&format!("site a is healthy, and both sites have the same {count} versions"), async || {
-            let (here, there) = (versions(&self.at_a).await, versions(&self.at_b).await);
-            let report = socket::get::<SiteReport>(&self.dir.join("admin.sock"), "/status?fresh=true").await;
-            here == there
-                && here.is_some_and(|all| all.len() == count)
-                && report.is_ok_and(|report| report.is_healthy())
-        })
-        .await;
+        self.a
+            .until(&format!("site a is healthy, and both sites have the same {count} versions"), async || {
+                let (here, there) = (versions(&self.a.s3).await, versions(&self.b.s3).await);
+                let report = socket::get::<SiteReport>(&self.a.dir.join("admin.sock"), "/status?fresh=true").await;
+                here == there
+                    && here.is_some_and(|all| all.len() == count)
+                    && report.is_ok_and(|report| report.is_healthy())
+            })
+            .await;
     }
 
     /// Restarts the store without these drives. The marker file goes too, because a pod cannot write one.
     async fn restart_store_without(&self, drives: &[&str]) {
-        self.store.kill().await;
-        drives.iter().for_each(|drive| fs::remove_dir_all(self.dir.join(drive)).unwrap());
-        fs::remove_file(self.dir.join("store.yaml.started")).unwrap();
-        self.store.spawn();
-    }
-
-    /// Kills the replicator and deletes its journal.
-    async fn lose_journal(&self) {
-        self.replicator.kill().await;
-        for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
-            let _ = fs::remove_file(self.dir.join(file));
-        }
-    }
-
-    async fn until_status(&self, what: &str, holds: impl Fn(SiteReport) -> bool) {
-        let socket = self.dir.join("admin.sock");
-        self.until(what, async || socket::get::<SiteReport>(&socket, "/status").await.is_ok_and(&holds)).await;
+        self.store().kill().await;
+        drives.iter().for_each(|drive| fs::remove_dir_all(self.a.dir.join(drive)).unwrap());
+        fs::remove_file(self.a.dir.join("store.yaml.started")).unwrap();
+        self.store().spawn();
     }
 
     /// Returns the HTTP status of a GET at site `a`.
     async fn read(&self, key: &str) -> u16 {
         let once = aws_sdk_s3::Config::builder().retry_config(RetryConfig::disabled());
-        match self.at_a.get_object().bucket(BUCKET).key(key).customize().config_override(once).send().await {
+        match self.a.s3.get_object().bucket(BUCKET).key(key).customize().config_override(once).send().await {
             Ok(_) => 200,
             Err(error) => error.raw_response().expect("the store answers").status().as_u16(),
         }
     }
 
     async fn until_readable(&self, key: &str) {
-        self.until("the object is readable", async || {
-            let status = self.read(key).await;
-            assert!(matches!(status, 200 | 503), "{status}");
-            status == 200
-        })
-        .await;
+        self.a
+            .until("the object is readable", async || {
+                let status = self.read(key).await;
+                assert!(matches!(status, 200 | 503), "{status}");
+                status == 200
+            })
+            .await;
     }
 }
 
@@ -118,11 +103,11 @@ impl Sites {
 #[ignore = "slow"]
 async fn a_new_volume_is_rebuilt_and_does_not_wait_for_the_replicator() {
     let sites = Sites::start(IN_POD).await;
-    sites.replicator.kill().await;
+    sites.replicator().kill().await;
     sites.restart_store_without(&["d2"]).await;
     sites.until_readiness(200).await;
     assert_eq!([sites.read("old/001").await, sites.read("absent").await], [200, 404]);
-    sites.replicator.spawn();
+    sites.replicator().spawn();
     sites.until_healthy_with(3).await;
 }
 
@@ -130,28 +115,28 @@ async fn a_new_volume_is_rebuilt_and_does_not_wait_for_the_replicator() {
 #[ignore = "slow"]
 async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
     let sites = Sites::start(IN_POD).await;
-    sites.peer.kill().await;
-    sites.replicator.signal("-STOP").await;
+    sites.b.kill().await;
+    sites.replicator().signal("-STOP").await;
     for lost in [&DRIVES[..], &[]] {
         sites.restart_store_without(lost).await;
         sites.until_readiness(503).await;
-        assert_eq!((sites.read("old/001").await, put(&sites.at_a, "refused", 1).await.len()), (503, 0));
+        assert_eq!((sites.read("old/001").await, put(&sites.a.s3, "refused", 1).await.len()), (503, 0));
     }
-    sites.replicator.signal("-CONT").await;
+    sites.replicator().signal("-CONT").await;
     sites.until_readiness(200).await;
-    assert_eq!((sites.read("old/001").await, put(&sites.at_a, "new", 2).await.len()), (503, 2));
+    assert_eq!((sites.read("old/001").await, put(&sites.a.s3, "new", 2).await.len()), (503, 2));
 
-    sites.replicator.signal("-STOP").await;
+    sites.replicator().signal("-STOP").await;
     sites.restart_store_without(&[]).await;
     sites.until_readiness(200).await;
     assert_eq!([sites.read("old/001").await, sites.read("new/001").await], [503, 200], "it remembers the resync");
-    sites.replicator.signal("-CONT").await;
-    sites.peer.spawn();
+    sites.replicator().signal("-CONT").await;
+    sites.b.spawn();
     sites.until_readable("old/001").await;
     sites.until_healthy_with(5).await;
-    sites.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
+    sites.a.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
     let mut list = crate::process::command();
-    let users = list.args(["store", "user", "list"]).current_dir(&sites.dir).output().unwrap();
+    let users = list.args(["store", "user", "list"]).current_dir(&sites.a.dir).output().unwrap();
     assert!(String::from_utf8_lossy(&users.stdout).contains("airflow"), "the StoreUser is back: {users:?}");
 }
 
@@ -159,14 +144,14 @@ async fn a_store_that_lost_all_volumes_never_reports_an_object_as_missing() {
 #[ignore = "release: several restarts"]
 async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
     let sites = Sites::start(IN_POD).await;
-    sites.lose_journal().await;
+    sites.a.lose_journal().await;
     sites.restart_store_without(&DRIVES).await;
     sites.until_readiness(503).await;
-    sites.peer.kill().await;
-    sites.replicator.spawn();
-    let waits = |report: SiteReport| report.store_error.is_some_and(|why| why.contains("empty drives"));
-    sites.until_status("the store waits for the peer", waits).await;
-    sites.peer.spawn();
+    sites.b.kill().await;
+    sites.replicator().spawn();
+    let waits = |report: &SiteReport| report.store_error.as_ref().is_some_and(|why| why.contains("empty drives"));
+    sites.a.until_status("the store waits for the peer", waits).await;
+    sites.b.spawn();
     sites.until_readable("old/001").await;
     sites.until_healthy_with(3).await;
 }
@@ -175,11 +160,11 @@ async fn a_site_that_lost_its_journal_too_asks_its_peer_before_it_serves() {
 #[ignore = "release: several restarts"]
 async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
     let sites = Sites::start("store").await;
-    sites.replicator.signal("-STOP").await;
+    sites.replicator().signal("-STOP").await;
     sites.restart_store_without(&DRIVES).await;
     sites.until_readiness(200).await;
-    assert_eq!(put(&sites.at_a, "new", 2).await.len(), 2);
-    sites.replicator.signal("-CONT").await;
+    assert_eq!(put(&sites.a.s3, "new", 2).await.len(), 2);
+    sites.replicator().signal("-CONT").await;
     sites.until_healthy_with(5).await;
 }
 
@@ -187,40 +172,40 @@ async fn writes_to_a_replaced_store_that_did_not_wait_are_replicated() {
 #[ignore = "release: several resyncs"]
 async fn a_resync_survives_the_loss_of_the_journal_and_ends_despite_a_restart() {
     let sites = Sites::start(IN_POD).await;
-    sites.peer.kill().await;
+    sites.b.kill().await;
     sites.restart_store_without(&DRIVES).await;
     sites.until_readiness(200).await;
-    sites.lose_journal().await;
-    sites.replicator.spawn();
-    sites.until_status("the resync continues", |report| report.refill.is_some()).await;
+    sites.a.lose_journal().await;
+    sites.replicator().spawn();
+    sites.a.until_status("the resync continues", |report| report.refill.is_some()).await;
     assert_eq!(sites.read("old/001").await, 503);
-    sites.peer.spawn();
-    sites.until_status("the resync ends", |report| report.refill.is_none()).await;
-    sites.replicator.kill().await;
-    sites.replicator.spawn();
-    sites.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
+    sites.b.spawn();
+    sites.a.until_status("the resync ends", |report| report.refill.is_none()).await;
+    sites.replicator().kill().await;
+    sites.replicator().spawn();
+    sites.a.until("a missing key is reported again", async || sites.read("absent").await == 404).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_reveals_the_loss_although_the_new_store_lacks_the_bucket() {
     let sites = Sites::start(IN_POD).await;
-    sites.lose_journal().await;
-    let settings = fs::read_to_string(sites.store.config()).unwrap();
-    fs::write(sites.store.config(), settings.replace(BUCKET, "another")).unwrap();
+    sites.a.lose_journal().await;
+    let settings = fs::read_to_string(sites.store().config()).unwrap();
+    fs::write(sites.store().config(), settings.replace(BUCKET, "another")).unwrap();
     sites.restart_store_without(&DRIVES).await;
-    sites.replicator.spawn();
-    sites.until_status("the loss is detected", |report| report.refill.is_some()).await;
+    sites.replicator().spawn();
+    sites.a.until_status("the loss is detected", |report| report.refill.is_some()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
     let sites = Sites::start("store --wait-for-replicator").await;
-    sites.replicator.kill().await;
-    sites.store.kill().await;
-    let moves = ["d1", "d2", "d3"].map(|drive| (sites.dir.join(drive), sites.dir.join(format!("{drive}.away"))));
+    sites.replicator().kill().await;
+    sites.store().kill().await;
+    let moves = ["d1", "d2", "d3"].map(|drive| (sites.a.dir.join(drive), sites.a.dir.join(format!("{drive}.away"))));
     moves.iter().for_each(|(here, away)| fs::rename(here, away).unwrap());
-    sites.store.spawn();
+    sites.store().spawn();
     sites.until_readiness(503).await;
     moves.iter().for_each(|(here, away)| fs::rename(away, here).unwrap());
     sites.until_readable("old/001").await;
@@ -230,7 +215,7 @@ async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
 #[ignore = "slow"]
 async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint() {
     let sites = Sites::start(IN_POD).await;
-    let (dir, file) = (sites.dir.clone(), sites.store.config());
+    let (dir, file) = (sites.a.dir.clone(), sites.store().config());
     let endpoint = format!("--endpoint http://{}", isthmus::config::store(&file).unwrap().store.s3_listen);
     let pool = async |line: &str, expected: &str| {
         let mut command = crate::process::async_command();

@@ -54,7 +54,7 @@ async fn exported_lifecycle_rules_are_applied_or_refused_by_name() {
     ] {
         fs::write(store.site.dir.join("export.json"), text).unwrap();
         let args = ["store", "lifecycle", "box", "--rules", "export.json", "--apply", "--socket", "admin.sock"];
-        let (code, output) = isthmus(&store.site.dir, &store.site.s3(), &args).await;
+        let (code, output) = isthmus(&store.site.dir, &store.site.access(), &args).await;
         assert!((code == 0) == is_accepted && output.contains(message), "{code}: {output}");
         let rules = store.ok("GET /box?lifecycle", "").await;
         assert!(rules.contains("<Days>30<") && rules.contains("<NoncurrentDays>1<"), "{rules}");

@@ -78,7 +78,7 @@ async fn an_init_job_for_users_groups_and_policies_can_run_twice() {
 #[tokio::test]
 #[ignore = "release: many commands, and needs mc"]
 async fn keys_of_the_configured_administrator_and_quotas_survive_a_restart() {
-    let mut store = start(&[]).await;
+    let store = start(&[]).await;
     let mc = store.mc().expect("mc is installed");
     let create = "admin accesskey create s --access-key app --secret-key app-secret --policy read.json --name backup";
     mc.expect(&[
@@ -164,7 +164,7 @@ async fn nobody_obtains_a_key_that_exceeds_their_own_credentials() {
 #[tokio::test]
 #[ignore = "needs mc"]
 async fn reports_show_an_offline_drive_and_other_commands_name_their_equivalent() {
-    let mut store = start(&[]).await;
+    let store = start(&[]).await;
     let mc = store.mc().expect("mc is installed");
     assert!(!isthmus::migration::is_minio(&store.admin).await.unwrap());
     mc.until("admin info s", &["7 B Used, 1 Bucket, 1 Object", "4 drives online, 0 drives offline"]).await;

@@ -90,7 +90,7 @@ fn token(user: &str, secret: &str, expires_seconds: u64) -> String {
 async fn metrics_need_a_valid_token_of_a_permitted_user() {
     const LATER: u64 = 1 << 40;
     let store = Store::start(&[]).await;
-    let keys = store.site.s3();
+    let keys = store.site.access();
     assert_response(store.unsigned(METRICS).await, 403, "mc admin prometheus generate");
     assert_response(store.unsigned("GET /minio/v2/metrics/node").await, 501, "/minio/v2/metrics/cluster");
     for (token, status, text) in [

@@ -20,7 +20,7 @@ pub fn guarded(bucket: &str) -> Value {
 }
 
 async fn statuses(store: &Store, access_key: &str) -> [u16; 2] {
-    let client = as_user(&store.site.s3(), access_key).await;
+    let client = as_user(&store.site.access(), access_key).await;
     let status = async |head| send(request(&client, head, "")).await.0;
     [status("GET /box").await, status("DELETE /box/k?versionId=null").await]
 }
@@ -44,7 +44,7 @@ async fn read_back(store: &Store, name: &str) -> Value {
 
 #[tokio::test]
 async fn a_policy_has_the_meaning_of_the_protocol_that_saved_it_last() {
-    let mut store = Store::start(&[]).await;
+    let store = Store::start(&[]).await;
     let policy = guarded("box");
     store.ok(&format!("{CREATE}app"), &policy.to_string()).await;
     add_user(&store, "app").await;

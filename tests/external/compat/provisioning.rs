@@ -11,7 +11,7 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs a script from this directory with the administrator's keys, expects success, and returns its output.
 async fn run(store: &Store, interpreter: &str, script: &str) -> String {
-    let Endpoint { url, access_key, secret_key, .. } = store.site.s3();
+    let Endpoint { url, access_key, secret_key, .. } = store.site.access();
     std::fs::write(store.site.dir.join("guarded.json"), guarded("data").to_string()).unwrap();
     let mut command = Command::new(interpreter);
     command.args([format!("{ROOT}/tests/external/compat/{script}"), url, access_key, secret_key]);
@@ -25,7 +25,7 @@ async fn run(store: &Store, interpreter: &str, script: &str) -> String {
 
 /// Asserts that a key has the permissions that [`guarded`] gives at MinIO, and no others.
 async fn assert_guarded(store: &Store, key: &str) {
-    let keys = Endpoint { access_key: key.into(), secret_key: format!("secret-of-{key}"), ..store.site.s3() };
+    let keys = Endpoint { access_key: key.into(), secret_key: format!("secret-of-{key}"), ..store.site.access() };
     let client = Rest::new(&keys.settings()).await.unwrap();
     for (head, status) in
         [("GET /data", 200), ("PUT /data/k", 200), ("DELETE /data/k?versionId=null", 403), ("GET /box", 403)]

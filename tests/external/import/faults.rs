@@ -10,7 +10,7 @@ use std::fs;
 async fn kills_and_a_lost_journal_lose_and_repeat_nothing() {
     let minio = Minio::start().await.expect("MinIO is installed");
     let proxy = Proxy::start(&minio.endpoint).await;
-    let mut fixture = Fixture::start(&minio.endpoint, true).await;
+    let fixture = Fixture::start(&minio.endpoint, true).await;
     let (source, bucket) = (fixture.source.clone(), fixture.bucket.clone());
     fixture.peer(&proxy.endpoint, SCANS);
     fixture.rule(VERSION_DELETES);
@@ -28,10 +28,7 @@ async fn kills_and_a_lost_journal_lose_and_repeat_nothing() {
     fixture.assert_same().await;
 
     let before = downloads(&proxy, "/k");
-    fixture.site.kill().await;
-    for file in ["journal.sqlite", "journal.sqlite-wal", "journal.sqlite-shm"] {
-        let _ = fs::remove_file(fixture.site.dir.join(file));
-    }
+    fixture.site.lose_journal().await;
     tag(&source, &bucket, "tagged", &tagged, "afterwards").await;
     fixture.site.start().await;
     fixture.assert_same().await;

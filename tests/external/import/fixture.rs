@@ -1,6 +1,6 @@
 //! A site with the rule `import`, which reads one bucket of the Peer `old`.
-use crate::external::rig::{Endpoint, Proxy, Seen, Site, TIMEOUT, get, isthmus, read, set_versioning, unique};
-use crate::process;
+use crate::external::rig::{Endpoint, Proxy, Seen, TIMEOUT, get, isthmus, read, set_versioning, unique};
+use crate::process::{self, Site};
 use aws_sdk_s3::Client;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -24,11 +24,11 @@ impl Fixture {
     /// Creates both buckets, and starts the site without the Peer and the rule.
     pub async fn start(server: &Endpoint, is_versioned: bool) -> Fixture {
         let root = tempfile::tempdir().unwrap();
-        let mut site = Site::write(root.path(), "fra", "");
+        let site = Site::with_buckets(root.path(), "fra", "");
         fs::write(site.dir.join("keys"), "one:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=\n").unwrap();
         process::rewrite(&site.dir.join("site.yaml"), "store:\n", "store:\n  encryption_keys_file: keys\n");
         site.start().await;
-        let (local, source, bucket) = (site.s3().client().await, server.client().await, unique("import"));
+        let (local, source, bucket) = (site.access().client().await, server.client().await, unique("import"));
         for (client, bucket) in [(&local, LOCAL), (&source, bucket.as_str())] {
             client.create_bucket().bucket(bucket).send().await.unwrap();
             if is_versioned {
@@ -57,7 +57,7 @@ impl Fixture {
     /// Runs a command, and returns its exit code and output.
     pub async fn run(&self, line: &str) -> (i32, String) {
         let args: Vec<_> = line.split(' ').chain(["--socket", "admin.sock"]).collect();
-        isthmus(&self.site.dir, &self.site.s3(), &args).await
+        isthmus(&self.site.dir, &self.site.access(), &args).await
     }
 
     pub async fn condition(&self, reason: &str) {

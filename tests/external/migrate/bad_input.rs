@@ -39,7 +39,7 @@ async fn bad_input_is_named_with_its_remedy_and_renewed_keys_take_effect() {
 
     // This user may not export the accounts.
     stores.from = add_user(&proxy.endpoint).await;
-    let app = Endpoint { url: stores.site.s3().url, ..stores.from.clone() }.client().await;
+    let app = Endpoint { url: stores.site.access().url, ..stores.from.clone() }.client().await;
     stores.migrate("start", 1, "AccessDenied").await;
     stores.from = proxy.endpoint.clone();
     proxy.set(|request| request.has("policy").then_some(Fault::Error(403, "AccessDenied")));
@@ -77,7 +77,7 @@ async fn bad_input_is_named_with_its_remedy_and_renewed_keys_take_effect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs MinIO"]
 async fn a_cutover_is_refused_for_direct_writes_or_differences_and_waits_for_an_upload() {
-    let (mut stores, proxy) = behind_proxy().await;
+    let (stores, proxy) = behind_proxy().await;
     let (old, new) = (&stores.old.clone(), &stores.new.clone());
     stores.migrate("start", 0, "SYNCED").await;
     let write_directly = async {

@@ -51,7 +51,7 @@ impl Run {
         let request = Request { number: self.sent.len(), ..request };
         let keys = &self.identities[request.identity];
         let migrating =
-            if self.buckets[&request.bucket] { self.stores.site.s3() } else { self.stores.minio.endpoint.clone() };
+            if self.buckets[&request.bucket] { self.stores.site.access() } else { self.stores.minio.endpoint.clone() };
         let [at_minio, at_site] =
             [&self.reference.endpoint, &migrating].map(|it| Endpoint { url: it.url.clone(), ..keys.clone() });
         let [minio, site] = &mut self.applications;

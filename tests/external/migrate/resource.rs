@@ -1,22 +1,23 @@
 //! The Migration resource on a mock API server. The old store is another site, so these tests need no MinIO. Also
 //! tests a migration beside replication.
 use super::{contents, write};
-use crate::external::rig::{self, Site};
+use crate::external::rig::{self};
+use crate::local::fields::add_credentials;
 use crate::local::fields::kubernetes::{until_reason, watch_api_server};
-use crate::local::fields::{self, add_credentials};
 use crate::local::site::{BUCKET, Fleet};
+use crate::process::Site;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_resource_drives_a_migration_and_reports_it_in_its_status() {
     let dir = tempfile::tempdir().unwrap();
-    let mut old_site = Site::write(dir.path(), "old", "{name: photos, versioning: true}").over_tls();
+    let old_site = Site::with_buckets(dir.path(), "old", "{name: photos, versioning: true}").over_tls();
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let fra = &fleet.sites[0];
     let (api, _) = watch_api_server(fra, json!({})).await;
     tokio::join!(old_site.start(), fra.start());
-    let from = old_site.s3();
+    let from = old_site.access();
     let old = &from.client().await;
     for key in ["a", "b", "c"] {
         write(old, "photos", key, &key.repeat(4096)).await;
@@ -31,7 +32,7 @@ async fn the_resource_drives_a_migration_and_reports_it_in_its_status() {
     spec["siteRef"]["name"] = "fra".into();
     api.put("Migration", "old", spec.clone());
     shows("ResolvedRefs", "SecretNotFound").await;
-    fields::write(fra, "refs/configmaps/old-ca/bundle", &std::fs::read_to_string(from.ca.as_ref().unwrap()).unwrap());
+    fra.write("refs/configmaps/old-ca/bundle", &std::fs::read_to_string(from.ca.as_ref().unwrap()).unwrap());
     let began = std::time::Instant::now();
     add_credentials(fra, "old", &from.access_key, &from.secret_key);
     assert_eq!(shows("Ready", "Copying").await["status"], "False");
@@ -71,13 +72,13 @@ async fn a_cluster_without_the_crd_or_its_permissions_keeps_working() {
 #[ignore = "slow"]
 async fn the_writes_of_a_peer_wait_for_the_cutover() {
     let dir = tempfile::tempdir().unwrap();
-    let mut old_site = Site::write(dir.path(), "old", "{name: orders, versioning: true}");
+    let old_site = Site::with_buckets(dir.path(), "old", "{name: orders, versioning: true}");
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
     let grant = |from: &str, to: &str| crate::process::rewrite(&fra.dir.join("rules/peer-ams.yaml"), from, to);
     grant(BUCKET, "another");
     tokio::join!(old_site.start(), fra.start());
-    let from = old_site.s3();
+    let from = old_site.access();
     let run = async |args: &[&str], expected: &str| {
         let (_, text) = rig::isthmus(&fra.dir, &from, args).await;
         assert!(text.contains(expected), "{text}");

@@ -2,6 +2,7 @@
 use super::whole_path::add_user;
 use super::{Stores, contents, create, has_problem, remove, write};
 use crate::external::rig::{self, Endpoint, Fault, Proxy, get};
+use crate::process::Site;
 use hyper::Method;
 use isthmus::store::s3::rest::Rest;
 use std::fs;
@@ -75,7 +76,7 @@ async fn a_comparison_of_contents_finds_lost_data_which_is_then_copied_again() {
 #[ignore = "needs MinIO"]
 async fn a_minio_that_comes_back_empty_takes_neither_objects_nor_accounts_away() {
     let mut stores = Stores::start().await;
-    let app = Endpoint { url: stores.site.s3().url, ..add_user(&stores.from).await }.client().await;
+    let app = Endpoint { url: stores.site.access().url, ..add_user(&stores.from).await }.client().await;
     create(&stores.old, "plain").await;
     write(&stores.old, "plain", "key", "the only copy").await;
     stores.migrate("start", 0, "SYNCED").await;
@@ -108,13 +109,13 @@ async fn the_null_delete_marker_of_a_hidden_key_is_no_direct_write() {
 async fn minio_compatibility_decides_about_regions_and_leading_slashes() {
     for is_on in [true, false] {
         let dir = tempfile::tempdir().unwrap();
-        let mut site = rig::Site::write(dir.path(), "fra", "{name: plain}");
+        let site = Site::with_buckets(dir.path(), "fra", "{name: plain}");
         site.edit("site.yaml", "store:\n", &format!("store:\n  minio_compatibility: {is_on}\n"));
         site.start().await;
-        let client = site.s3().client().await;
+        let client = site.access().client().await;
         write(&client, "plain", "/key", "data").await;
         assert_eq!(get(&client, "plain", "key").await.is_some(), is_on);
-        let mut elsewhere = site.s3().settings();
+        let mut elsewhere = site.access().settings();
         elsewhere.region = "auto".into();
         let read = Rest::new(&elsewhere).await.unwrap().object(Method::GET, "plain", "/key").send().await;
         assert_eq!(read.is_ok(), is_on);

@@ -72,7 +72,7 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
     let mut stores = Stores::without_starting_the_site().await;
     let (old, new) = (&stores.old.clone(), &stores.new.clone());
     fill(old, &stores.from).await;
-    let app = &Endpoint { url: stores.site.s3().url, ..add_user(&stores.from).await }.client().await;
+    let app = &Endpoint { url: stores.site.access().url, ..add_user(&stores.from).await }.client().await;
     stores.migrate("plan", 0, "suspended").await;
     stores.site.start().await;
     stores.migrate("start", 0, "SYNCED  5 buckets").await;
@@ -109,10 +109,7 @@ async fn every_kind_of_bucket_moves_with_its_users_and_the_cutover_is_permanent(
 
     write(app, "plain", "by-app", "local").await;
     write(old, "plain", "by-app", "too late").await;
-    stores.site.kill().await;
-    for suffix in ["", "-wal", "-shm"] {
-        _ = fs::remove_file(stores.site.dir.join(format!("journal.sqlite{suffix}")));
-    }
+    stores.site.lose_journal().await;
     crate::process::rewrite(&stores.site.dir.join(format!("rules/{}.yaml", stores.name())), "Cutover", "Copy");
     stores.site.start().await;
     stores.until("the store remembers the cutover", |bucket| bucket.phase == Phase::Completed).await;

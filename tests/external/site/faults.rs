@@ -15,7 +15,7 @@ async fn a_peer_does_not_claim_the_writes_of_a_store_that_has_fallen_silent() {
     let pair = Pair::start(&Endpoint { url: format!("{scheme}://{}", wire.addr), ..minio.endpoint.clone() }, "").await;
     let bucket = &pair.replicate(false).await;
     let received = async |field: &str| {
-        let status: serde_json::Value = serde_json::from_str(&pair.ams.until_ok("status -o json").await).unwrap();
+        let status: serde_json::Value = serde_json::from_str(&pair.ams.until_succeeds("status -o json").await).unwrap();
         status["received"]["peers"][0][field].as_u64()
     };
     let started_at = SystemClock.now_millis();
@@ -43,29 +43,29 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
         put(&direct, bucket, "a", "found by verify").await;
         // An event counts as lost after five seconds.
         tokio::time::sleep(Duration::from_millis(5100)).await;
-        fra.until_ok(&format!("verify {bucket}-to-ams")).await;
-        if fra.report().await.scans.iter().any(|scan| scan.events_error.is_some()) {
+        fra.until_succeeds(&format!("verify {bucket}-to-ams")).await;
+        if fra.status().await.unwrap_or_default().scans.iter().any(|scan| scan.events_error.is_some()) {
             break;
         }
     }
     assert_eq!(get(&ams.s3, bucket, "a").await.as_deref(), Some("found by verify"));
     assert!(fra.run("status", 1).await.contains("no event has arrived"));
     put(&direct, bucket, "a", "found by the peer's verify").await;
-    ams.until_ok(&format!("verify {bucket}-to-fra")).await;
-    ams.holds(bucket, "a", Some("found by the peer's verify")).await;
+    ams.until_succeeds(&format!("verify {bucket}-to-fra")).await;
+    ams.until_reads(bucket, "a", Some("found by the peer's verify")).await;
 
     proxy.set(|request| request.has("events").then_some(Fault::Error(403, "AccessDenied")));
     proxy.cut();
     let lags = |site: &isthmus::report::SiteReport| site.links[0].lag_seconds > Some(0.0);
-    fra.shows("failing events", |site| format!("{:?}", site.scans).contains("AccessDenied") && lags(site)).await;
+    fra.until_status("failing events", |site| format!("{:?}", site.scans).contains("AccessDenied") && lags(site)).await;
     assert!(fra.run("status", 1).await.contains("EventsFailing"));
     fra.run("failover-plan --peer ams", 2).await;
 
     fra.edit("rules/site.yaml", "events: Enabled", "events: Disabled\n        scanInterval: 1s");
-    fra.shows("health without events", |site| site.is_healthy() && site.scans[0].events.is_none()).await;
+    fra.until_status("health without events", |site| site.is_healthy() && site.scans[0].events.is_none()).await;
     for text in ["found by a scan", "found by the next scan"] {
         put(&direct, bucket, "a", text).await;
-        ams.holds(bucket, "a", Some(text)).await;
+        ams.until_reads(bucket, "a", Some(text)).await;
     }
 }
 
@@ -77,15 +77,17 @@ async fn an_unreadable_store_is_a_condition_and_deletes_nothing() {
     proxy.set(|_| Some(Fault::Html(200)));
     let pair = Pair::start(&proxy.endpoint, "").await;
     let Pair { fra, ams } = &pair;
-    fra.shows("a wrong URL", |site| site.store_error.as_ref().is_some_and(|why| why.contains("S3 API"))).await;
+    fra.until_status("a wrong URL", |site| site.store_error.as_ref().is_some_and(|why| why.contains("S3 API"))).await;
     proxy.heal();
-    fra.until_ok("status").await;
+    fra.until_succeeds("status").await;
     fra.edit("rules/site.yaml", "events: Enabled", "scanInterval: 1s");
     let bucket = &pair.replicate(false).await;
     let before = read(&ams.s3, bucket).await;
     let fails_with = async |text: &str| {
         let site = fra
-            .shows(text, |site| format!("{:?}", site.links[0].conditions).contains(text) && site.scans[0].is_failing())
+            .until_status(text, |site| {
+                format!("{:?}", site.links[0].conditions).contains(text) && site.scans[0].is_failing()
+            })
             .await;
         assert!(!site.is_healthy() && site.links[0].lag_seconds.is_none(), "{site:?}");
     };
@@ -108,8 +110,8 @@ async fn an_unreadable_store_is_a_condition_and_deletes_nothing() {
     put(&ams.s3, bucket, "waiting", "kept").await;
     // Without a Secret, the keys come from the process's environment.
     fra.edit("rules/site.yaml", "credentialsSecretRef: {name: store-keys}", "");
-    fra.holds(bucket, "waiting", Some("kept")).await;
-    fra.until_ok("status").await;
+    fra.until_reads(bucket, "waiting", Some("kept")).await;
+    fra.until_succeeds("status").await;
     pair.assert_same(bucket).await;
     assert_eq!(read(&ams.s3, bucket).await["existing"], before["existing"]);
 }

@@ -1,107 +1,36 @@
 //! Two sites that are set up with the commands of the guide: `fra` on an external store, and `ams` on the bundled one.
-use crate::external::rig::{Endpoint, TIMEOUT, get, isthmus, read, unique};
-use crate::process::files::{self, Scratch};
-use crate::process::{self, Process};
+use crate::external::rig::{Endpoint, TIMEOUT, get, read, unique};
+use crate::process::files::Scratch;
+use crate::process::{self, Process, Site};
 use anyhow::ensure;
-use aws_sdk_s3::Client;
-use isthmus::cli::status;
-use isthmus::report::SiteReport;
-use std::path::PathBuf;
 
-/// One `isthmus` process, and a client of its site's store.
-pub struct Member {
-    pub name: &'static str,
-    pub s3: Client,
-    store: Endpoint,
-    process: Process,
-    root: Scratch,
-}
-
-impl std::ops::Deref for Member {
-    type Target = Process;
-    fn deref(&self) -> &Process {
-        &self.process
-    }
-}
-
-impl Member {
-    pub async fn new(name: &'static str, store: &Endpoint) -> Member {
+impl Site {
+    /// Describes a site that has no files yet, and whose clients use `store`. Each start names its command.
+    pub(super) async fn on_store(name: &'static str, store: &Endpoint) -> Site {
         let root = Scratch::create();
         let process = Process::new(&root.path().join(name), &[]).working_in(root.path());
         let process = process.logging_to(root.path().join("log")).with_deadline(TIMEOUT);
         store.environment().iter().for_each(|(name, value)| process.set(name, value));
         process.set("AWS_CA_BUNDLE", "");
-        Member { name, s3: store.client().await, store: store.clone(), process, root }
-    }
-
-    /// Runs `isthmus serve` with these options.
-    pub async fn start(&mut self, options: &str) {
-        self.spawn(&format!("site {} {options}", self.name)).await;
-    }
-
-    /// Starts a role, and waits until it reports its status.
-    pub async fn spawn(&mut self, line: &str) {
-        self.spawn_with(&Vec::from_iter(line.split_whitespace()));
-        self.shows("a status", |site| !site.site.is_empty()).await;
-    }
-
-    /// A file in the site's directory.
-    pub fn path(&self, file: &str) -> PathBuf {
-        self.dir.join(file)
-    }
-
-    pub fn write(&self, file: &str, text: &str) {
-        files::write(&self.path(file), text);
-    }
-
-    async fn output(&self, line: &str) -> (i32, String) {
-        isthmus(self.root.path(), &self.store, &line.split_whitespace().collect::<Vec<_>>()).await
-    }
-
-    /// Runs a command, which must end with this exit code.
-    pub async fn run(&self, line: &str, code: i32) -> String {
-        let (actual, text) = self.output(line).await;
-        assert!(actual == code, "{line} ended with {actual}:\n{text}\n{}", self.describe().await);
-        text
-    }
-
-    /// Repeats a command until it succeeds.
-    pub async fn until_ok(&self, line: &str) -> String {
-        self.eventually(async || {
-            let (code, text) = self.output(line).await;
-            ensure!(code == 0, "{line}: {text}\n{}", self.describe().await);
-            Ok(text)
-        })
-        .await
-    }
-
-    /// Waits until the status report satisfies a condition.
-    pub async fn shows(&self, what: &str, holds: impl Fn(&SiteReport) -> bool) -> SiteReport {
-        self.until_status(what, holds).await
+        let mut site = Site::new(name, vec![process], [0; 3], [&store.access_key, &store.secret_key]).alone_in(root);
+        (site.endpoint, site.ca, site.s3) = (store.url.clone(), store.ca.clone(), store.client().await);
+        site
     }
 
     /// Waits until a key reads as this text, or as absent.
-    pub async fn holds(&self, bucket: &str, key: &str, text: Option<&str>) {
-        let attempt = async || {
+    pub(in crate::external) async fn until_reads(&self, bucket: &str, key: &str, text: Option<&str>) {
+        self.retry(async || {
             let found = get(&self.s3, bucket, key).await;
-            ensure!(found.as_deref() == text, "{key} is {found:?}, not {text:?}\n{}", self.describe().await);
+            ensure!(found.as_deref() == text, "{key} is {found:?}, not {text:?}");
             Ok(())
-        };
-        crate::wait::within(TIMEOUT, attempt).await;
-    }
-
-    pub async fn report(&self) -> SiteReport {
-        self.status().await.unwrap_or_default()
-    }
-
-    async fn describe(&self) -> String {
-        status::text(&self.report().await)
+        })
+        .await;
     }
 }
 
 pub struct Pair {
-    pub fra: Member,
-    pub ams: Member,
+    pub fra: Site,
+    pub ams: Site,
 }
 
 impl Pair {
@@ -109,14 +38,15 @@ impl Pair {
     pub async fn start(store: &Endpoint, options: &str) -> Pair {
         let [s3_port, peer_port] = process::free_ports();
         let bundled = Endpoint { url: format!("http://127.0.0.1:{s3_port}"), ca: None, ..store.clone() };
-        let mut ams = Member::new("ams", &bundled).await;
+        let ams = Site::on_store("ams", &bundled).await;
         ams.set("ISTHMUS_ACCESS_KEY", &bundled.access_key);
         ams.set("ISTHMUS_SECRET_KEY", &bundled.secret_key);
-        ams.start(&format!("--listen 127.0.0.1:{s3_port} --drives ams/drive")).await;
-        let mut fra = Member::new("fra", store).await;
+        ams.start_with(&format!("site ams --listen 127.0.0.1:{s3_port} --drives ams/drive")).await;
+        let fra = Site::on_store("fra", store).await;
         // The admin port is the first free one. On an address of its own, no other test takes it during a restart.
         let [high, low] = peer_port.to_be_bytes();
-        fra.start(&format!("--store {} --listen 127.1.{high}.{low}:{peer_port} {options}", store.url)).await;
+        fra.start_with(&format!("site fra --store {} --listen 127.1.{high}.{low}:{peer_port} {options}", store.url))
+            .await;
 
         let invitation = fra.run("invite ams", 0).await;
         ams.run(invitation.lines().rev().find_map(|line| line.strip_prefix("isthmus ")).unwrap(), 0).await;
@@ -132,7 +62,7 @@ impl Pair {
         create.set_object_lock_enabled_for_bucket(has_lock.then_some(true)).send().await.unwrap();
         self.fra.s3.put_object().bucket(&bucket).key("existing").body(b"old".to_vec().into()).send().await.unwrap();
         for site in [&self.fra, &self.ams] {
-            site.shows("the peer", |site| site.peers.iter().any(|peer| peer.is_up)).await;
+            site.until_status("the peer", |site| site.peers.iter().any(|peer| peer.is_up)).await;
         }
         self.fra.run(&format!("replicate {bucket} --with ams --version-deletes"), 0).await;
         assert_eq!(get(&self.ams.s3, &bucket, "existing").await.as_deref(), Some("old"));
@@ -141,8 +71,8 @@ impl Pair {
 
     /// Waits until `isthmus rule verify` succeeds at both sites.
     pub async fn verify(&self, bucket: &str) {
-        self.fra.until_ok(&format!("verify {bucket}-to-ams")).await;
-        self.ams.until_ok(&format!("verify {bucket}-to-fra")).await;
+        self.fra.until_succeeds(&format!("verify {bucket}-to-ams")).await;
+        self.ams.until_succeeds(&format!("verify {bucket}-to-fra")).await;
     }
 
     /// Checks that clients see the same history at both sites, apart from version IDs, once `isthmus rule verify` says so.

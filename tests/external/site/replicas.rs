@@ -1,7 +1,8 @@
 //! The keys and the encryption that replicas get in an external store.
 use super::pair::Pair;
-use crate::external::rig::{Minio, Site, configure, create_versioned, moto, purge, put, put_parts};
+use crate::external::rig::{Minio, configure, create_versioned, moto, purge, put, put_parts};
 use crate::foreign::site::Rule;
+use crate::process::Site;
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
@@ -14,15 +15,15 @@ async fn a_key_that_minio_cannot_store_is_parked_and_affects_no_other() {
     for key in ["/existing", "a//b"] {
         versions.push((key, put(&ams.s3, bucket, key, "odd").await));
     }
-    ams.shows("parked versions", |site| site.links[0].parked_versions == 2).await;
+    ams.until_status("parked versions", |site| site.links[0].parked_versions == 2).await;
     assert!(ams.run("backlog --failed", 1).await.contains("KeyUnsupported"));
-    fra.holds(bucket, "existing", Some("old")).await;
-    fra.until_ok("status").await;
+    fra.until_reads(bucket, "existing", Some("old")).await;
+    fra.until_succeeds("status").await;
     for (key, id) in versions {
         purge(&ams.s3, bucket, key, &id).await;
     }
     pair.assert_same(bucket).await;
-    ams.until_ok("status").await;
+    ams.until_succeeds("status").await;
 }
 
 #[tokio::test]
@@ -32,7 +33,7 @@ async fn a_site_on_aws_replicates_to_a_site_without_a_master_key() {
     let pair = Pair::start(&aws, "").await;
     let bucket = &pair.replicate(false).await;
     put(&pair.ams.s3, bucket, "back", "data").await;
-    pair.fra.holds(bucket, "back", Some("data")).await;
+    pair.fra.until_reads(bucket, "back", Some("data")).await;
 }
 
 #[tokio::test]
@@ -45,7 +46,7 @@ async fn a_replica_gets_the_kms_key_of_its_bucket_unless_the_rule_names_one() {
     let (_moto, aws) = moto().await;
     let there = aws.client().await;
     let dir = tempfile::tempdir().unwrap();
-    let mut fra = Site::write(dir.path(), "fra", "{name: orders, versioning: true}");
+    let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     std::fs::write(fra.dir.join("keys"), "one:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=\n").unwrap();
     fra.edit("site.yaml", "store:\n", "store:\n  encryption_keys_file: keys\n");
     let rules = [("of-bucket", ""), ("of-rule", "  kmsKey: of-rule\n")];
@@ -57,9 +58,9 @@ async fn a_replica_gets_the_kms_key_of_its_bucket_unless_the_rule_names_one() {
         fra.rule(Rule { name, bucket: "orders", peer: name, target: name, more });
     }
     fra.start().await;
-    let here = fra.s3().client().await;
+    let here = fra.access().client().await;
     put(&here, "orders", "plain", "data").await;
-    configure(&fra.s3(), "orders", "encryption", &default("<SSEAlgorithm>AES256</SSEAlgorithm>")).await;
+    configure(&fra.access(), "orders", "encryption", &default("<SSEAlgorithm>AES256</SSEAlgorithm>")).await;
     put(&here, "orders", "encrypted", "data").await;
     put_parts(&here, "orders", "parts", &[5 << 20, 100]).await;
     for (name, _) in rules {

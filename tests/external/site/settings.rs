@@ -1,6 +1,7 @@
 //! Tests that the options and fields of a site on an external store take effect, or are refused.
-use super::pair::{Member, Pair};
-use crate::external::rig::{Endpoint, Fault, Proxy, Seen, Site, put, until};
+use super::pair::Pair;
+use crate::external::rig::{Endpoint, Fault, Proxy, Seen, put, until};
+use crate::process::Site;
 use isthmus::setup::documents;
 use std::fs;
 
@@ -9,21 +10,21 @@ use std::fs;
 #[ignore = "slow"]
 async fn the_fields_of_an_external_store_decide_how_it_is_reached() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = Site::write(dir.path(), "store", "").over_tls();
+    let store = Site::with_buckets(dir.path(), "store", "").over_tls();
     store.start().await;
-    let endpoint = store.s3();
-    let mut pair = Pair::start(&endpoint, "").await;
-    pair.fra.shows("an unknown CA", |site| site.store_error.is_some()).await;
+    let endpoint = store.access();
+    let pair = Pair::start(&endpoint, "").await;
+    pair.fra.until_status("an unknown CA", |site| site.store_error.is_some()).await;
     pair.fra.write("refs/configmaps/trust/root.pem", &fs::read_to_string(endpoint.ca.as_ref().unwrap()).unwrap());
     let trust = "caRef: {kind: ConfigMap, name: trust, key: root.pem}";
     pair.fra.edit("rules/site.yaml", "changes:", &format!("{trust}\n      dialect: MinIO\n      changes:"));
-    pair.fra.until_ok("status").await;
+    pair.fra.until_succeeds("status").await;
     let bucket = &pair.replicate(false).await;
-    let Pair { fra, ams } = &mut pair;
+    let Pair { fra, ams } = &pair;
     put(&ams.s3, bucket, "a", "text").await;
-    ams.shows("the wrong dialect", |site| site.links[0].last_error.is_some()).await;
+    ams.until_status("the wrong dialect", |site| site.links[0].last_error.is_some()).await;
     fra.edit("rules/site.yaml", "dialect: MinIO", "dialect: AWS");
-    fra.holds(bucket, "a", Some("text")).await;
+    fra.until_reads(bucket, "a", Some("text")).await;
 
     let recorder = Proxy::start(&Endpoint { url: endpoint.url.replace("https", "http"), ..endpoint.clone() }).await;
     recorder.set(|_| Some(Fault::Error(503, "SlowDown")));
@@ -41,7 +42,7 @@ async fn the_fields_of_an_external_store_decide_how_it_is_reached() {
     }
     fra.edit("rules/site.yaml", trust, "pathStyle: false");
     fra.edit("rules/site.yaml", &endpoint.url, "http://store.test");
-    fra.start("").await;
+    fra.start_with("site fra").await;
     let names_bucket = |request: &Seen| request.headers["host"] == format!("{bucket}.store.test");
     until("the bucket is in the host name", async || recorder.seen().iter().any(names_bucket)).await;
 }
@@ -51,15 +52,15 @@ async fn what_an_external_store_cannot_do_is_refused() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let keys = Endpoint { url: url.clone(), access_key: "key".into(), secret_key: "secret".into(), ca: None };
-    let mut fra = Member::new("fra", &keys).await;
+    let fra = Site::on_store("fra", &keys).await;
     let options = format!("--listen 127.0.0.1:0 --store {url}");
     for (more, expected) in
         [("/photos", "without a path"), (" --bucket photos", "does not apply"), (" --sqs-queue q", "--sqs-queue:")]
     {
         let text = fra.run(&format!("site fra {options}{more}"), 64).await;
-        assert!(text.contains(expected) && !fra.path("").exists(), "{text}");
+        assert!(text.contains(expected) && !fra.dir.exists(), "{text}");
     }
-    fra.start(&options).await;
+    fra.start_with(&format!("site fra {options}")).await;
     fra.kill().await;
     assert!(
         fra.run(&format!("site fra {options} --ceph-events"), 64).await.contains("differs from fra/rules/site.yaml")
@@ -72,7 +73,7 @@ async fn what_an_external_store_cannot_do_is_refused() {
     let user =
         "kind: StoreUser\nmetadata: {name: app}\nspec: {keys: [{secretRef: {name: store-keys}}], policies: [readonly]}";
     fra.write("rules/user.yaml", &format!("apiVersion: {}\n{user}", isthmus::rule::resource::API_VERSION));
-    fs::remove_file(fra.path("refs/secrets/store-keys/accessKeyId")).unwrap();
+    fs::remove_file(fra.dir.join("refs/secrets/store-keys/accessKeyId")).unwrap();
     let text = fra.run("check --config fra/replicator.yaml", 1).await;
     for expected in ["not supported on an external store", "manages its own users", "accessKeyId does not exist"] {
         assert!(text.contains(expected), "{expected}: {text}");
@@ -82,9 +83,9 @@ async fn what_an_external_store_cannot_do_is_refused() {
 #[tokio::test]
 async fn a_site_with_both_endpoints_keeps_the_bundled_store() {
     let dir = tempfile::tempdir().unwrap();
-    let mut site = Site::write(dir.path(), "fra", "");
+    let site = Site::with_buckets(dir.path(), "fra", "");
     let both =
-        format!("store: {{s3: {{endpoint: \"{}/path\", credentialsSecretRef: {{name: absent}}}}, ", site.s3().url);
+        format!("store: {{s3: {{endpoint: \"{}/path\", credentialsSecretRef: {{name: absent}}}}, ", site.access().url);
     crate::process::rewrite(&site.dir.join("rules/site.yaml"), "store: {", &both);
     site.start().await;
     let report = site.status().await.unwrap();

@@ -1,8 +1,8 @@
 //! Tests a FailoverGroup on Kubernetes, with real sites and a mock API server.
 use super::kubernetes::{until_reason, watch_api_server};
 use crate::local::events::until;
-use crate::local::site::{BUCKET, Fleet, Site};
-use crate::process;
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::{self, Site};
 use serde_json::json;
 use test_support::api_server::specs;
 

@@ -1,11 +1,11 @@
 //! Tests the `kubernetes` configuration keys and the fields of jobs and drills, with a real site and a mock API server.
 
 use super::recorder::Recorder;
-use super::{add_credentials, merged, patch, peer, read, resource, write};
+use super::{add_credentials, merged, patch, peer, read, resource};
 use crate::local::events::until;
 use crate::local::proxy::Fault;
-use crate::local::site::{BUCKET, Fleet, Site, TRUST_DOMAIN};
-use crate::process::{free_ports, spawn, tail};
+use crate::local::site::{BUCKET, Fleet, TRUST_DOMAIN};
+use crate::process::{Site, free_ports, spawn, tail};
 use crate::wait;
 use anyhow::Context;
 use axum::body::Bytes;
@@ -32,7 +32,7 @@ pub async fn watch_api_server(fra: &Site, keys: Json) -> (Mock, Recorder) {
     tokio::spawn(axum::serve(listener, axum::Router::new().fallback(forward)).into_future());
     let kubeconfig = json!({"current-context": "mock", "clusters": [{"name": "mock", "cluster": {"server": server}}],
         "contexts": [{"name": "mock", "context": {"cluster": "mock"}}]});
-    write(fra, "kubeconfig", &kubeconfig.to_string());
+    fra.write("kubeconfig", &kubeconfig.to_string());
     let kubernetes = merged(json!({"kubeconfig": "kubeconfig", "secrets": "mounted"}), keys);
     patch(fra, "site.yaml", json!({"kubernetes": kubernetes, "rules_dir": null}));
     api.put("Site", "fra", read(fra, "rules/site.yaml")["spec"].take());
@@ -50,7 +50,7 @@ async fn until_phase(site: &Site, api: &Mock, kind: &str, name: &str, phase: &st
 async fn the_kubernetes_keys_decide_what_is_requested_from_the_api_server() {
     let fleet = Fleet::write(&["fra", "ams"], 1).await;
     let fra = &fleet.sites[0];
-    write(fra, "applied.yaml", &resource("Site", "fra", json!({"maxConcurrentTransfers": 7})).to_string());
+    fra.write("applied.yaml", &resource("Site", "fra", json!({"maxConcurrentTransfers": 7})).to_string());
     let keys = json!({"namespace": "team", "lease": "the-lease", "site_file": "applied.yaml"});
     let (api, paths) = watch_api_server(fra, keys).await;
     fra.start().await;
@@ -59,7 +59,7 @@ async fn the_kubernetes_keys_decide_what_is_requested_from_the_api_server() {
     assert!(paths.has(&["/namespaces/team/replicationrules"]) && !paths.has(&["/namespaces/default/"]), "{paths:?}");
     assert_eq!(api.get("Site", "fra")["spec"]["maxConcurrentTransfers"], 7);
     assert!(!paths.has(&["/secrets"]), "mounted Secrets are not requested");
-    write(fra, "applied.yaml", &resource("Site", "fra", json!({"maxConcurrentTransfers": 9})).to_string());
+    fra.write("applied.yaml", &resource("Site", "fra", json!({"maxConcurrentTransfers": 9})).to_string());
     until("the changed file is applied", fra, async || api.get("Site", "fra")["spec"]["maxConcurrentTransfers"] == 9)
         .await;
 
@@ -183,8 +183,8 @@ async fn the_status_of_a_peer_shows_that_a_site_without_drives_and_journal_is_no
     let store = json!({"origin": "fra", "store": {"drives": ["new"], "s3_listen": any}, "api": private_api, "admin_listen": any});
     let kubernetes = read(fra, "site.yaml")["kubernetes"].take();
     let replicator = json!({"kubernetes": kubernetes, "journal": "new.db", "peer_listen": any, "admin_listen": any});
-    write(fra, "store.yaml", &store.to_string());
-    write(fra, "replicator.yaml", &replicator.to_string());
+    fra.write("store.yaml", &store.to_string());
+    fra.write("replicator.yaml", &replicator.to_string());
     let _store = spawn(&fra.dir, &["store", "--config", "store.yaml", "--wait-for-replicator"]);
     let _replicator = spawn(&fra.dir, &["replicator", "--config", "replicator.yaml"]);
     until_reason(fra, &api, ("Site", "fra"), "Healthy", "DataLost").await;

@@ -1,8 +1,9 @@
 //! Tests that the controller keeps the status of many rules current, and writes nothing for idle ones.
 use super::kubernetes::watch_api_server;
-use super::{patch, read, resource, write};
+use super::{patch, read, resource};
 use crate::kube::control_plane::{ADMIN, ControlPlane};
-use crate::local::site::{BUCKET, Fleet, Site};
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::Site;
 use crate::wait;
 use futures::StreamExt;
 use isthmus::rule::watch_kube::cluster::{Cluster, LEASE, Settings};
@@ -44,7 +45,7 @@ async fn more_rules_than_one_pass_takes_get_a_status_and_an_idle_one_follows_its
 async fn start_api_server(site: &Site) -> (Cluster, ControlPlane) {
     let server = ControlPlane::start().await;
     server.install_crds().await;
-    write(site, "kubeconfig", &server.kubeconfig(ADMIN).to_string());
+    site.write("kubeconfig", &server.kubeconfig(ADMIN).to_string());
     patch(
         site,
         "site.yaml",

@@ -1,8 +1,9 @@
 //! Tests the Peer fields that control whether a connection is established and when it counts as lost.
-use super::{add, add_credentials, link, merged, patch, peer, read, write};
+use super::{add, add_credentials, link, merged, patch, peer, read};
 use crate::local::events::until;
 use crate::local::shape::Shape;
-use crate::local::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY, Site, TRUST_DOMAIN};
+use crate::local::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY, TRUST_DOMAIN};
+use crate::process::Site;
 use isthmus::certificate;
 use serde_json::json;
 use std::cell::RefCell;
@@ -29,7 +30,7 @@ async fn the_tls_fields_of_a_peer_decide_whom_it_trusts_and_what_it_presents() {
     let untrusted = fra.dir.join("refs/secrets");
     certificate::make(&untrusted, TRUST_DOMAIN, &[("fra", &["127.0.0.1"])]).expect("create another CA");
     for (key, file) in [("right.crt", fra.dir.join("ca.crt")), ("other.crt", untrusted.join("ca.crt"))] {
-        write(fra, &format!("refs/configmaps/trust/{key}"), &fs::read_to_string(file).expect("read a CA"));
+        fra.write(&format!("refs/configmaps/trust/{key}"), &fs::read_to_string(file).expect("read a CA"));
     }
     let in_config_map = |key: &str| json!({"kind": "ConfigMap", "name": "trust", "key": key});
     let cases = [
@@ -62,7 +63,7 @@ async fn the_fields_of_an_s3_peer_decide_how_it_is_reached_and_probed() {
     patch(ams, "site.yaml", json!({"store": {"region": "eu-north-1", "s3_tls_dir": "s3"}}));
     ams.start().await;
     add_credentials(fra, "keys", ACCESS_KEY, SECRET_KEY);
-    write(fra, "refs/configmaps/trust/root.pem", &fs::read_to_string(ams.dir.join("ca.crt")).expect("read the CA"));
+    fra.write("refs/configmaps/trust/root.pem", &fs::read_to_string(ams.dir.join("ca.crt")).expect("read the CA"));
     let base = json!({"endpoint": format!("https://{}", read(ams, "ports.json")["s3"].as_str().expect("an address")),
         "region": "eu-north-1", "dialect": "AWS", "credentialsSecretRef": {"name": "keys"},
         "caRef": {"kind": "ConfigMap", "name": "trust", "key": "root.pem"},

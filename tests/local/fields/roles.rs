@@ -1,10 +1,10 @@
 //! Tests the top-level configuration keys: paths, listeners, joining and the rate of background verification.
-use super::{link, patch, peer, read, separate_roles, write};
+use super::{link, patch, peer, read, separate_roles};
 use crate::local::commands::ended;
 use crate::local::events::until;
 use crate::local::shape::Shape;
 use crate::local::site::Fleet;
-use crate::process::free_ports;
+use crate::process::{free_ports, http};
 use isthmus::cli::socket;
 use isthmus::report::SiteReport;
 use serde_json::json;
@@ -45,6 +45,20 @@ async fn store_and_replicator_use_their_configured_paths_and_addresses() {
     }
 }
 
+#[tokio::test]
+async fn a_site_writes_the_ports_that_the_kernel_chose_to_its_ports_file() {
+    let fleet = Fleet::write(&["fra"], 1).await;
+    let site = &fleet.sites[0];
+    let any = "127.0.0.1:0";
+    patch(site, "site.yaml", json!({"store": {"s3_listen": any}, "peer_listen": any, "admin_listen": any}));
+    site.start().await;
+    let ports = read(site, "ports.json");
+    let address = |listener: &str| ports[listener].as_str().expect(listener);
+    assert_eq!(http::send(address("s3"), "GET /minio/health/live", "").await.unwrap().status, 200);
+    assert_eq!(http::send(address("admin"), "GET /livez", "").await.unwrap().status, 200);
+    TcpStream::connect(address("peer")).await.expect("the listener is bound");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoint() {
@@ -59,7 +73,7 @@ async fn a_site_joins_by_its_token_file_and_is_dialled_at_its_advertised_endpoin
     fra.start().await;
     let invitation = ended(&fra.cli(&["invite", "ams"]).await, 0);
     let token = invitation.split_whitespace().find(|word| word.starts_with("isthmus1-")).expect("a join token");
-    write(ams, "token", token);
+    ams.write("token", token);
     patch(ams, "site.yaml", json!({"join_token_file": "token"}));
     ams.start().await;
     until("ams joins", ams, async || peer(ams, "fra").await.is_some_and(|fra| fra.is_up)).await;

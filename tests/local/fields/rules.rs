@@ -1,8 +1,9 @@
 //! Tests the fields that control what is replicated and how fast: those of ReplicationRule, and the grants and limits
 //! of Peer and Site.
-use super::{add, link, merged, patch, read, write};
+use super::{add, link, merged, patch, read};
 use crate::local::events::until;
-use crate::local::site::{BUCKET, Fleet, Site};
+use crate::local::site::{BUCKET, Fleet};
+use crate::process::Site;
 use aws_sdk_s3::Client;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -117,7 +118,7 @@ async fn rules_and_grants_decide_which_versions_reach_the_peer() {
     patch(ams, "site.yaml", json!({"store": {"buckets": there}}));
     patch(ams, "rules/peer-fra.yaml", json!({"spec": {"replicator": {"inbound": grants}}}));
     for site in [ams, fra] {
-        write(site, "rules/rule.yaml", "");
+        site.write("rules/rule.yaml", "");
         site.start().await;
     }
     let is_held = async || link(fra, "locked", "ams").await.is_some_and(|link| link.is_held());

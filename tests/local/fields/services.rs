@@ -1,6 +1,6 @@
 //! Tests the configuration keys of the HTTPS services that a store calls: webhooks, Vault, token issuers and tiers.
 use super::recorder::Recorder;
-use super::{patch, read, write};
+use super::{patch, read};
 use crate::local::events::{configuration, until};
 use crate::local::site::{BUCKET, Fleet};
 use base64::Engine;
@@ -18,8 +18,8 @@ async fn https_services_are_called_with_their_configured_url_credentials_and_ca(
     let forbidden = |_: &[u8]| b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_vec();
     let url = format!("https://{}", requests.listen_https(&site.dir.join("s3"), forbidden).await);
     let names = ["audit", "events", "vault", "issuer"];
-    names.iter().for_each(|name| write(site, &format!("tokens/{name}"), &format!("token-of-{name}")));
-    write(site, "master-keys", "first:vault:v1:abc");
+    names.iter().for_each(|name| site.write(&format!("tokens/{name}"), &format!("token-of-{name}")));
+    site.write("master-keys", "first:vault:v1:abc");
     let service = |name: &str| {
         let (url, token_file) = (format!("{url}/{name}"), format!("tokens/{name}"));
         json!({"url": url, "token_file": token_file, "ca_file": "ca.crt"})

@@ -1,15 +1,13 @@
 //! Tests a SiteReplication on Kubernetes, with real sites and a mock API server.
 use super::kubernetes::{until_reason, watch_api_server};
-use crate::local::site::{Fleet, Site};
-use crate::process;
+use crate::local::site::Fleet;
+use crate::process::Site;
 use serde_json::json;
 
 const GROUP: (&str, &str) = ("SiteReplication", "sites");
 
 async fn replicate(site: &Site, options: &str, code: i32) -> String {
-    let output = site.cli(&Vec::from_iter(["replicate", "--all"].into_iter().chain(options.split(' ')))).await;
-    assert_eq!(output.status.code(), Some(code), "{options}: {}", process::text(&output));
-    process::text(&output)
+    site.run(&format!("replicate --all {options}"), code).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

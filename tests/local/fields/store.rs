@@ -1,8 +1,9 @@
 //! Tests the `store` configuration keys and the StoreUser fields from an S3 client's point of view.
-use super::{add, add_credentials, patch, read, write};
+use super::{add, add_credentials, patch, read};
 use crate::local::events::until;
 use crate::local::s3::{Miss, miss};
-use crate::local::site::{BUCKET, Fleet, SECRET_KEY, Site};
+use crate::local::site::{BUCKET, Fleet, SECRET_KEY};
+use crate::process::Site;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::Credentials;
 use aws_sdk_s3::types::ObjectOwnership;
@@ -38,7 +39,7 @@ fn allow_put(keys: &str) -> Json {
 async fn configured_users_and_store_users_get_the_permissions_of_their_fields() {
     let fleet = Fleet::write(&["fra"], 1).await;
     let site = &fleet.sites[0];
-    write(site, "other-secret", OTHER_SECRET);
+    site.write("other-secret", OTHER_SECRET);
     let other_keys = json!([{"access_key": "second", "secret_key_file": "other-secret"},
         {"access_key": "second-expired", "secret_key_file": "other-secret", "expires": PAST}]);
     let users = [
@@ -100,7 +101,7 @@ async fn buckets_drives_and_the_audit_log_are_as_configured() {
     const DAY_SECONDS: i64 = 86_400;
     let fleet = Fleet::write(&["fra"], 4).await;
     let site = &fleet.sites[0];
-    write(site, &format!("audit-files/{AUDIT_FILE}"), "{}\n");
+    site.write(&format!("audit-files/{AUDIT_FILE}"), "{}\n");
     let store = json!({"parity": 0, "object_ownership": "ObjectWriter",
         "audit_dir": "audit-files", "audit_bucket": {"name": "trail", "keep_days": 7},
         "buckets": [{"name": "plain"}, {"name": "versioned", "versioning": true},

@@ -1,7 +1,7 @@
 //! NATS users who lack a permission, against a real `nats-server`.
 use super::{cause_event, until_status_has};
 use crate::local::events::until;
-use crate::local::fields::{patch, write};
+use crate::local::fields::patch;
 use crate::local::site::{Fleet, SECRET_KEY};
 use crate::process::free_ports;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ async fn a_missing_nats_permission_is_named_and_nothing_is_stored_until_it_is_gr
         user("subscribe-only", "other", json!("_INBOX.>")),
         user("both", "s3.events", json!("_INBOX.>")),
     ];
-    write(site, "nats.conf", &format!("{:#}", json!({"authorization": {"users": users}})));
+    site.write("nats.conf", &format!("{:#}", json!({"authorization": {"users": users}})));
     let options = format!("-c nats.conf -a 127.0.0.1 -p {port} -js -sd . -l nats.log");
     let server = Command::new("nats-server").args(options.split(' ')).current_dir(&site.dir).kill_on_drop(true).spawn();
     let _server = server.expect("start nats-server");

@@ -1,6 +1,6 @@
 //! OpenTofu's real AWS provider manages the resources of `buckets.tf`.
 use super::{address, installed};
-use crate::local::fields::{patch, write};
+use crate::local::fields::patch;
 use crate::local::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY};
 use serde_json::json;
 use tokio::process::Command;
@@ -13,7 +13,7 @@ async fn opentofu_applies_every_bucket_resource_plans_no_change_and_destroys_the
     let fleet = Fleet::start(&["fra", "cold"], 1).await;
     let (site, cold) = (&fleet.sites[0], format!("http://{}", address(&fleet.sites[1], "s3")));
     site.stop().await;
-    write(site, "keys", &format!("first:{}=", "A".repeat(43)));
+    site.write("keys", &format!("first:{}=", "A".repeat(43)));
     let store = json!({
         "encryption_keys_file": "keys",
         // The test causes no event that the bucket subscribes to.
@@ -24,7 +24,7 @@ async fn opentofu_applies_every_bucket_resource_plans_no_change_and_destroys_the
     patch(site, "site.yaml", json!({"store": store}));
     site.start().await;
 
-    write(site, "tofu/main.tf", include_str!("buckets.tf"));
+    site.write("tofu/main.tf", include_str!("buckets.tf"));
     let (dir, endpoint) = (site.dir.join("tofu"), format!("http://{}", address(site, "s3")));
     let run = async |arguments: &[&str]| {
         let mut command = Command::new(&tofu);

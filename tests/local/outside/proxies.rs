@@ -2,7 +2,7 @@
 use super::{address, cause_event, present_token, status_text, until_status_has};
 use crate::local::events::until;
 use crate::local::fields::recorder::{Recorder, acceptor, read_until};
-use crate::local::fields::{add, add_credentials, patch, write};
+use crate::local::fields::{add, add_credentials, patch};
 use crate::local::site::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY};
 use serde_json::json;
 use tokio::io::{AsyncWriteExt, copy_bidirectional};
@@ -56,7 +56,7 @@ async fn outside_services_are_reached_through_the_proxy_and_loopback_is_not() {
         json!({"class": class, "endpoint": endpoint, "bucket": BUCKET, "prefix": class, "access_key": ACCESS_KEY,
             "secret_key_file": "secret-key"})
     };
-    write(site, "keys", "first:vault:v1:abc");
+    site.write("keys", "first:vault:v1:abc");
     let store = json!({
         "audit_dir": "audit", "audit_webhook": service(&format!("https://{web}/audit")),
         "encryption_keys_file": "keys", "encryption_vault": service("https://vault.test:8200/vault"),

@@ -2,7 +2,7 @@
 use super::{ask, cause_event, present_token, status_text, until_status_has};
 use crate::local::events::until;
 use crate::local::fields::recorder::Recorder;
-use crate::local::fields::{add, patch, write};
+use crate::local::fields::{add, patch};
 use crate::local::site::Fleet;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -29,8 +29,8 @@ async fn secrets_in_urls_are_sent_and_never_shown() {
         json!({"class": class, "endpoint": endpoint, "bucket": "archive", "access_key": "tier-key",
             "secret_key_file": "secret-key", "ca_file": "ca.crt"})
     };
-    write(site, "keys", "first:vault:v1:abc");
-    write(site, "token", &format!("Splunk {SECRET}-token\n"));
+    site.write("keys", "first:vault:v1:abc");
+    site.write("token", &format!("Splunk {SECRET}-token\n"));
     let store = json!({
         "audit_dir": "audit",
         "audit_webhook": {"url": url(&format!("audit/{SECRET}")), "token_file": "token", "ca_file": "ca.crt"},

@@ -1,7 +1,7 @@
 //! Master keys that are wrapped by a real Vault.
 use super::{installed, status_text, until_status_has};
 use crate::local::events::until;
-use crate::local::fields::{patch, write};
+use crate::local::fields::patch;
 use crate::local::site::{BUCKET, Fleet};
 use crate::process::free_ports;
 use serde_json::json;
@@ -34,8 +34,8 @@ async fn a_key_that_vault_refuses_affects_only_its_own_objects() {
     let old = vault("write -f -field=ciphertext transit/datakey/wrapped/fra").await;
     vault("write -f transit/keys/fra/rotate").await;
     let new = vault("write -f -field=ciphertext transit/datakey/wrapped/fra").await;
-    write(site, "keys", &format!("old:{old}\nnew:{new}"));
-    write(site, "token", "test-token");
+    site.write("keys", &format!("old:{old}\nnew:{new}"));
+    site.write("token", "test-token");
     let settings = json!({"url": format!("{url}/v1/transit/decrypt/fra"), "token_file": "token"});
     patch(site, "site.yaml", json!({"store": {"encryption_keys_file": "keys", "encryption_vault": settings}}));
 

@@ -28,11 +28,9 @@ pub(super) async fn assert_wait_is_shown_only_to_inspectors(site: &Site) {
         command.envs([("ISTHMUS_ACCESS_KEY", "ops"), ("ISTHMUS_SECRET_KEY", SECRET_KEY)]);
         command
     };
-    let ports: Json = serde_json::from_slice(&fs::read(site.dir.join("ports.json")).unwrap()).unwrap();
-    let endpoint = format!("http://{}", ports["s3"].as_str().unwrap());
     for line in ["status", "store pool list", "store pool drain 1"] {
         until(line, site, async || {
-            let output = command(line).args(["--endpoint", &endpoint]).output().await.unwrap();
+            let output = command(line).args(["--endpoint", &site.endpoint]).output().await.unwrap();
             String::from_utf8_lossy(&output.stdout).contains("waiting: the details need admin:InspectObjects")
         })
         .await;

@@ -1,11 +1,11 @@
 //! Tests the commands that add, remove and abandon pools, with a peer.
-use super::{Started, addresses, arrives, commands_in, four_nodes, peer, prints, put, said, start, succeeds, until};
+use super::{Site, addresses, arrives, commands_in, four_nodes, peer, prints, put, said, start, succeeds, until};
 use futures::future::join_all;
 use std::fs;
 use std::path::Path;
 
 /// Adds pool 2, whose nodes are in the directories `5/fra` to `8/fra`.
-async fn add_nodes(dir: &Path) -> Vec<Started> {
+async fn add_nodes(dir: &Path) -> Vec<Site> {
     let commands = said(dir, &format!("store pool add --socket 3 --nodes {}", addresses()), 0);
     let mut nodes = Vec::new();
     for (number, line) in (5..).zip(commands_in(&commands)) {
@@ -16,20 +16,20 @@ async fn add_nodes(dir: &Path) -> Vec<Started> {
 }
 
 /// Writes objects to all pools, and returns their keys once the peer has them.
-async fn spread(site: &Started, ams: &Started) -> Vec<String> {
+async fn spread(site: &Site, ams: &Site) -> Vec<String> {
     let keys = Vec::from_iter((0..12).map(|number| format!("key{number}")));
     join_all(keys.iter().map(|key| put(site, key))).await;
     holds(ams, &keys).await;
     keys
 }
 
-async fn holds(site: &Started, keys: &[String]) {
+async fn holds(site: &Site, keys: &[String]) {
     for key in keys {
-        assert_eq!(arrives(&site.client(), key).await, key.as_bytes());
+        assert_eq!(arrives(&site.s3, key).await, key.as_bytes());
     }
 }
 
-async fn replicates_both_ways(site: &Started, ams: &Started) {
+async fn replicates_both_ways(site: &Site, ams: &Site) {
     for (from, to, key) in [(site, ams, "out"), (ams, site, "in")] {
         put(from, key).await;
         holds(to, &[key.into()]).await;
@@ -45,12 +45,12 @@ async fn a_site_moves_to_new_nodes_without_edits_and_does_not_need_the_drained_o
     let keys = spread(&old[0], &ams).await;
     let new = add_nodes(dir).await;
     succeeds(dir, "store pool drain 1 --wait --socket 6").await;
-    join_all(old.iter().map(|node| node.process.kill())).await;
+    join_all(old.iter().map(|node| node.kill())).await;
     replicates_both_ways(&new[0], &ams).await;
     prints(dir, "store pool remove 1 --socket 7", &["no longer have it in their configuration"]).await;
     assert!(!fs::read_to_string(dir.join("8/fra/store.yaml")).unwrap().contains("node1"));
-    new[3].process.kill().await;
-    new[3].process.spawn();
+    new[3].kill().await;
+    new[3].spawn();
     holds(&new[3], &keys).await;
     succeeds(dir, "status --socket 8").await;
 }
@@ -61,17 +61,16 @@ async fn an_object_that_was_deleted_while_its_pool_took_no_writes_stops_counting
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let fra = start(dir, "1", "fra --listen 127.0.0.1:0").await;
-    fra.client().create_bucket().bucket("photos").send().await.unwrap();
-    fra.client().put_object().bucket("photos").key("old").body(vec![1; 123_457].into()).send().await.unwrap();
+    fra.s3.create_bucket().bucket("photos").send().await.unwrap();
+    fra.s3.put_object().bucket("photos").key("old").body(vec![1; 123_457].into()).send().await.unwrap();
     said(dir, "store pool add --drives 1/fra/second/{0...3} --socket 1", 0);
     let usage = "store usage -o json --socket 1";
     prints(dir, usage, &["123457"]).await;
-    fra.process.stop().await;
+    fra.stop().await;
     let drives = ["0", "1"].map(|name| (dir.join("1/fra/drives").join(name), dir.join(format!("away{name}"))));
     drives.iter().for_each(|(home, away)| fs::rename(home, away).unwrap());
-    fra.process.spawn();
-    until("it is deleted", async || fra.client().delete_object().bucket("photos").key("old").send().await.is_ok())
-        .await;
+    fra.spawn();
+    until("it is deleted", async || fra.s3.delete_object().bucket("photos").key("old").send().await.is_ok()).await;
     drives.iter().for_each(|(home, away)| fs::rename(away, home).unwrap());
     succeeds(dir, "store heal-status --socket 1").await;
     until("it no longer counts", async || !said(dir, usage, 0).contains("123457")).await;
@@ -89,7 +88,7 @@ async fn either_lost_pool_of_nodes_is_abandoned_and_refilled_from_the_peer() {
         let (lost, left, at) = if id == 1 { (&old[..], &new[0], 5) } else { (&new[..], &old[0], 1) };
         let abandon = format!("store pool abandon {id} --socket {at}");
         assert!(said(dir, &format!("{abandon} --accept-data-loss"), 64).contains("has enough drives"));
-        join_all(lost.iter().map(|node| node.process.kill())).await;
+        join_all(lost.iter().map(|node| node.kill())).await;
         prints(dir, &format!("status --socket {at}"), &[&format!("pool abandon {id}")]).await;
         prints(dir, &abandon, &["nothing has changed", "older version reappears"]).await;
         said(dir, &format!("{abandon} --accept-data-loss"), 0);
@@ -120,13 +119,13 @@ async fn either_lost_pool_of_one_machine_is_abandoned_and_refilled_from_the_peer
         let keys = spread(&fra, &ams).await;
         let abandon = format!("store pool abandon {id} --config 1/fra/site.yaml");
         assert!(said(dir, &abandon, 64).contains("stop it first"));
-        fra.process.kill().await;
+        fra.kill().await;
         assert!(said(dir, &format!("{abandon} --accept-data-loss"), 64).contains("has enough drives"));
         fs::remove_dir_all(dir.join(drives)).unwrap();
         prints(dir, "site 1/fra", &["pool abandon"]).await;
         assert!(said(dir, &abandon, 64).contains("older version reappears"));
         said(dir, &format!("{abandon} --accept-data-loss"), 0);
-        fra.process.spawn();
+        fra.spawn();
         holds(&fra, &keys).await;
         replicates_both_ways(&fra, &ams).await;
         succeeds(dir, "store user show ann --socket 1").await;

@@ -39,37 +39,37 @@ async fn the_replicator_keeps_its_peers_and_what_it_holds_back_when_the_first_no
     until_link(&node3, |link| link.parked_versions > 0).await;
     for key in ["k1", "k2"] {
         put(&second, key).await;
-        arrives(&ams.client(), key).await;
-        second.client().delete_object().bucket("photos").key(key).send().await.unwrap();
+        arrives(&ams.s3, key).await;
+        second.s3.delete_object().bucket("photos").key(key).send().await.unwrap();
         until_link(&node3, |link| link.braked_versions > 0 || key == "k1").await;
     }
     succeeds(dir, "suspend --peer ams --socket 4").await;
     put(&third, "k3").await;
 
-    process::kill(first.process).await;
+    drop(first);
     fs::remove_dir_all(dir.join("1")).unwrap();
     // The peer's resource names only the lost node.
     put(&ams, "in").await;
-    assert_eq!(arrives(&fourth.client(), "in").await, b"in");
+    assert_eq!(arrives(&fourth.s3, "in").await, b"in");
     until_link(&node3, |link| link.suspended.is_some()).await;
-    assert!(ams.client().head_object().bucket("photos").key("k3").send().await.is_err());
+    assert!(ams.s3.head_object().bucket("photos").key("k3").send().await.is_err());
     for node in 2..=4 {
         prints(dir, &format!("status --socket {node}"), &["node1 is down"]).await;
         prints(dir, &format!("store heal-status --config {node}"), &["node1 is down", "fra-node3/drives"]).await;
     }
     succeeds(dir, "resume --peer ams --socket 2").await;
-    assert_eq!(arrives(&ams.client(), "k3").await, b"k3");
+    assert_eq!(arrives(&ams.s3, "k3").await, b"k3");
     until_link(&node3, |link| link.parked_versions > 0 && link.braked_versions > 0).await;
-    assert_eq!(arrives(&ams.client(), "k2").await, b"k2");
+    assert_eq!(arrives(&ams.s3, "k2").await, b"k2");
 
     fs::write(dir.join("token"), said(dir, "site 2/fra-node2 --print-token", 0)).unwrap();
     let first = start(dir, "1", "fra --token-file ../token --node node1 --listen 127.0.0.1:0").await;
     succeeds(dir, "store move-primary node1 --socket 1/fra").await;
     put(&first, "k4").await;
-    assert_eq!(arrives(&ams.client(), "k4").await, b"k4");
+    assert_eq!(arrives(&ams.s3, "k4").await, b"k4");
     until("it has the rule", async || fs::read_to_string(dir.join("1/fra").join(RULE)).is_ok_and(|it| it == rule))
         .await;
-    for log in [&first, &second, &third, &fourth, &ams].map(|site| site.process.log()) {
+    for log in [&first, &second, &third, &fourth, &ams].map(|site| site.log()) {
         assert!(!log.contains("has lost data") && !log.contains("comparing all keys"), "{log}");
     }
 }
@@ -81,16 +81,16 @@ async fn writes_resume_when_the_disks_of_two_nodes_are_mounted_late() {
     let dir = dir.path();
     let nodes = four_nodes(dir).await;
     put(&nodes[0], "before").await;
-    futures::future::join_all(nodes.iter().map(|node| node.process.kill())).await;
+    futures::future::join_all(nodes.iter().map(|node| node.kill())).await;
     let disks = [3, 4].map(|n| (dir.join(format!("disk{n}")), dir.join(format!("{n}/fra-node{n}/drives"))));
     for (disk, mount_point) in &disks {
         fs::rename(mount_point, disk).unwrap();
         fs::create_dir(mount_point).unwrap();
     }
-    nodes.iter().for_each(|node| node.process.spawn());
+    nodes.iter().for_each(|node| node.spawn());
     prints(dir, "status --socket 2", &["replication is paused", "check their disks"]).await;
     disks.iter().for_each(|(disk, mount_point)| fs::rename(disk, mount_point).unwrap());
     put(&nodes[2], "after").await;
-    assert_eq!(arrives(&nodes[3].client(), "before").await, b"before");
+    assert_eq!(arrives(&nodes[3].s3, "before").await, b"before");
     succeeds(dir, "status --socket 3").await;
 }

@@ -10,19 +10,19 @@ use serde_json::json;
 async fn changes_through_a_follower_and_a_separate_replicator_are_audited() {
     let sites = Sites::start(false).await;
     let replicator = sites.start_replicator();
-    sites.until_prints("suspend --peer b", 0, "").await;
+    sites.a.until_exits("suspend --peer b", 0, "").await;
     assert!(replicator.log().contains("SuspendReplication"));
 
-    let cluster = Cluster::start(&sites.a, sites.api, |node, settings| {
+    let cluster = Cluster::start(&sites.a.dir, sites.api, |node, settings| {
         settings["store"]["audit_dir"] = json!(format!("audit{node}"));
     });
     cluster.until_healthy().await;
-    let audit = Audit((0..4).map(|node| sites.a.join(format!("audit{node}"))).collect());
+    let audit = Audit((0..4).map(|node| sites.a.dir.join(format!("audit{node}"))).collect());
     let waited = json!({"origin": "socket", "operation": "SuspendReplication", "target": "peer=b", "status": 200});
     super::until("the waiting line arrives", &[&replicator], async || !audit.lines(&waited).is_empty()).await;
 
     cluster.move_primary(0).await;
-    sites.until_prints("store user add ann", 0, "").await;
+    sites.a.until_exits("store user add ann", 0, "").await;
     let line =
         audit.only(json!({"origin": "socket", "operation": "AddUser", "target": "user=ann", "status": 200})).await;
     assert_eq!(line["changes"][0], "added user ann; status=enabled");

@@ -17,9 +17,9 @@ async fn a_link_keeps_its_position_through_an_interrupted_conversion() {
     const SENT: u64 = 20;
     let sites = Sites::start(false).await;
     let [s3] = free_ports();
-    let listeners = fs::read_to_string(sites.a.join("replicator.yaml")).unwrap();
-    fs::write(sites.a.join("site.yaml"), store_section(s3) + &listeners).unwrap();
-    let site = Process::start("site", sites.a.join("site.yaml"));
+    let listeners = fs::read_to_string(sites.a.dir.join("replicator.yaml")).unwrap();
+    fs::write(sites.a.dir.join("site.yaml"), store_section(s3) + &listeners).unwrap();
+    let site = Process::start("site", sites.a.dir.join("site.yaml"));
     let at_a = client(s3, None).await;
     let mut acked = Vec::new();
     for number in 0..SENT {
@@ -37,10 +37,10 @@ async fn a_link_keeps_its_position_through_an_interrupted_conversion() {
     }
     assert_eq!(site.stop().await.code(), Some(0));
     sites.b.spawn();
-    acked.push(write(&sites.at_b, "backlog/of-b").await);
+    acked.push(write(&sites.b.s3, "backlog/of-b").await);
 
     // The first term runs the conversion.
-    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let cluster = Cluster::start(&sites.a.dir, sites.api, |_, _| {});
     let has_begun = async || cluster.nodes.iter().any(|node| node.log().contains("This node is the primary."));
     until("the conversion begins", &cluster.nodes.each_ref(), has_begun).await;
     futures::future::join_all(cluster.nodes.iter().map(Process::kill)).await;

@@ -8,9 +8,9 @@ use crate::mc::Mc;
 #[ignore = "needs mc"]
 async fn mc_reports_replication_and_nodes_and_its_quota_survives_a_takeover() {
     let sites = Sites::start(false).await;
-    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let cluster = Cluster::start(&sites.a.dir, sites.api, |_, _| {});
     let url = format!("http://127.0.0.1:{}", cluster.s3_port(2));
-    let mc = Mc::new(&sites.a, &url, &format!("demo:{SECRET}")).expect("mc is installed");
+    let mc = Mc::new(&sites.a.dir, &url, &format!("demo:{SECRET}")).expect("mc is installed");
     let replicator = sites.start_replicator();
     cluster.until_healthy().await;
     cluster.move_primary(0).await;
@@ -20,12 +20,13 @@ async fn mc_reports_replication_and_nodes_and_its_quota_survives_a_takeover() {
     mc.until("replicate status s/orders", &[" online "]).await;
 
     // The exact figures come from site b, where no election can restart the link and its counters.
-    let at_b = Mc::new(&sites.a, &format!("http://127.0.0.1:{}", sites.s3_b), &format!("demo:{SECRET}")).unwrap();
+    let at_b =
+        Mc::new(&sites.a.dir, &format!("http://127.0.0.1:{}", sites.b.s3_port), &format!("demo:{SECRET}")).unwrap();
     at_b.until("replicate status s/orders", &[" online "]).await;
-    write(&sites.at_b, "sent").await;
+    write(&sites.b.s3, "sent").await;
     at_b.until("replicate status s/orders", &["1 objects (4 B)", "● 0 objects"]).await;
     replicator.kill().await;
-    write(&sites.at_b, "waiting").await;
+    write(&sites.b.s3, "waiting").await;
     at_b.until("replicate status s/orders", &[" offline ", "● 1 objects, 7 B"]).await;
     at_b.until("replicate status s/orders --json", &[r#""curr":{"count":1,"bytes":7}"#]).await;
 

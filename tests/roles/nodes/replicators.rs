@@ -25,8 +25,8 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
         server.url_file().display()
     );
     let sites = Sites::start(false).await;
-    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
-    let file = sites.a.join("replicator.yaml");
+    let cluster = Cluster::start(&sites.a.dir, sites.api, |_, _| {});
+    let file = sites.a.dir.join("replicator.yaml");
     fs::write(&file, fs::read_to_string(&file).unwrap() + &journal).unwrap();
     let owner = sites.start_replicator();
     cluster.until_healthy().await;
@@ -37,7 +37,7 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
     let machine = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(sites.root.path().join("certs"), machine.path().join("certs")).unwrap();
     let [peer, admin] = free_ports();
-    let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.peer_b).join("replicator.yaml");
+    let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.b.peer_port).join("replicator.yaml");
     fs::write(&file, listens(peer, admin) + &journal).unwrap();
     let socket = file.with_file_name("admin.sock");
     let standby = Process::start("replicator", file);
@@ -63,7 +63,7 @@ async fn a_second_replicator_continues_a_link_whose_owner_dies_with_the_primary(
 async fn a_standby_takes_the_journal_in_the_store_over_and_fences_its_earlier_owner() {
     const IN_STORE: &str = "journal_in_store: true\n";
     let sites = Sites::start(false).await;
-    let cluster = Cluster::start(&sites.a, sites.api, |_, _| {});
+    let cluster = Cluster::start(&sites.a.dir, sites.api, |_, _| {});
     let first = sites.start_replicator();
     cluster.until_healthy().await;
     let at_a = cluster.client(1).await;
@@ -74,7 +74,7 @@ async fn a_standby_takes_the_journal_in_the_store_over_and_fences_its_earlier_ow
     let machine = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(sites.root.path().join("certs"), machine.path().join("certs")).unwrap();
     let [peer, admin] = free_ports();
-    let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.peer_b).join("replicator.yaml");
+    let file = write_site(machine.path(), "a", "b", sites.api[0], peer, sites.b.peer_port).join("replicator.yaml");
     // `ISTHMUS_POD_IP` applies only to a listener on all addresses, as in a pod.
     let listeners = format!("peer_listen: \"0.0.0.0:{peer}\"\nadmin_listen: \"127.0.0.1:{admin}\"\n");
     fs::write(&file, listeners + IN_STORE).unwrap();
@@ -102,7 +102,7 @@ async fn a_standby_takes_the_journal_in_the_store_over_and_fences_its_earlier_ow
     first.signal("-CONT").await;
     first.until_logged("The journal has another owner").await;
     // The peer knows only the address of the first, which now stands by.
-    acked.push(write(&sites.at_b, "from-the-peer").await);
+    acked.push(write(&sites.b.s3, "from-the-peer").await);
     sites.until_equal(&at_a, &second, &acked).await;
     until("the first relays the peer to the second's pod IP", &[&first], async || has_connection(POD_IP, peer)).await;
 

@@ -1,24 +1,17 @@
 //! [`Sites`]: the files of site `a`, whose processes each test starts itself, and its running peer `b`.
 use crate::roles::{
-    Process, client, free_ports, get, listens, store_section, until, versions, write_certificates, write_site,
+    Process, Site, free_ports, get, listens, site_of, store_section, until, versions, write_certificates, write_site,
 };
 use aws_sdk_s3::Client;
 use std::fs;
-use std::path::PathBuf;
-use std::process::Stdio;
 use tokio::process::Command;
 
 pub struct Sites {
-    pub b: Process,
-    pub at_b: Client,
-    /// The directory of site `a`.
-    pub a: PathBuf,
+    /// Its process is never started. Commands reach the one that a test starts in its directory.
+    pub a: Site,
+    pub b: Site,
     /// The ports for the private APIs of the nodes. The replicator uses the last.
     pub api: [u16; 4],
-    /// The port of the peer listener of `b`.
-    pub peer_b: u16,
-    pub s3_b: u16,
-    admin_a: u16,
     pub root: tempfile::TempDir,
 }
 
@@ -40,36 +33,26 @@ impl Sites {
             .replace("versioning: true", &format!("versioning: true, object_lock: {object_lock}"));
         let encryption = "  encryption_keys_file: keys\n  customer_keys_over_http: true\n";
         fs::write(b.join("site.yaml"), store + encryption + &listens(peer_b, admin_b)).unwrap();
-        let b = Process::start("site", b.join("site.yaml"));
-        Sites { b, at_b: client(s3_b, None).await, a, api, peer_b, s3_b, admin_a, root }
+        let replicator = Process::of_config("replicator", &a.join("replicator.yaml"));
+        let a = site_of("a", vec![replicator], [0, peer_a, admin_a]).await;
+        let b = site_of("b", vec![Process::start("site", b.join("site.yaml"))], [s3_b, peer_b, admin_b]).await;
+        Sites { a, b, api, root }
     }
 
     pub fn start_replicator(&self) -> Process {
-        Process::start("replicator", self.a.join("replicator.yaml"))
+        Process::start("replicator", self.a.dir.join("replicator.yaml"))
     }
 
     /// Prepares a command for the replicator of `a`. Its arguments are separated by spaces.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = crate::process::async_command();
-        command.args(line.split(' ')).args(["--socket", "admin.sock"]).current_dir(&self.a);
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut command = self.a.command(&Vec::from_iter(line.split(' ')));
+        command.current_dir(&self.a.dir);
         command
-    }
-
-    /// Repeats a command until it ends with `code` and prints `expected`.
-    pub async fn until_prints(&self, line: &str, code: i32, expected: &str) {
-        until(&format!("{line} prints {expected:?}"), &[], async || {
-            let output = self.command(line).output().await.unwrap();
-            let text = crate::process::text(&output);
-            println!("{line}: {}: {}", output.status, text.lines().next().unwrap_or_default());
-            output.status.code() == Some(code) && text.contains(expected)
-        })
-        .await;
     }
 
     /// Adds up the series of a counter at the replicator of `a`.
     pub fn counted(&self, name: &str) -> u64 {
-        let (_, metrics) = get(self.admin_a, "/metrics").unwrap();
+        let (_, metrics) = get(self.a.admin_port, "/metrics").unwrap();
         let series = metrics.lines().filter(|line| line.starts_with(name));
         let values = series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
         values.reduce(|sum, value| sum + value).expect(name)
@@ -78,7 +61,7 @@ impl Sites {
     /// Waits until both sites list the same versions, including `acked`, and checks that this needed no resync.
     pub async fn until_equal(&self, at_a: &Client, replicator: &Process, acked: &[(String, String)]) {
         until("both sites hold the same versions", &[replicator, &self.b], async || {
-            let there = versions(&self.at_b).await.filter(|all| acked.iter().all(|name| all.contains_key(name)));
+            let there = versions(&self.b.s3).await.filter(|all| acked.iter().all(|name| all.contains_key(name)));
             there.is_some() && there == versions(at_a).await
         })
         .await;

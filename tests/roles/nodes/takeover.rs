@@ -25,7 +25,7 @@ async fn features_continue_through_handovers_and_the_death_of_the_primary() {
     let sites = Sites::start(true).await;
     let events = Events::default();
     let url = webhook(events.clone()).await;
-    let cluster = Cluster::start(&sites.a, sites.api, |node, settings| {
+    let cluster = Cluster::start(&sites.a.dir, sites.api, |node, settings| {
         let store = &mut settings["store"];
         store["buckets"][0]["object_lock"] = json!(true);
         store["encryption_keys_file"] = json!("keys");
@@ -42,28 +42,28 @@ async fn features_continue_through_handovers_and_the_death_of_the_primary() {
     // The first primary has seen the user, and returns after another one has disabled it.
     cluster.move_primary(1).await;
     assert!(may_list(&bob).await);
-    sites.until_prints("store user disable bob", 0, "").await;
+    sites.a.until_exits("store user disable bob", 0, "").await;
     subscribe(&at_a).await;
     let upload = begin_upload(&at_a).await;
     let mut acked = write_each_kind(&at_a, "a1").await;
-    acked.extend(write_each_kind(&sites.at_b, "b1").await);
+    acked.extend(write_each_kind(&sites.b.s3, "b1").await);
     cluster.move_primary(0).await;
     assert!(!may_list(&bob).await);
     a_forwarded_request_is_audited_once_with_its_client(&sites, &cluster).await;
 
     acked.extend(write_each_kind(&at_a, "a2").await);
-    acked.push(write_as_named(&sites.at_b, "sse/b/large").await);
+    acked.push(write_as_named(&sites.b.s3, "sse/b/large").await);
     acked.push(write_as_named(&at_a, "ssec/a/large").await);
     cluster.nodes[0].kill().await;
     *events.lock().unwrap() = Some(String::new());
-    acked.extend(write_each_kind(&sites.at_b, "b2").await);
+    acked.extend(write_each_kind(&sites.b.s3, "b2").await);
     cluster.move_primary(1).await;
     acked.push(complete_upload(&at_a, upload).await);
     assert!(!may_list(&bob).await);
 
     sites.until_equal(&at_a, &replicator, &acked).await;
     assert_eq!(sites.counted("isthmus_link_differences_total"), 0, "only a comparison found a change");
-    for client in [&at_a, &sites.at_b] {
+    for client in [&at_a, &sites.b.s3] {
         holds(client, &acked).await;
     }
     until("every write at a has its event", &cluster.nodes.each_ref(), async || {
@@ -71,9 +71,9 @@ async fn features_continue_through_handovers_and_the_death_of_the_primary() {
         acked.iter().filter(|(key, _)| key.contains("/a")).all(|(_, id)| events.contains(id))
     })
     .await;
-    sites.until_prints("status", 1, "n0 is down (1 of 4 nodes)").await;
-    sites.until_prints("store heal-status", 1, "node n0").await;
-    sites.until_prints("store consumers", 0, "events/hook").await;
+    sites.a.until_exits("status", 1, "n0 is down (1 of 4 nodes)").await;
+    sites.a.until_exits("store heal-status", 1, "node n0").await;
+    sites.a.until_exits("store consumers", 0, "events/hook").await;
 }
 
 async fn webhook(events: Events) -> String {
@@ -188,7 +188,7 @@ async fn a_forwarded_request_is_audited_once_with_its_client(sites: &Sites, clus
         response.is_ok_and(|response| response.status == 403)
     })
     .await;
-    let files = (0..4).flat_map(|node| fs::read_dir(sites.a.join(format!("audit{node}"))).unwrap());
+    let files = (0..4).flat_map(|node| fs::read_dir(sites.a.dir.join(format!("audit{node}"))).unwrap());
     let text: String = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     let entries = text.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
     let clients: Vec<_> = entries.filter(|entry| entry["key"] == key).map(|entry| entry["client"].clone()).collect();
@@ -204,7 +204,7 @@ async fn a_drill_fails_if_a_handover_lifts_its_fence(sites: &Sites, cluster: &Cl
         read.is_err_and(|error| error.message().is_some_and(|message| message.contains("drill")))
     };
     for _ in 0..ATTEMPTS {
-        sites.until_prints("status", 0, "HEALTHY").await;
+        sites.a.until_exits("status", 0, "HEALTHY").await;
         let line = "drill run --peer b --type site-loss --duration 2m --scope live --rule orders --confirm orders";
         let mut drill = sites.command(line).spawn().unwrap();
         until("the bucket is fenced", &[], async || drill.try_wait().unwrap().is_some() || is_fenced().await).await;

@@ -1,7 +1,8 @@
 //! Compares the two stores under policies that both received through MinIO's admin protocol.
 use super::{Case, cases, differences, fill};
 use crate::external::accounts::fixture::{SECRET, add_accounts, ok, rest, send};
-use crate::external::rig::{Endpoint, Minio, Site};
+use crate::external::rig::{Endpoint, Minio};
+use crate::process::Site;
 use isthmus::migration::accounts;
 use isthmus::store::s3::rest::Rest;
 use isthmus::store::{AccountAnswer, AccountRequest, Administration, Error};
@@ -27,12 +28,12 @@ impl Stores {
     async fn start() -> Stores {
         let minio = Minio::start().await.unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let mut site = Site::write(dir.path(), "fra", "");
+        let site = Site::with_buckets(dir.path(), "fra", "");
         site.start().await;
-        fill([&minio.endpoint, &site.s3()]).await;
+        fill([&minio.endpoint, &site.access()]).await;
         let cases = Vec::from_iter(cases().into_iter().filter(|(_, case)| !case.is_of_bucket()));
         add_accounts(&rest(&minio.endpoint).await, super::accounts_of(&cases)).await;
-        Stores { admin: rest(&site.s3()).await, minio, site, cases, _dir: dir }
+        Stores { admin: rest(&site.access()).await, minio, site, cases, _dir: dir }
     }
 
     async fn create(&self, name: &str, case: &Case) -> (u16, String) {
@@ -45,7 +46,7 @@ impl Stores {
     }
 
     async fn differences(&self, name: &str, case: &Case, key: &str) -> Vec<String> {
-        differences(name, &case.narrower, [&self.minio.endpoint, &self.site.s3()], Some(key)).await
+        differences(name, &case.narrower, [&self.minio.endpoint, &self.site.access()], Some(key)).await
     }
 
     /// Runs `mc admin` with [`SECRET`] as its last argument.
@@ -71,7 +72,7 @@ impl Administration for Stores {
 #[ignore = "release: a large matrix, and needs mc and MinIO"]
 async fn users_and_service_accounts_may_send_the_same_requests_as_at_minio() {
     let stores = Stores::start().await;
-    let site = stores.site.s3();
+    let site = stores.site.access();
     let mut wrong = Vec::new();
     for (name, case) in &stores.cases {
         let (status, text) = stores.create(name, case).await;
