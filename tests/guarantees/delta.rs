@@ -107,11 +107,11 @@ async fn a_table_that_is_restored_away_from_its_deciding_site_opens_and_takes_co
     let python = installed("python");
     let sites = Sites::start(client_options()).await;
     let [fra, ams] = sites.pair();
-    ams.run("replicate --all --recovery-window 30d").await.unwrap();
+    ams.run("replicate --all --recovery-window 30d", 0).await;
     output(script(&python, fra, &["create"])).await;
     let good = jiff::Timestamp::now();
     output(script(&python, fra, &["append", "bad", "2"])).await;
-    ams.run(&format!("bucket restore {BUCKET} --prefix table/ --to {good} --yes")).await.unwrap();
+    ams.run(&format!("bucket restore {BUCKET} --prefix table/ --to {good} --yes"), 0).await;
     output(script(&python, fra, &["append", "good", "1"])).await;
     assert_eq!(output(script(&python, ams, &["read"])).await, "1\ngood-1\n");
 }
