@@ -8,7 +8,20 @@ async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, 
         Erase { bucket: bucket.into(), key: key.into(), is_prefix, through_millis: u64::MAX, dry_run, step: None };
     let mut total = (0, 0, Vec::new());
     loop {
-        let done = ask!(rig, Erase(request.clone()));
+        // A step waits for the drives that are behind, so the healer must run as it does in a store.
+        let is_done = std::cell::Cell::new(false);
+        let step = async {
+            let done = ask!(rig, Erase(request.clone()));
+            is_done.set(true);
+            done
+        };
+        let heal = async {
+            while !is_done.get() {
+                Box::pin(rig.heal_once()).await;
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let (done, ()) = tokio::join!(step, heal);
         total = (total.0 + done.versions, total.1 + done.locked, [total.2, done.remaining].concat());
         let Some(next) = done.next else { return total };
         request.step = Some(next);

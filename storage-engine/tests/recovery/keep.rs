@@ -193,6 +193,8 @@ fn drives_that_missed_the_write_or_the_delete_get_the_kept_data() {
         let mut rig = Rig::with_windows(1).await;
         rig.set_failing(0, true);
         let versions = [rig.put(VERSIONED, "a", INLINE).await, rig.put(VERSIONED, "b", IN_FILES).await];
+        // Without their flags, the writes would be in doubt once another drive fails.
+        rig.objects.settle().await;
         rig.restart(Loss::None);
         rig.set_failing(1, true);
         for version in &versions {
@@ -200,6 +202,7 @@ fn drives_that_missed_the_write_or_the_delete_get_the_kept_data() {
         }
         rig.restart(Loss::None);
         rig.collect().await;
+        rig.objects.settle().await;
         for slot in [2, 3] {
             rig.bay(slot).replace(MemoryDisk::default());
         }

@@ -18,11 +18,13 @@ async fn change(rig: &mut Rig, dice: &mut SplitMix, bucket: &str, value: u64) {
         0..14 => drop(rig.put(bucket, key, value).await),
         14..17 => rig.delete(bucket, key, None).await.unwrap(),
         17..23 if !listed.is_empty() => rig.purge(bucket, &listed[dice.roll(listed.len())]).await,
-        23 => rig
-            .objects
-            .set_versioning(VERSIONED, [Versioning::Enabled, Versioning::Suspended][dice.roll(2)])
-            .await
-            .unwrap(),
+        23 => {
+            // A window refuses to suspend versioning, but a key can have a null version from before it.
+            rig.set_window(VERSIONED, None).await;
+            let versioning = [Versioning::Enabled, Versioning::Suspended][dice.roll(2)];
+            rig.objects.set_versioning(VERSIONED, versioning).await.unwrap();
+            rig.set_window(VERSIONED, Some(DAYS)).await;
+        }
         24 => {
             for version in &listed {
                 rig.purge(bucket, version).await;
