@@ -79,10 +79,20 @@ async fn a_site_without_peers_keeps_deleted_versions_until_they_are_freed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_hundred_jobs_that_reuse_a_bucket_name_need_no_operator() {
+async fn jobs_that_reuse_a_bucket_name_need_no_operator() {
+    reuse_a_bucket_name(12).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: a shorter run covers it in CI"]
+async fn a_hundred_such_jobs_need_no_operator() {
+    reuse_a_bucket_name(100).await;
+}
+
+async fn reuse_a_bucket_name(jobs: u32) {
     let sites = with_windows(3).await;
     let [fra, ams, _] = sites.first();
-    for job in 0..100 {
+    for job in 0..jobs {
         let key = format!("job-{job}");
         fra.create_bucket("scratch").await;
         tokio::join!(fra.put("scratch", &key), fra.put("scratch", "hidden"));
@@ -113,9 +123,10 @@ async fn only_unseen_writes_and_locks_keep_a_deleted_bucket() {
     fra.until_in_sync().await;
     fra.create_bucket("unseen").await;
     fra.run("bucket add locked --object-lock", 0).await;
-    // The versions of this key fill more than one page.
+    // The first page of these versions ends within a key.
+    let keys = Vec::from_iter((10..74).map(|number| number.to_string()));
     for _ in 0..8 {
-        join_all((0..64).map(|_| fra.put("seen", "a"))).await;
+        join_all(keys.iter().map(|key| fra.put("seen", key))).await;
     }
     for bucket in ["seen", "unseen", "locked"] {
         tokio::join!(fra.put(bucket, "a"), fra.put(bucket, "b"));
@@ -136,7 +147,7 @@ async fn only_unseen_writes_and_locks_keep_a_deleted_bucket() {
     ams.until_member("fra", |member| member.conflicts.len() == 2 && member.pending.is_empty()).await;
     assert_eq!(ams.keys("unseen").await, ["new"]);
     assert_eq!(ams.keys("locked").await, ["a"]);
-    wait::until("every byte is kept", async || kept(ams, "seen").await.1 == 4 + 512 + 2).await;
+    wait::until("every byte is kept", async || kept(ams, "seen").await.1 == 4 + 1_024 + 2).await;
     ams.run("bucket resolve unseen --keep", 0).await;
     until_keys(fra, "unseen", &["new"]).await;
 }
@@ -240,7 +251,7 @@ async fn a_mass_delete_raises_an_alert_and_is_held_only_on_request() {
     until_keys(fra, "written", &[]).await;
     until_keys(ams, "fra", &[]).await;
     fra.until_prints("status", &["MASS DELETE  much of fra"]).await;
-    fra.until_metrics(&["isthmus_mass_delete_buckets 1"]).await;
+    fra.until_metrics(&[r#"isthmus_mass_delete_buckets{site="fra"} 1"#]).await;
     ams.until_degraded("MassDelete").await;
     ams.s3.delete_bucket().bucket("ams").send().await.unwrap();
     fra.until_member("ams", |member| !member.conflicts.is_empty()).await;
