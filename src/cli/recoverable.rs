@@ -1,20 +1,22 @@
-//! `isthmus bucket free` and `isthmus object erase`, and the lines of other commands about recoverable data.
+//! `isthmus bucket free` and `isthmus object erase`, and the line of `bucket show` about recoverable data.
+use crate::RequestArgs;
 use crate::client::{api, call};
-use crate::output::{self, Format};
+use crate::output;
 use crate::replicate::options::parse_days;
 use crate::site::lines::quoted;
 use crate::socket::Error;
-use crate::{RequestArgs, long_list};
 use isthmus_report::recoverable::RemovalStep;
-use isthmus_report::sites::SitesReport;
 use isthmus_support::exit;
 use isthmus_support::words::printable;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+/// A step that fails after this long has probably waited for a busy drive, and is repeated a few times.
+const SLOW_STEP: Duration = Duration::from_secs(25);
+const REPEATS_MAX: u32 = 10;
 const ONLY_PLANNED: &str = "Nothing was changed. To go ahead, add --yes. This cannot be undone.";
 
 #[derive(clap::Args, Debug)]
@@ -53,10 +55,16 @@ async fn all_steps(
     query: &[(&str, &str)],
 ) -> Result<RemovalStep, Error> {
     let mut sum = RemovalStep::default();
+    let mut repeats = 0;
     loop {
+        let began = Instant::now();
         let query = [query, sum.next.as_deref().map(|next| ("step", next)).as_slice()].concat();
         let step = call(&request.socket, operation()).query(&query).within(STEP_TIMEOUT).send().await;
         output::progress("");
+        if matches!(step, Err(Error::Unknown(_))) && began.elapsed() >= SLOW_STEP && repeats < REPEATS_MAX {
+            repeats += 1;
+            continue;
+        }
         sum = add(sum, step?);
         if sum.next.is_none() {
             return Ok(sum);
@@ -190,31 +198,4 @@ pub(super) async fn of_bucket(request: &RequestArgs, bucket: &str) -> Json {
         None if request.output.is_data() => json!(found),
         None => json!(found.map(|it| it.summary())),
     }
-}
-
-/// Formats the lines of `status`.
-pub(super) fn status(view: &SitesReport, format: Format) -> String {
-    let report = &view.recoverable;
-    let alerts = view.protection.mass_deletes.iter().map(|bucket| {
-        format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}")
-    });
-    let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));
-    lines.extend(
-        report
-            .adopt_with
-            .iter()
-            .map(|command| format!("permanent deletes cannot be undone at this site; to change that: {command}")),
-    );
-    for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
-        lines.push(format!(
-            "{bucket} is at its limit, and refuses writes; raise its quota, or run: isthmus bucket free {bucket} --yes"
-        ));
-    }
-    lines.extend(
-        report
-            .buckets
-            .iter()
-            .map(|it| format!("{}{}: {}", it.bucket, if it.is_deleted { " (deleted)" } else { "" }, it.summary())),
-    );
-    long_list::headed(format, "MASS DELETE", alerts.collect()) + &long_list::headed(format, "RECOVERABLE", lines)
 }

@@ -2,10 +2,10 @@
 use super::RuleSet;
 use super::accept::{UnusableField, parse_bytes, parse_duration};
 use super::claims::ClaimId;
-use super::recovery::days;
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
+use super::site_replication::recovery::days;
 use super::validate::Objection;
 use isthmus_drill as drill;
 use storage_core::bucket_pattern;

@@ -27,7 +27,6 @@ pub mod kinds;
 pub mod migration;
 mod pattern;
 pub mod plan;
-pub mod recovery;
 pub mod refs;
 pub mod request;
 pub mod requested;

@@ -1,4 +1,6 @@
 //! SiteReplication resources as plain values: what each peer may do, and the rule and grant that a bucket gets. Pure.
+pub mod recovery;
+
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::accepted;
 use super::bucket_class::Class;
@@ -6,7 +8,7 @@ use super::resource::replication_rule::TransferClass;
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
 use super::validate::{Objection, derive_uid};
 use super::watch_directory::Snapshot;
-use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc, recovery};
+use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
 use serde::{Deserialize, Serialize};

@@ -31,6 +31,7 @@ fn only_the_admin_handlers_know_the_replicator() {
         "admin/locks",
         "admin/page",
         "admin/pools",
+        "admin/recoverable",
         "admin/requests",
         "admin/restores",
         "admin/sites",

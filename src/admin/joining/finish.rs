@@ -2,7 +2,7 @@
 use super::Joining;
 use super::error::Error;
 use super::group::SiteRequest;
-use isthmus_rule::recovery;
+use isthmus_rule::site_replication::recovery;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;

@@ -5,7 +5,8 @@ use super::{ACCESS_KEY_VARIABLE, Args, S3_PORT, SECRET_KEY_VARIABLE, given_drive
 use anyhow::{anyhow, bail};
 use isthmus_admin::joining::group::window;
 use isthmus_config as config;
-use isthmus_rule::{SiteDoc, recovery, watch_directory};
+use isthmus_rule::site_replication::recovery;
+use isthmus_rule::{SiteDoc, watch_directory};
 use std::path::{Path, PathBuf};
 use storage_services::config::Settings;
 

@@ -88,7 +88,7 @@ pub(super) fn details(view: &SitesReport, format: Format) -> String {
         long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
         received.map(|line| printable(&line) + "\n").collect(),
         protection(view, format),
-        crate::recoverable::status(view, format),
+        recoverable(view, format),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
 }
@@ -131,4 +131,27 @@ fn protection(view: &SitesReport, format: Format) -> String {
         ("HISTORY", Vec::from_iter(history)),
     ];
     kinds.into_iter().map(|(heading, lines)| long_list::headed(format, heading, lines)).collect()
+}
+
+fn recoverable(view: &SitesReport, format: Format) -> String {
+    let report = &view.recoverable;
+    let alerts = view.protection.mass_deletes.iter().map(|bucket| {
+        format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}")
+    });
+    let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));
+    lines.extend(report.adopt_with.iter().map(|command| {
+        format!("permanent deletes cannot be undone at this site; to change that, and expire older versions: {command}")
+    }));
+    for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
+        lines.push(format!(
+            "{bucket} is at its limit, and refuses writes; raise its quota, or run: isthmus bucket free {bucket} --yes"
+        ));
+    }
+    lines.extend(
+        report
+            .buckets
+            .iter()
+            .map(|it| format!("{}{}: {}", it.bucket, if it.is_deleted { " (deleted)" } else { "" }, it.summary())),
+    );
+    long_list::headed(format, "MASS DELETE", alerts.collect()) + &long_list::headed(format, "RECOVERABLE", lines)
 }

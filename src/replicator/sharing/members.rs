@@ -9,7 +9,7 @@ use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
 use isthmus_rule::accepted::{OptionsByRule, rule_options};
 use isthmus_rule::derived::{Acceptance, Derivation};
-use isthmus_rule::recovery;
+use isthmus_rule::site_replication::recovery;
 use isthmus_rule::site_replication::{Member, members_and_class_peers};
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::{Error, Provisioning, Store};

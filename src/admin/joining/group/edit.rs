@@ -6,9 +6,9 @@ use crate::joining::documents::free_name;
 use crate::joining::error::Error;
 use crate::joining::message::is_site;
 use crate::joining::stored::{Inventory, StoredResource, merge};
-use isthmus_rule::recovery;
 use isthmus_rule::resource::shared::Switch;
 use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
+use isthmus_rule::site_replication::recovery;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
 //! Decides which mass deletes pass the brake, and remembers them for the alert, which must outlive a deleted bucket's links.
 use super::Members;
-use isthmus_rule::{Rule, recovery};
+use isthmus_rule::Rule;
+use isthmus_rule::site_replication::recovery;
 use storage_core::shared_buckets::Window;
 
 /// How long a mass delete is reported.

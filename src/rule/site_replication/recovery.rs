@@ -1,8 +1,8 @@
 //! The recovery windows of a site, from its SiteReplications and BucketClasses. Pure.
-use super::resource::replication_rule::Brake;
-use super::site_replication::SiteGroup;
-use super::watch_directory::Snapshot;
-use super::{Rule, accept, accepted};
+use super::SiteGroup;
+use crate::resource::replication_rule::Brake;
+use crate::watch_directory::Snapshot;
+use crate::{Rule, accept, accepted};
 use storage_core::shared_buckets::Window;
 
 /// Parses the field of a window, such as `30d`.
