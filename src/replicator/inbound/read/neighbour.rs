@@ -7,12 +7,11 @@ use async_trait::async_trait;
 use isthmus_peer::client::Connection;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_model::version::VersionId;
 use storage_model::wire::Fields;
-use storage_object::{Body, Error, Neighbour, RemoteVersion};
+use storage_object::{Error, Neighbour, RemoteVersion};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
