@@ -76,6 +76,13 @@ impl Receipts {
         self.figures.get(site.as_deref().unwrap_or(peer))?.table.until(selects)
     }
 
+    /// Returns when a peer last answered, in Unix milliseconds, if it then had no rule that sends to this site.
+    pub(crate) fn sent_nothing_at(&self, peer: &str) -> Option<u64> {
+        let contact = self.contacts.lock().get(peer)?.0.clone();
+        let sends_nothing = matches!(contact.heard.lock().answer, Answer::SendsNothing);
+        self.figures.get(&contact.site).filter(|_| sends_nothing).map(|figure| figure.heard_at)
+    }
+
     /// Reports on each peer that replicates to this site.
     pub fn all(&self) -> Vec<Received> {
         let report = |doc: &PeerDoc| {

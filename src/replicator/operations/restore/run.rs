@@ -130,7 +130,7 @@ impl Run {
         loop {
             // The pause also dates every write of the restore after `began_at`.
             sleep(POLL).await;
-            self.report.unheard = site.unheard(&request.bucket, self.report.began_at);
+            self.report.unheard = site.unheard(&self.report);
             if began.elapsed() > PEERS_TIMEOUT || !self.report.unheard.iter().any(|it| site.channel.is_connected(it)) {
                 break;
             }
@@ -196,7 +196,7 @@ impl Run {
     async fn wait(&mut self) -> Result<RestoreState, AdminError> {
         let (site, report, began) = (&self.site, &mut self.report, Instant::now());
         loop {
-            let unheard = site.unheard(&report.request.bucket, report.began_at);
+            let unheard = site.unheard(report);
             if report.unheard.iter().any(|peer| !unheard.contains(peer)) {
                 (report.unheard, report.last_key, report.done) = (unheard, None, Default::default());
                 return Ok(RestoreState::Restoring);

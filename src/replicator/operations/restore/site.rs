@@ -53,15 +53,21 @@ impl Site {
         Vec::from_iter(peers)
     }
 
-    /// Lists the peers that may have made writes to a bucket up to a time which have not arrived.
-    pub(super) fn unheard(&self, bucket: &str, time: u64) -> Vec<String> {
-        let mut senders = self.received.all();
-        senders.retain(|it| {
-            let is_member = self.members.with(&it.peer, |member, _| member.grant(bucket, None).is_some());
-            let sends = is_member == Some(true) || it.buckets.iter().any(|it| it.bucket == bucket);
-            sends && self.received.until(&it.peer, |name| name == bucket) <= Some(time)
-        });
-        senders.into_iter().map(|it| it.peer).collect()
+    /// Lists the peers that may have made writes which matter to a restore, and which have not arrived.
+    pub(super) fn unheard(&self, RestoreReport { request, to, began_at, .. }: &RestoreReport) -> Vec<String> {
+        let bucket = request.bucket.as_str();
+        let time = if request.target() == bucket || request.undelete { *began_at } else { *to };
+        // A peer may have begun to send the bucket after its last report.
+        let mut peers =
+            BTreeSet::from_iter(self.members.select(|it, _| it.grant(bucket, None).map(|_| it.peer.clone())));
+        let set = self.status.links.applied();
+        let two_way = set.links_of(&self.status.site).filter(|(it, _)| it.bucket == bucket && it.active_active);
+        peers.extend(two_way.map(|(_, to)| to.peer.clone()).filter(|peer| set.peers.contains_key(peer)));
+        let reported = self.received.all().into_iter().filter(|it| it.buckets.iter().any(|it| it.bucket == bucket));
+        peers.extend(reported.map(|it| it.peer));
+        let until =
+            |peer: &str| self.received.until(peer, |name| name == bucket).or(self.received.sent_nothing_at(peer));
+        peers.into_iter().filter(|peer| until(peer) <= Some(time)).collect()
     }
 
     /// Describes the peers that are not known to have this site's writes to a bucket up to a time.
