@@ -334,3 +334,37 @@ async fn a_killed_restore_crosses_pages_writes_each_key_once_and_keeps_a_concurr
     }
     assert!(versions == keys.into_iter().map(|key| (key, 2)).collect());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_restore_names_the_peer_that_removed_the_bucket_before_it_had_sent_everything() {
+    let sites = start(&[Layout::OneProcess; 2], json!({})).await;
+    let [fra, ams] = sites.first();
+    put(fra, "a", "sent").await;
+    wait::until("the key arrives", async || ams.keys(BUCKET).await == ["a"]).await;
+    sites.partition(fra, ams);
+    put(fra, "b", "unsent").await;
+    let good = moment().await;
+    fra.purge(BUCKET).await;
+    fra.run("bucket remove data", 0).await;
+    sites.heal();
+    ams.until_bucket(BUCKET, false).await;
+    assert_contains(&restore(ams, &format!("{good} --yes"), 1).await, &["PARTIAL", "--from fra"]);
+    restore(ams, &format!("{good} --from fra --yes"), 0).await;
+    assert_all_have(&sites, "a=sent b=unsent").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_site_on_four_nodes_runs_a_restore() {
+    let sites = Sites::apart(&[Layout::FourNodes]).await;
+    let [fra] = sites.first();
+    fra.until_succeeds("replicate --all --recovery-window 30d").await;
+    fra.create_bucket(BUCKET).await;
+    fra.until_prints("bucket restore data", &["can be restored to any time since"]).await;
+    put(fra, "a", "good").await;
+    let good = moment().await;
+    fra.purge(BUCKET).await;
+    restore(fra, &format!("{good} --yes"), 0).await;
+    assert_all_have(&sites, "a=good").await;
+}

@@ -72,6 +72,12 @@ impl KeyHistory {
         }
     }
 
+    /// Whether a peer knows of a later state at [`Times::to`] that clients can tell from this one.
+    pub fn is_behind(&self, peer: &KeyHistory) -> bool {
+        peer.then.as_ref().map(order) > self.then.as_ref().map(order)
+            && !reads_alike(object(&peer.then), object(&self.then))
+    }
+
     /// Adds what a peer knows about the key's past. Either site may lack a version, or its data.
     pub fn merge(&mut self, peer: KeyHistory) {
         let rank = |entry: &Option<Entry>| entry.as_ref().map(|entry| (order(entry).cloned(), entry.has_data));

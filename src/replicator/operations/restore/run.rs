@@ -105,18 +105,33 @@ impl Run {
 
     /// Renews the doubts, and returns since when the history is complete.
     async fn check_history(&mut self) -> Result<Option<u64>, AdminError> {
-        let RestoreReport { request, to, doubts, plan, .. } = &mut self.report;
+        let RestoreReport { request, to, plan, .. } = &self.report;
         let overview = self.site.history(&request.bucket, request.from.as_deref()).existing().await?;
-        let since = incarnation_at(&overview.incarnations, *to).and_then(|it| it.complete_since_millis);
+        let incarnation = incarnation_at(&overview.incarnations, *to);
+        let since = incarnation.and_then(|it| it.complete_since_millis);
         let site = request.from.as_deref().unwrap_or("this site");
         let keeping = self.site.without_deletes(request.target()).into_iter().filter(|_| plan.deleted > 0);
-        *doubts = keeping.map(|peer| format!("deletes are not replicated to {peer}, so it keeps newer keys")).collect();
+        let mut doubts: Vec<_> =
+            keeping.map(|peer| format!("deletes are not replicated to {peer}, so it keeps newer keys")).collect();
         if since.is_none_or(|since| *to < since) {
             doubts.push(format!("no recovery window covers that time at {site}, so versions may be missing unnoticed"));
         }
         if overview.received_until < Some(*to) {
             doubts.push(format!("{site} may not have received all writes up to that time"));
         }
+        // The links of a bucket end with it, so the last writes of a member may never have arrived.
+        let was_deleted = incarnation.is_some_and(|it| it.deleted_millis.is_some()) && request.from.is_none();
+        let members = self.site.members.select(|it, _| it.grant(&request.bucket, None).map(|_| it.peer.clone()));
+        for peer in members.iter().filter(|_| was_deleted && self.report.state == RestoreState::Restoring) {
+            match self.site.lacks_versions_of(peer, &self.report).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    doubts.push(format!("{peer} has versions that never arrived; repeat this with --from {peer}"))
+                }
+                Err(error) => doubts.push(error.to_string()),
+            }
+        }
+        self.report.doubts = doubts;
         Ok(since)
     }
 

@@ -1,5 +1,6 @@
 //! What a restore needs to know about this site and its peers: who receives a bucket, who is behind, and where space is short.
 use super::history::History;
+use super::plan::Times;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;
@@ -68,6 +69,22 @@ impl Site {
         let until =
             |peer: &str| self.received.until(peer, |name| name == bucket).or(self.received.sent_nothing_at(peer));
         peers.into_iter().filter(|peer| until(peer) <= Some(time)).collect()
+    }
+
+    /// Whether a peer had a newer version of some key at the restored time than this site knows.
+    pub(super) async fn lacks_versions_of(&self, peer: &str, report: &RestoreReport) -> Result<bool, AdminError> {
+        let (request, times) = (&report.request, Times { to: report.to, began_at: report.began_at });
+        let [mut own, mut other] =
+            [None, Some(peer)].map(|it| self.history(&request.bucket, it).keys(&request.prefix, None));
+        while let Some(key) = other.peek().await?.map(String::from) {
+            while let Some(earlier) = own.peek().await?.filter(|it| *it < key.as_str()).map(String::from) {
+                own.take(&earlier, times).await?;
+            }
+            if own.take(&key, times).await?.is_behind(&other.take(&key, times).await?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Describes the peers that are not known to have this site's writes to a bucket up to a time.
