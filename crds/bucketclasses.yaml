@@ -143,6 +143,14 @@ spec:
                     pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     type: string
                 type: object
+              recoveryWindow:
+                description: |-
+                  How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Deletes of versions
+                  and buckets then take effect at every peer that has one too. It includes a historyWindow of at least that length.
+                  Default: none.
+                maxLength: 6
+                pattern: ^[1-9][0-9]{0,4}d$
+                type: string
               rpo:
                 description: "Maximum acceptable replication lag, from 1s to 24h. Default: none."
                 maxLength: 24

@@ -2,10 +2,10 @@
 use crate::RequestArgs;
 use crate::client::{api, call};
 use crate::output;
-use crate::replicate::options::parse_days;
 use crate::site::lines::quoted;
 use crate::socket::Error;
 use isthmus_report::recoverable::RemovalStep;
+use isthmus_rule::site_replication::recovery::parse_days;
 use isthmus_support::exit;
 use isthmus_support::words::printable;
 use serde::Serialize;

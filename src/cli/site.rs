@@ -73,7 +73,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["config", "convert", "store"])]
     encryption: bool,
     /// Keep whatever is overwritten or deleted in any bucket recoverable for this many days, such as 30d.
-    #[arg(long, value_name = "DAYS", value_parser = crate::replicate::options::parse_days)]
+    #[arg(long, value_name = "DAYS", value_parser = isthmus_rule::site_replication::recovery::parse_days)]
     #[arg(conflicts_with_all = ["config", "store", "token", "token_file"])]
     recovery_window: Option<u32>,
     #[command(flatten)]

@@ -1,6 +1,7 @@
 //! The options that describe what a whole site shares. `replicate`, `peer invite` and `peer join` all take them.
 use isthmus_admin::joining::group::SiteRequest;
 use isthmus_rule::resource::site_replication::SitePeer;
+use isthmus_rule::site_replication::recovery::parse_days;
 use serde_json::{Map, Value as Json, json};
 
 /// The heading of these options in the help text.
@@ -72,11 +73,6 @@ impl Window {
 
 fn parse_window(text: &str) -> Result<Window, &'static str> {
     if text == "none" { Ok(Window::Unlimited) } else { parse_days(text).map(Window::Days) }
-}
-
-pub(crate) fn parse_days(text: &str) -> Result<u32, &'static str> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse().ok());
-    days.filter(|days| (1..=99_999).contains(days)).ok_or("expected a number of days such as 30d")
 }
 
 fn switch(on: bool, off: bool) -> Option<Json> {

@@ -5,9 +5,15 @@ use crate::watch_directory::Snapshot;
 use crate::{Rule, accept, accepted};
 use storage_core::shared_buckets::Window;
 
-/// Parses the field of a window, such as `30d`.
+/// Parses a number of days such as `30d`.
+pub fn parse_days(text: &str) -> Result<u32, &'static str> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse().ok());
+    days.filter(|days| (1..=99_999).contains(days)).ok_or("expected a number of days such as 30d")
+}
+
+/// Parses the field of a window.
 pub fn days(window: &Option<String>) -> Option<u32> {
-    window.as_ref()?.strip_suffix('d')?.parse().ok()
+    parse_days(window.as_ref()?).ok()
 }
 
 /// Returns the windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.

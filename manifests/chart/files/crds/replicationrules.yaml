@@ -198,6 +198,11 @@ spec:
                 - Own
                 - All
                 type: string
+              holdRecoverableDeletes:
+                description: |-
+                  Whether the brake holds mass deletes even if the local bucket that the rule sends has a recovery window. Otherwise
+                  they only raise an alert. Default: true if the brake's thresholds were changed.
+                type: boolean
               kmsKey:
                 description: "Encrypts new replicas with this SSE-KMS key: its ID or ARN at a Peer of type S3, or the name of a local master key for a rule with a source. Default: the destination bucket's default encryption."
                 maxLength: 2048

@@ -20,6 +20,9 @@ spec:
     - jsonPath: .spec.historyWindow
       name: History
       type: string
+    - jsonPath: .spec.recoveryWindow
+      name: Recovery
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
@@ -122,6 +125,14 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              recoveryWindow:
+                description: |-
+                  How many days this site can restore whatever was overwritten, deleted or expired in the selected buckets, such as
+                  `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too. It
+                  includes a historyWindow of at least that length. Default: none.
+                maxLength: 6
+                pattern: ^[1-9][0-9]{0,4}d$
+                type: string
               removedSites:
                 description: "IDs of former members, which are not introduced again. Default: none."
                 items:
@@ -207,6 +218,11 @@ spec:
                         - message: window must be between 1s and 24h
                           rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                     type: object
+                  holdRecoverableDeletes:
+                    description: |-
+                      Whether the brake holds mass deletes even in a bucket with a recovery window. Otherwise they only raise an alert.
+                      Default: true if the brake's thresholds were changed.
+                    type: boolean
                   readFromPeers:
                     default: Disabled
                     description: "Proxies a GET to the peers if the object has not arrived here yet. Default: Disabled."
@@ -237,7 +253,9 @@ spec:
                         type: string
                       versionDeletes:
                         default: Disabled
-                        description: "Sends and accepts permanent deletes of versions. Enable it at every site. Default: Disabled."
+                        description: |-
+                          Sends and accepts permanent deletes of versions. Enable it at every site. A recoveryWindow does so too.
+                          Default: Disabled.
                         enum:
                         - Enabled
                         - Disabled
