@@ -6,9 +6,20 @@ use crate::copies::{Chunk, References, ReplicaCopy, Restore, RestoreSource, Rest
 use crate::metadata::bucket::state::DefaultEncryption;
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
+use std::sync::Arc;
 use std::time::Duration;
+use storage_core::clock::SystemClock;
 use storage_core::seal::CustomerKey;
-use storage_model::version::{Birth, Encryption, Order};
+use storage_model::version::{Birth, Encryption, Order, Origin};
+
+/// Unlike the processes of a [`Set`], this store counts its versions and frees shards.
+async fn whole_store(versioning: Versioning) -> (Set, Objects) {
+    let set = Set::new();
+    let drives = set.drives.iter().map(|drive| drive.clone() as Arc<dyn Drive>).collect();
+    let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+    objects.create_bucket("bucket", versioning).await.unwrap();
+    (set, objects)
+}
 
 fn birth(version: &Version) -> &Birth {
     version.birth.as_ref().unwrap()
@@ -109,7 +120,7 @@ async fn a_restore_writes_nothing_over_a_later_version_or_from_a_missing_one() {
 
 #[tokio::test]
 async fn a_restore_obeys_fences_and_the_quota() {
-    let (_, objects) = store(Versioning::Enabled).await;
+    let (_, objects) = whole_store(Versioning::Enabled).await;
     let old = put(&objects, &bytes(10_000)).await;
     objects.fences().set("bucket", "drill", false, Duration::from_secs(60));
     assert!(matches!(try_restore(&objects, "bucket", Some(&old), stored(&old)).await, Err(Error::Unavailable(_))));
@@ -122,7 +133,7 @@ async fn a_restore_obeys_fences_and_the_quota() {
 #[tokio::test]
 async fn a_null_version_and_an_empty_one_are_restored() {
     for data in [bytes(10_000), Vec::new()] {
-        let (_, objects) = store(Versioning::Unversioned).await;
+        let (_, objects) = whole_store(Versioning::Unversioned).await;
         let null = put(&objects, &data).await;
         objects.set_versioning("bucket", Versioning::Enabled).await.unwrap();
         put(&objects, b"mistake").await;
@@ -154,16 +165,18 @@ async fn a_version_above_five_gibibytes_is_restored() {
 #[tokio::test]
 async fn shared_data_stays_until_both_versions_are_purged() {
     for (size, first) in [(10_000, 0), (10_000, 1), (LARGE, 0), (LARGE, 1)] {
-        let (set, objects) = store(Versioning::Enabled).await;
+        let (set, objects) = whole_store(Versioning::Enabled).await;
         let old = put(&objects, &bytes(size)).await;
         let blob = record(&objects).await.blobs[0].id;
         let new = restore(&objects, "bucket", &old).await;
         assert_eq!(new.blobs[0].id, blob);
         let ids = [old.id, new.id()];
         objects.settle().await;
-        purge(&set.start_without(&[0]), ids[first]).await;
+        set.drives[0].set_offline(true);
+        purge(&objects, ids[first]).await;
+        set.drives[0].set_offline(false);
         collect(&objects).await;
-        assert!(read(&set.start_without(&[0]), "bucket").await == bytes(size));
+        assert!(read(&objects, "bucket").await == bytes(size));
         purge(&objects, ids[1 - first]).await;
         collect(&objects).await;
         assert!(set.drives[1].shard_bytes(blob).await.is_err());
