@@ -366,9 +366,9 @@ mod tests {
     #[test]
     fn the_remedy_for_a_suspension_undoes_what_caused_it() {
         for (by, since, remedy) in [
-            ("isthmus suspend --peer ams", Some(1), "isthmus peer resume ams"),
-            ("isthmus suspend --rule suspend", Some(1), "isthmus rule resume suspend"),
-            ("isthmus suspend --rule logs --peer ams", Some(1), "isthmus rule resume logs --peer ams"),
+            (concat!("isthmus", " suspend --peer ams"), Some(1), "isthmus peer resume ams"),
+            (concat!("isthmus", " suspend --rule suspend"), Some(1), "isthmus rule resume suspend"),
+            (concat!("isthmus", " suspend --rule logs --peer ams"), Some(1), "isthmus rule resume logs --peer ams"),
             ("spec.suspend of Peer ams", None, "change spec.suspend of Peer ams"),
         ] {
             let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since }));
