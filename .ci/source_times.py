@@ -1,6 +1,7 @@
 """Give each unchanged file of a new checkout the modification time that it had in the previous one.
 
-Cargo compares only these times, so it would otherwise compile every crate again. The argument is the file that records them.
+Cargo compares only these times, so it would otherwise compile every crate again.
+The argument is the file that records them.
 """
 
 import hashlib
