@@ -97,7 +97,11 @@ pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
     } else if args.yes {
         say!("FREED  {} of bucket {}. Other sites keep theirs.", amount(&sum), args.bucket);
     } else {
-        say!("PLANNED  {} of bucket {} can be freed at this site.\n{ONLY_PLANNED}", amount(&sum), args.bucket);
+        say!(
+            "PLANNED  {} of bucket {} can be freed at this site; --older-than keeps the recent ones.\n{ONLY_PLANNED}",
+            amount(&sum),
+            args.bucket
+        );
     }
     Ok(exit::OK)
 }
@@ -176,6 +180,7 @@ pub(super) async fn erase(args: EraseArgs) -> Result<u8, Error> {
         for (site, (verdict, message)) in &verdicts {
             say!("{}  {}", format!("{verdict:?}").to_uppercase(), printable(&format!("{site}: {message}")));
         }
+        say!("Copies under other keys or in other buckets are separate objects, and stay.");
         if !args.yes {
             say!("{ONLY_PLANNED}");
         }

@@ -144,7 +144,7 @@ fn recoverable(view: &SitesReport, format: Format) -> String {
     }));
     for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
         lines.push(format!(
-            "{bucket} is at its limit, and refuses writes; raise its quota, or run: isthmus bucket free {bucket} --yes"
+            "{bucket} is at its limit, and refuses writes; raise its quota, or see what can be freed: isthmus bucket free {bucket}"
         ));
     }
     lines.extend(
