@@ -79,7 +79,7 @@ impl StatusArgs {
 
 /// What the command prints as JSON or YAML.
 #[derive(Serialize)]
-struct Status {
+struct Status<'a> {
     #[serde(flatten)]
     snapshot: SiteSnapshot,
     /// `None` if the process does not say.
@@ -89,56 +89,52 @@ struct Status {
     site_replication: SiteReplicationReport,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     detours: Vec<Detour>,
-    protection: ProtectionReport,
-    recoverable: RecoverableReport,
-    received: Option<ReceivedReport>,
-    failover_groups: Vec<GroupReport>,
+    protection: &'a ProtectionReport,
+    recoverable: &'a RecoverableReport,
+    received: &'a Option<ReceivedReport>,
+    failover_groups: &'a [GroupReport],
     locations: Locations,
     external_requests: Vec<RequestRate>,
     #[serde(skip_serializing_if = "UncheckedSections::is_empty")]
     unchecked: UncheckedSections,
 }
 
+/// Reads the snapshot that decides the verdict, and the view whose search for unsent versions it agrees with.
+async fn read(path: &Path) -> anyhow::Result<(SiteSnapshot, SitesReport)> {
+    let ask = || call(path, api::GET_SNAPSHOT).query(&[("fresh", "true")]).read();
+    let snapshot = ask().await?;
+    let view = sites::ask(path, &[("local", "true")]).await;
+    let found = view.protection.conditions();
+    let is_current = snapshot.conditions.iter().filter(|it| it.code() == Code::NotRelayed).eq(&found);
+    Ok((if is_current { snapshot } else { ask().await? }, view))
+}
+
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
 pub async fn run(path: &Path, format: Format) -> u8 {
-    let mut snapshot = match call(path, api::GET_SNAPSHOT).query(&[("fresh", "true")]).read().await {
-        Ok(snapshot) => snapshot,
+    let (snapshot, view) = match read(path).await {
+        Ok(both) => both,
         Err(error) => return without_replicator(path, format, &error).await,
     };
-    let peer_access = call(path, api::GET_PEER_ACCESS).read().await.ok();
-    let software = call(path, api::GET_SOFTWARE).read().await.ok();
-    let mut unchecked = UncheckedSections::default();
-    let site_replication = unchecked.read("site replication", call(path, api::GET_SITE_REPLICATION)).await;
-    let detours = unchecked.read("relays", call(path, api::LIST_DETOURS)).await;
-    let locations = unchecked.read("disks and zones", call(path, api::GET_LOCATIONS)).await;
-    let external_requests = unchecked.read("external requests", call(path, api::LIST_EXTERNAL_REQUESTS)).await;
-    let view = sites::ask(path, &[("local", "true")]).await;
-    if !view.sites.is_empty() {
-        // The search has just been repeated.
-        snapshot.conditions.retain(|condition| condition.code() != Code::NotRelayed);
-        snapshot.conditions.extend(view.protection.conditions());
-    }
     let code = if snapshot.findings().is_empty() { exit::OK } else { exit::DEGRADED };
+    let mut unchecked = UncheckedSections::default();
+    let status = Status {
+        snapshot,
+        peer_access: call(path, api::GET_PEER_ACCESS).read().await.ok(),
+        software: call(path, api::GET_SOFTWARE).read().await.ok(),
+        site_replication: unchecked.read("site replication", call(path, api::GET_SITE_REPLICATION)).await,
+        detours: unchecked.read("relays", call(path, api::LIST_DETOURS)).await,
+        protection: &view.protection,
+        recoverable: &view.recoverable,
+        received: &view.received,
+        failover_groups: &view.groups,
+        locations: unchecked.read("disks and zones", call(path, api::GET_LOCATIONS)).await,
+        external_requests: unchecked.read("external requests", call(path, api::LIST_EXTERNAL_REQUESTS)).await,
+        unchecked,
+    };
     if format.is_data() {
-        let SitesReport { protection, recoverable, received, groups: failover_groups, .. } = view;
-        output::data(
-            format,
-            &Status {
-                snapshot,
-                peer_access,
-                software,
-                site_replication,
-                detours,
-                protection,
-                recoverable,
-                received,
-                failover_groups,
-                locations,
-                external_requests,
-                unchecked,
-            },
-        );
+        output::data(format, &Status { snapshot: status.snapshot.merge_problems(), ..status });
     } else {
+        let Status { mut snapshot, peer_access, software, mut unchecked, .. } = status;
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
         let teams = unchecked.read("teams", call(path, api::GET_TEAMS)).await;
@@ -151,12 +147,12 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         let remarks: String = view.protection.remarks().iter().map(|remark| format_escaped!("; {remark}")).collect();
         say_all!(
             render(&snapshot, format).replacen('\n', &(remarks + "\n"), 1)
-                + &members::text(&site_replication, format)
-                + &super::suspend::detour_lines(&detours, format)
+                + &members::text(&status.site_replication, format)
+                + &super::suspend::detour_lines(&status.detours, format)
                 + &sites::details(&view, format)
                 + &super::teams::status_line(&teams)
-                + &request_lines(&external_requests)
-                + &location_lines(&locations)
+                + &request_lines(&status.external_requests)
+                + &location_lines(&status.locations)
                 + &unchecked.to_string()
                 + &format!("\nRELEASE  {releases}\n{access}")
         );

@@ -138,7 +138,7 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
     if query.fresh {
         LinkReport::complete_all(&mut snapshot.report.links, &others);
     }
-    Json(snapshot)
+    Json(snapshot.merge_problems())
 }
 
 async fn site_replication(

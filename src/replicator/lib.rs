@@ -582,7 +582,7 @@ impl Replicator {
             ),
             last_drill: self.drill_runner.last(),
         };
-        SiteSnapshot { report, conditions: conditions.concat(), causes }
+        SiteSnapshot { report, conditions: conditions.concat(), ..Default::default() }.with_causes(&self.site, causes)
     }
 
     /// Returns the causes of the errors that [`Replicator::report`] shows as messages.

@@ -39,7 +39,8 @@ impl SiteSnapshot {
         self
     }
 
-    fn merge_problems(mut self) -> Self {
+    /// Lists the conditions among the problems, as JSON has them. Serializing the result copies nothing.
+    pub fn merge_problems(mut self) -> Self {
         for Condition { resource: document, word: reason, message } in self.conditions.drain(..) {
             self.report.problems.push(ProblemReport { document, place: CONDITION.into(), reason, message });
         }
@@ -49,7 +50,8 @@ impl SiteSnapshot {
 
 impl Serialize for SiteSnapshot {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        SiteSnapshot::serialize(&self.clone().merge_problems(), serializer)
+        let merged = (!self.conditions.is_empty()).then(|| self.clone().merge_problems());
+        SiteSnapshot::serialize(merged.as_ref().unwrap_or(self), serializer)
     }
 }
 

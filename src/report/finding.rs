@@ -12,6 +12,7 @@ macro_rules! codes {
 }
 
 codes! {
+    JournalUnavailable: "journals that cannot be used", "isthmus status";
     StoreUnreachable: "unreachable stores", "isthmus status";
     DataLost: "stores resyncing after data loss", "isthmus status";
     NodeDown: "nodes down", "isthmus storage nodes";
@@ -68,6 +69,10 @@ codes! {
 }
 
 impl Code {
+    pub fn all() -> impl Iterator<Item = Code> {
+        TABLE.iter().map(|row| row.0)
+    }
+
     /// The code as written in reports, metrics and conditions.
     pub const fn word(self) -> &'static str {
         TABLE[self as usize].1
@@ -111,7 +116,7 @@ impl Condition {
 
     /// Returns the code, or [`Code::ResourceDegraded`] for one that this release does not know.
     pub fn code(&self) -> Code {
-        TABLE.iter().find(|row| row.1 == self.word).map_or(Code::ResourceDegraded, |row| row.0)
+        Code::all().find(|code| code.word() == self.word).unwrap_or(Code::ResourceDegraded)
     }
 }
 

@@ -7,7 +7,7 @@ use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::link::PEER_LOST_DATA;
 use super::redundancy::Safety;
-use super::{HealingReport, LinkReport, ScanReport, SiteReport, SiteSnapshot, StoreReport};
+use super::{HealingReport, LinkReport, LinkState, ScanReport, SiteReport, SiteSnapshot, StoreReport};
 use isthmus_support::words::{count, some_of, utc};
 use std::collections::BTreeSet;
 use storage_core::clock::SKEW_MAX_MILLIS;
@@ -194,28 +194,48 @@ fn add_peers(all: &mut Findings, report: &SiteReport) {
     all.list(Code::IncomingBlocked, blocked);
 }
 
+impl Code {
+    /// Whether a link is in this state. Verdicts on links ask here, so that each state has one definition.
+    pub fn affects(self, link: &LinkReport) -> bool {
+        match self {
+            Code::PeerDown => link.state() == LinkState::PeerDown,
+            Code::VersionsParked => link.parked_versions > 0,
+            Code::MassDelete => link.braked_since.is_some(),
+            Code::Suspended => link.suspended.is_some(),
+            Code::PeerLostData => link.refills_peer(),
+            Code::ConditionFailed => link.conditions.iter().any(|it| it.reason != PEER_LOST_DATA),
+            Code::TargetFull => link.waits_for_room(),
+            Code::PeerCannotEncrypt => link.waits_for_encryption(),
+            Code::ClockAhead => link.clock_ahead_versions > 0,
+            Code::Late => link.is_late(),
+            // Another process owns the link, and an attempt to measure it from the journal has failed.
+            Code::LagUnknown if link.is_standby() => {
+                !link.is_held() && link.backlog_versions.is_none() && link.last_error.is_some()
+            }
+            // Links that are held back or whose peer is down already have a finding.
+            Code::LagUnknown => link.is_expected_to_run() && link.lag_seconds.is_none(),
+            _ => false,
+        }
+    }
+}
+
 fn add_links(all: &mut Findings, report: &SiteReport) {
     let (links, of) = (&report.links, report.links.len());
-    let select = |is: fn(&LinkReport) -> bool| links.iter().filter(move |link| is(link));
-    let mut add = |code, is: fn(&LinkReport) -> bool, text: &str| {
-        let count = select(is).count();
-        all.add(code, count, format!("{count} of {of} links {text}"));
+    let select = |code: Code| links.iter().filter(move |link| code.affects(link));
+    let mut add = |code: Code, before: &str, after: &str| {
+        let count = select(code).count();
+        all.add(code, count, format!("{before}{count} of {of} links {after}"));
     };
     let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(Suspended::remedy).unwrap_or_default();
-    add(Code::Suspended, |l| l.suspended.is_some(), &format!("suspended: {remedy}"));
-    add(Code::PeerLostData, LinkReport::refills_peer, "are resyncing a peer that lost data: see the WHY column");
-    let is_unfit = |l: &LinkReport| l.conditions.iter().any(|c| c.reason != PEER_LOST_DATA);
-    add(Code::ConditionFailed, is_unfit, "need manual action: see the WHY column");
-    add(Code::Late, LinkReport::is_late, "exceed their lag objective: isthmus rule lag");
+    add(Code::Suspended, "", &format!("suspended: {remedy}"));
+    add(Code::PeerLostData, "", "are resyncing a peer that lost data: see the WHY column");
+    add(Code::ConditionFailed, "", "need manual action: see the WHY column");
+    add(Code::Late, "", "exceed their lag objective: isthmus rule lag");
+    add(Code::LagUnknown, "the lag of ", "is unknown: see the WHY column, and try again in a few seconds");
 
-    let braked = select(|l| l.braked_since.is_some()).count();
+    let braked = select(Code::MassDelete).count();
     let message = format!("the mass-delete brake is holding deletes on {braked} links");
     all.add(Code::MassDelete, braked, message + ": restore the objects, or run isthmus rule release RULE");
-
-    // Links that are held back or whose peer is down already have a finding.
-    let unknown = select(|l| (l.is_expected_to_run() && l.lag_seconds.is_none()) || l.is_unknown_elsewhere()).count();
-    let message = format!("the lag of {unknown} of {of} links is unknown");
-    all.add(Code::LagUnknown, unknown, message + ": see the WHY column, and try again in a few seconds");
 
     let parked = links.iter().map(|l| l.parked_versions as usize).sum();
     let remedy = "see isthmus rule backlog --parked, fix the cause, then run isthmus rule retry --all";
@@ -225,16 +245,13 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
     let message = format!("{ahead} versions are waiting because their timestamps are ahead of a peer's clock");
     all.add(Code::ClockAhead, ahead, message + ": check time synchronization (NTP) at both sites");
 
-    let peers = |is: fn(&LinkReport) -> bool| {
-        let names = Vec::from_iter(BTreeSet::from_iter(select(is).map(|l| l.peer.as_str())));
-        (names.len(), names.join(", "))
+    let mut add = |code: Code, before: &str, after: &str| {
+        let peers = Vec::from_iter(BTreeSet::from_iter(select(code).map(|l| l.peer.as_str())));
+        all.add(code, peers.len(), format!("{before} {}{after}", peers.join(", ")));
     };
-    let (full, names) = peers(LinkReport::waits_for_room);
-    let message = format!("replication is waiting for free space at {names}");
-    all.add(Code::TargetFull, full, message + ": delete objects or enlarge the disks there");
-    let (keyless, names) = peers(LinkReport::waits_for_encryption);
-    let message = format!("versions that require encryption are waiting because {names} cannot encrypt them");
-    all.add(Code::PeerCannotEncrypt, keyless, message + ": see isthmus rule backlog --failed");
+    add(Code::TargetFull, "replication is waiting for free space at", ": delete objects or enlarge the disks there");
+    let waiting = "versions that require encryption are waiting because";
+    add(Code::PeerCannotEncrypt, waiting, " cannot encrypt them: see isthmus rule backlog --failed");
 }
 
 #[cfg(test)]
@@ -361,6 +378,16 @@ mod tests {
             assert!(said.starts_with("DEGRADED") && said.contains(&report.reasons()[0].message), "{expected}: {said}");
             assert!(!report.is_healthy(), "{expected}");
         }
+    }
+
+    #[test]
+    fn a_failing_journal_degrades_the_site_for_every_reader() {
+        use crate::cause::{Causes, Failure, JournalCause};
+        let causes = Causes { journal: Some(Failure::new(JournalCause::Full, "no room")), ..Causes::default() };
+        let report = SiteSnapshot::default().with_causes("fra", causes.clone()).into_released();
+        let expected = [Finding { code: Code::JournalUnavailable, count: 1, message: "no room".into() }];
+        assert_eq!(SiteSnapshot::of(&report).findings(), expected);
+        assert_eq!(SiteSnapshot::of(&report).with_causes("fra", causes).findings(), expected);
     }
 
     #[test]

@@ -283,11 +283,6 @@ impl LinkReport {
         !self.is_held() && !matches!(self.state(), LinkState::Standby | LinkState::PeerDown)
     }
 
-    /// Whether another process owns the link, and an attempt to measure it from the journal has failed.
-    pub(crate) fn is_unknown_elsewhere(&self) -> bool {
-        self.is_standby() && !self.is_held() && self.backlog_versions.is_none() && self.last_error.is_some()
-    }
-
     /// Whether the link needs manual action before it can continue normally.
     pub fn is_held(&self) -> bool {
         self.suspended.is_some() || self.braked_since.is_some() || !self.conditions.is_empty()
@@ -457,7 +452,7 @@ mod tests {
         for (generation, backlog) in [(1, Some(0)), (2, None)] {
             let mut link = LinkReport { state: "standby".into(), ..LinkReport::default() }.for_generation(generation);
             link.complete_from(&others);
-            assert_eq!((link.backlog_versions, link.is_unknown_elsewhere()), (backlog, backlog.is_none()));
+            assert_eq!((link.backlog_versions, crate::Code::LagUnknown.affects(&link)), (backlog, backlog.is_none()));
         }
     }
 }

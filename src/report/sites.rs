@@ -4,7 +4,7 @@ use super::failover::GroupReport;
 use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
 use super::recoverable::RecoverableReport;
-use super::{LinkReport, SiteSnapshot};
+use super::{Code, LinkReport, SiteSnapshot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,8 +111,8 @@ impl FlowState {
         let is_stopped = link.measured_at > 0 && !link.is_standby() && !link.is_running();
         let is_copying = link.compares || link.existing_versions.is_some_and(|versions| versions > 0);
         match link.lag_seconds {
-            _ if link.refills_peer() && !is_stopped => FlowState::Behind,
-            _ if is_stopped || link.is_held() || link.parked_versions > 0 => FlowState::Stalled,
+            _ if Code::PeerLostData.affects(link) && !is_stopped => FlowState::Behind,
+            _ if is_stopped || link.is_held() || Code::VersionsParked.affects(link) => FlowState::Stalled,
             None => FlowState::Unknown,
             Some(lag) if is_copying || lag > CURRENT_LAG_MAX_SECONDS => FlowState::Behind,
             Some(_) => FlowState::Current,

@@ -4,7 +4,7 @@
 //! report's own. `compat.rs` implements `Serialize` and `Deserialize` around the derived functions.
 use super::SiteReport;
 use super::cause::Causes;
-use super::finding::Condition;
+use super::finding::{Code, Condition};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,4 +21,15 @@ pub struct SiteSnapshot {
     /// Empty unless this process took the snapshot.
     #[serde(skip)]
     pub causes: Causes,
+}
+
+impl SiteSnapshot {
+    /// Sets the causes. A failing journal becomes a condition of the Site named `site`, so that clients see it too.
+    pub fn with_causes(mut self, site: &str, causes: Causes) -> Self {
+        if let Some(failure) = causes.journal.clone() {
+            self.conditions.retain(|condition| condition.code() != Code::JournalUnavailable);
+            self.conditions.push(Condition::new(&format!("Site/{site}"), Code::JournalUnavailable, failure.message));
+        }
+        SiteSnapshot { causes, ..self }
+    }
 }

@@ -1,5 +1,5 @@
 //! Summarises the links of a large site: totals, the causes that links share, and the order from worst to best.
-use super::{LinkReport, LinkState};
+use super::{Code, LinkReport, LinkState};
 use isthmus_support::words::{bytes, seconds};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
@@ -18,21 +18,16 @@ enum Urgency {
 /// Returns the main problem of a link as a reason code.
 fn problem(link: &LinkReport) -> (Urgency, &str) {
     let waiting = if link.backlog_versions == Some(0) { Urgency::Paused } else { Urgency::Behind };
-    match (link.conditions.first(), link.state()) {
-        _ if link.braked_since.is_some() => (Urgency::NeedsAction, "MassDelete"),
-        _ if link.parked_versions > 0 => (Urgency::NeedsAction, "VersionsParked"),
-        _ if link.suspended.is_some() => (waiting, "Suspended"),
-        (Some(condition), _) => (Urgency::NeedsAction, &condition.reason),
-        (_, LinkState::Blocked | LinkState::Stopped) => (Urgency::NeedsAction, "Blocked"),
-        (_, LinkState::PeerDown) => (waiting, "PeerDown"),
-        (_, state) if link.lag_seconds.is_none() && (state != LinkState::Standby || link.is_unknown_elsewhere()) => {
-            (Urgency::Behind, "LagUnknown")
-        }
-        _ if link.is_late() => (Urgency::Behind, "Late"),
-        _ if link.clock_ahead_versions > 0 => (Urgency::Retrying, "ClockAhead"),
-        _ if link.retry_versions > 0 => (Urgency::Retrying, "Retrying"),
-        _ => (Urgency::None, ""),
-    }
+    let first = |urgency: Urgency, codes: &[Code]| Some((urgency, codes.iter().find(|it| it.affects(link))?.word()));
+    let blocked = matches!(link.state(), LinkState::Blocked | LinkState::Stopped).then_some("Blocked");
+    let blocked = link.conditions.first().map(|condition| condition.reason.as_str()).or(blocked);
+    first(Urgency::NeedsAction, &[Code::MassDelete, Code::VersionsParked])
+        .or_else(|| first(waiting, &[Code::Suspended]))
+        .or(blocked.map(|reason| (Urgency::NeedsAction, reason)))
+        .or_else(|| first(waiting, &[Code::PeerDown]))
+        .or_else(|| first(Urgency::Behind, &[Code::LagUnknown, Code::Late]))
+        .or_else(|| first(Urgency::Retrying, &[Code::ClockAhead]))
+        .unwrap_or(if link.retry_versions > 0 { (Urgency::Retrying, "Retrying") } else { (Urgency::None, "") })
 }
 
 /// Orders links from worst to best: by the attention that they need, then by lag, then by backlog.

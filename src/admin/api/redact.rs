@@ -7,7 +7,7 @@ use isthmus_report::cause::DestinationCause;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
 use isthmus_report::migration::MigrationReport;
-use isthmus_report::{LinkReport, PoolReport, SiteSnapshot, StoreReport, VerifyReport};
+use isthmus_report::{Code, LinkReport, PoolReport, SiteSnapshot, StoreReport, VerifyReport};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage_api::PoolList;
@@ -52,6 +52,9 @@ impl HideKeys for SiteSnapshot {
             hide(&mut scan.error);
             hide(&mut scan.events_error);
         }
+        let of_journal = self.conditions.iter_mut().filter(|it| it.code() == Code::JournalUnavailable);
+        of_journal.for_each(|condition| condition.message = format!("the journal cannot be used; {HIDDEN}"));
+        *self = std::mem::take(self).merge_problems();
     }
 }
 
@@ -120,7 +123,7 @@ impl HideKeys for VerifyReport {
 mod tests {
     use super::*;
     use isthmus_report::migration::{BucketMigration, Problem};
-    use isthmus_report::{Code, ProblemReport, ProofReport, SiteReport};
+    use isthmus_report::{ProblemReport, ProofReport, SiteReport};
 
     #[test]
     fn conditions_pass_through_in_their_released_form_even_if_they_are_unknown() {

@@ -5,10 +5,9 @@
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
-use isthmus_report::LinkState;
 use isthmus_report::cause::{Causes, PeerCause};
 use isthmus_report::link::BUCKET_RECREATED;
-use isthmus_report::{LinkReport, PeerReport, SiteReport, SiteSnapshot, Validity};
+use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
@@ -116,8 +115,10 @@ impl View<'_> {
 
     /// The status of the Site this process serves. The causes of errors are estimated from the report's messages.
     pub fn site(&self, object: &Object) -> SiteStatus {
-        let causes = Causes::of_messages(self.report);
-        self.site_status(object, &SiteSnapshot { causes, ..SiteSnapshot::of(self.report) })
+        self.site_status(
+            object,
+            &SiteSnapshot::of(self.report).with_causes(self.site, Causes::of_messages(self.report)),
+        )
     }
 
     /// The status of a Peer. The causes of errors are estimated from the report's messages.
@@ -162,7 +163,8 @@ impl View<'_> {
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
         let (redundant, tolerated_drive_failures) = redundancy(self.report.safety());
-        all.extend([redundant, drives_online(self.report), healthy(state)]);
+        let findings = state.findings();
+        all.extend([redundant, drives_online(self.report, &findings), healthy(&findings)]);
         all.extend(buckets_scanned(self.report));
         let features: &[&str] = match self.report.external_store {
             Some(_) => &["External"],
@@ -292,7 +294,7 @@ impl View<'_> {
             all[1] = verdict("ResolvedRefs", "False", &c.reason, format!("{peer}: {}", c.message));
         }
         let suspended =
-            rule.is_some_and(|r| r.suspend) || !links.is_empty() && links.iter().all(|l| l.suspended.is_some());
+            rule.is_some_and(|r| r.suspend) || !links.is_empty() && links.iter().all(|l| Code::Suspended.affects(l));
         all.push(existing(rule, &links));
         all.push(lag(rule, &links));
         all.push(stalled(&links, self.report, causes));
@@ -438,12 +440,12 @@ pub(super) fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&Lin
     if let Some((link, condition)) = links.iter().find_map(|l| Some((l, l.conditions.first()?))) {
         return verdict("Ready", "False", &condition.reason, format!("to {}: {}", link.peer, condition.message));
     }
-    if let Some(link) = links.iter().find(|l| l.parked_versions > 0) {
+    if let Some(link) = links.iter().find(|l| Code::VersionsParked.affects(l)) {
         let message =
             format!("versions for {} are parked and are not retried: isthmus rule backlog --parked", link.peer);
-        return verdict("Ready", "False", "VersionsParked", message);
+        return verdict("Ready", "False", Code::VersionsParked.word(), message);
     }
-    if let Some(link) = links.iter().find(|l| l.suspended.is_some()) {
+    if let Some(link) = links.iter().find(|l| Code::Suspended.affects(l)) {
         return verdict("Ready", "False", "Suspended", format!("replication to {} is suspended", link.peer));
     }
     match links.iter().find(|l| l.backlog_versions.is_none()) {
@@ -456,7 +458,7 @@ pub(super) fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&Lin
 }
 
 fn is_in_order(link: &LinkReport) -> bool {
-    let within = link.rpo_seconds.is_none_or(|rpo| link.lag_seconds.is_some_and(|lag| lag <= rpo));
+    let within = link.rpo_seconds.is_none() || !Code::Late.affects(link);
     matches!(link.state(), LinkState::Live | LinkState::CatchingUp | LinkState::Standby)
         && link.lag_seconds.is_some()
         && within

@@ -1,23 +1,22 @@
 //! Computes the conditions of a Site that show what `isthmus status` reports, without I/O. They are not part of Ready,
 //! because a degraded site still serves and replicates.
 use super::replication::{ConditionDraft, verdict};
+use isthmus_report::finding::Finding;
 use isthmus_report::redundancy::Safety;
-use isthmus_report::{Code, DriveReport, SiteReport, SiteSnapshot};
+use isthmus_report::{Code, DriveReport, SiteReport};
 
 /// The reasons that say only that something has not been measured.
-const UNKNOWN_REASONS: [&str; 2] = [Code::RedundancyUnknown.word(), Code::LagUnknown.word()];
+const UNKNOWN_REASONS: [Code; 2] = [Code::RedundancyUnknown, Code::LagUnknown];
 /// The longest message in characters. The API server rejects the whole status if one exceeds 32,768.
 const MESSAGE_CHARS_MAX: usize = 4_000;
 
 /// Returns the condition Healthy. It takes the worst reason of `isthmus status`, and the messages of all.
-pub(super) fn healthy(state: &SiteSnapshot) -> ConditionDraft {
-    let journal = state.causes.journal.iter().map(|failure| ("JournalUnavailable", failure.message.clone()));
-    let reported = state.findings().into_iter().map(|finding| (finding.code.word(), finding.message));
-    let (reasons, messages): (Vec<_>, Vec<_>) = journal.chain(reported).unzip();
+pub(super) fn healthy(findings: &[Finding]) -> ConditionDraft {
+    let messages = Vec::from_iter(findings.iter().map(|finding| finding.message.as_str()));
     let message: String = messages.join("; ").chars().take(MESSAGE_CHARS_MAX).collect();
-    match (reasons.iter().find(|reason| !UNKNOWN_REASONS.contains(reason)), reasons.first()) {
-        (Some(reason), _) => verdict("Healthy", "False", reason, message),
-        (None, Some(reason)) => verdict("Healthy", "Unknown", reason, message),
+    match (findings.iter().find(|finding| !UNKNOWN_REASONS.contains(&finding.code)), findings.first()) {
+        (Some(finding), _) => verdict("Healthy", "False", finding.code.word(), message),
+        (None, Some(finding)) => verdict("Healthy", "Unknown", finding.code.word(), message),
         (None, None) => verdict("Healthy", "True", "Healthy", ""),
     }
 }
@@ -36,7 +35,7 @@ pub(super) fn buckets_scanned(report: &SiteReport) -> Option<ConditionDraft> {
 }
 
 /// Returns the condition DrivesOnline, which names each drive that is offline, being rebuilt or slow.
-pub(super) fn drives_online(report: &SiteReport) -> ConditionDraft {
+pub(super) fn drives_online(report: &SiteReport, findings: &[Finding]) -> ConditionDraft {
     let kind = "DrivesOnline";
     if report.external_store.is_some() {
         return verdict(kind, "Unknown", "ExternalStore", "an external store does not report its drives");
@@ -55,7 +54,7 @@ pub(super) fn drives_online(report: &SiteReport) -> ConditionDraft {
         _ => Some(format!("drive {} is offline: {}", drive.drive, drive.offline.as_ref()?)),
     };
     let messages: Vec<String> = store.drives.iter().filter_map(describe).chain(store.slow_drives()).collect();
-    let (status, reason) = if store.drives.iter().any(|drive| drive.offline.is_some() && !drive.is_rebuilding()) {
+    let (status, reason) = if findings.iter().any(|finding| finding.code == Code::DriveOffline) {
         ("False", Code::DriveOffline.word())
     } else if store.drives.iter().any(DriveReport::is_rebuilding) {
         ("False", "DriveRebuilding")

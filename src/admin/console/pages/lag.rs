@@ -1,7 +1,7 @@
 //! Derives the picture of the sites and the lag charts from a status report. Pure.
 use isthmus_report::resources::LagHistory;
 use isthmus_report::sites::{Flow, FlowState};
-use isthmus_report::{LinkReport, PeerReport};
+use isthmus_report::{Code, LinkReport, PeerReport};
 use isthmus_support::words::seconds;
 use serde::Serialize;
 
@@ -17,15 +17,16 @@ pub enum Tone {
 
 /// Returns the state of a link in a word or two. It is good only if the lag is known and within the objective.
 pub fn link_state(link: &LinkReport) -> (Tone, &'static str) {
+    let has = |code: Code| code.affects(link);
     match link.state.as_str() {
-        "peer_down" => (Tone::Bad, "Peer down"),
+        _ if has(Code::PeerDown) => (Tone::Bad, "Peer down"),
         "blocked" | "stopped" => (Tone::Bad, "Blocked"),
-        "suspended" => (Tone::Warn, "Suspended"),
-        _ if link.braked_versions > 0 => (Tone::Bad, "Deletes held"),
-        _ if link.parked_versions > 0 || link.feed_stalls || !link.conditions.is_empty() => (Tone::Bad, "Failing"),
+        state if state == "suspended" || has(Code::Suspended) => (Tone::Warn, "Suspended"),
+        _ if has(Code::MassDelete) => (Tone::Bad, "Deletes held"),
+        _ if has(Code::VersionsParked) || link.feed_stalls || !link.conditions.is_empty() => (Tone::Bad, "Failing"),
         _ if link.lag_seconds.is_none() => (Tone::Warn, "Unknown"),
-        _ if link.is_late() => (Tone::Bad, "Late"),
-        _ if link.retry_versions > 0 || link.clock_ahead_versions > 0 => (Tone::Warn, "Retrying"),
+        _ if has(Code::Late) => (Tone::Bad, "Late"),
+        _ if link.retry_versions > 0 || has(Code::ClockAhead) => (Tone::Warn, "Retrying"),
         _ if link.backlog_versions == Some(0) => (Tone::Good, "In sync"),
         _ => (Tone::Good, "Replicating"),
     }
@@ -115,6 +116,9 @@ mod tests {
         let live = LinkReport { state: "live".into(), backlog_versions: Some(0), ..LinkReport::default() };
         let synced = LinkReport { lag_seconds: Some(0.0), ..live.clone() };
         assert_eq!(link_state(&synced), (Tone::Good, "In sync"));
+        let elsewhere = LinkReport { state: "standby".into(), ..synced.clone() };
+        assert_eq!(link_state(&LinkReport { braked_since: Some(1), ..elsewhere.clone() }).1, "Deletes held");
+        assert_eq!(link_state(&LinkReport { suspended: Some(Default::default()), ..elsewhere }).1, "Suspended");
         assert_eq!(edge(&PeerReport::default(), std::slice::from_ref(&synced), None).tone, Tone::Bad);
         let peer = PeerReport { is_up: true, ..PeerReport::default() };
         let both = edge(&peer, &[synced, live], None);

@@ -2,8 +2,7 @@
 //! colour conveys is also written as text.
 use super::markup::escaped;
 use crate::admin::history::{Lags, POINTS};
-use isthmus_report::verdict;
-use isthmus_report::{LinkReport, SiteReport};
+use isthmus_report::{Code, LinkReport, SiteReport, verdict};
 use isthmus_support::words;
 use std::f64::consts::TAU;
 use std::fmt::Write;
@@ -19,10 +18,9 @@ const HEIGHT: f64 = 20.0;
 
 /// Returns the CSS class for a link's state: `ok`, `warn`, `bad` or `idle`.
 pub(super) fn class(link: &LinkReport) -> &'static str {
-    let late = link.lag_seconds.is_none() || link.is_late();
     match link.state.as_str() {
         "standby" => "idle",
-        "live" | "catching_up" if !late && link.parked_versions == 0 => "ok",
+        "live" | "catching_up" if !Code::all().any(|code| code.affects(link)) => "ok",
         "live" | "catching_up" | "suspended" => "warn",
         _ => "bad",
     }

@@ -278,3 +278,9 @@ fn an_hour_has_a_gap_where_the_lag_was_not_known() {
     assert!(picture::sparkline(&Default::default()).contains("unknown"));
     assert!(text.ends_with(">at most 4.0s</span>"), "its scale can be read: {text}");
 }
+
+#[test]
+fn a_live_link_with_a_finding_is_not_drawn_as_good() {
+    let refused = LinkReport { conditions: vec![Default::default()], ..link(0) };
+    assert_eq!([&link(0), &refused].map(super::picture::class), ["ok", "warn"]);
+}

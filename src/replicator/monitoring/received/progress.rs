@@ -3,7 +3,7 @@ use super::catch_up::Flow;
 use super::table::{Cause, Table};
 use isthmus_drill::is_canary;
 use isthmus_report::site_replication::{MemberReport, MemberState};
-use isthmus_report::{LinkReport, LinkState};
+use isthmus_report::{Code, LinkReport, LinkState};
 use isthmus_rule::Rule;
 use serde::{Deserialize, Serialize};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -154,10 +154,10 @@ fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause 
         () if until.is_none() && (lacks_bucket || link.refills_peer()) => Cause::Lost,
         () if is_stopped(link) => Cause::Stopped,
         () if until.is_none() => Cause::Unknown,
-        () if link.parked_versions > 0 => Cause::Parked,
-        () if link.braked_since.is_some() => Cause::Braked,
-        () if link.state() == LinkState::PeerDown => Cause::Disconnected,
-        () if link.is_late() => Cause::Late,
+        () if Code::VersionsParked.affects(link) => Cause::Parked,
+        () if Code::MassDelete.affects(link) => Cause::Braked,
+        () if Code::PeerDown.affects(link) => Cause::Disconnected,
+        () if Code::Late.affects(link) => Cause::Late,
         () if link.existing_versions != Some(0) => Cause::Backfill,
         () if reported < until => Cause::Unscanned,
         () => Cause::Backlog,

@@ -1,8 +1,8 @@
 //! Finds what stands in the way of a switch or a forced failover. Pure.
 use isthmus_drill::is_canary;
-use isthmus_report::LinkReport;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_report::{Code, LinkReport};
 use isthmus_rule::{Destination, Rule, RuleSet};
 use isthmus_support::words::some_of;
 use std::collections::{BTreeSet, HashMap};
@@ -91,11 +91,11 @@ pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must
         |link: &&LinkReport| !is_canary(&link.bucket) || link.is_running() || buckets.include.contains(&link.bucket);
     let selected = links.iter().filter(|link| link.peer == peer && !link.is_import && buckets.contains(&link.bucket));
     selected.filter(matters).find_map(|link| {
-        let what = if link.parked_versions > 0 {
+        let what = if Code::VersionsParked.affects(link) {
             "has parked versions"
         } else if let Some(condition) = link.conditions.first() {
             return Some(format!("the link of rule {} to {peer} is not ready: {}", link.rule, condition.message));
-        } else if link.is_held() {
+        } else if Code::Suspended.affects(link) || Code::MassDelete.affects(link) {
             "is suspended, or holds deletes"
         } else if link.lag_seconds.is_none() || link.compares {
             "has an unknown backlog"

@@ -1,8 +1,8 @@
 //! Builds the report on the teams' buckets from the store's answers and the state of the links. Pure.
 use super::plan::{self, Answers, Input, Verdict};
-use isthmus_report::LinkReport;
 use isthmus_report::site_replication::{MemberState, SiteReplicationReport};
 use isthmus_report::teams::{ClaimReport, ClaimState, Replicated, TeamAccess, TeamBucket, TeamUsage, TeamsReport};
+use isthmus_report::{Code, LinkReport};
 use isthmus_rule::bucket_class::Class;
 use isthmus_rule::claims::ClaimId;
 use isthmus_support::words::seconds;
@@ -179,10 +179,10 @@ impl<'a> Peers<'a> {
         };
         links.iter().find_map(|link| {
             if link.lag_seconds.is_none() {
-                Some(("LagUnknown", "the lag is not known".into()))
-            } else if link.is_late() {
-                Some(("Late", format!("the lag exceeds {}", seconds(link.objective_seconds()))))
-            } else if !link.is_running() || link.parked_versions > 0 || link.braked_versions > 0 {
+                Some((Code::LagUnknown.word(), "the lag is not known".into()))
+            } else if Code::Late.affects(link) {
+                Some((Code::Late.word(), format!("the lag exceeds {}", seconds(link.objective_seconds()))))
+            } else if !link.is_running() || Code::VersionsParked.affects(link) || Code::MassDelete.affects(link) {
                 Some(("Held", format!("the rule {} does not send all changes; see isthmus status", link.rule)))
             } else {
                 None
