@@ -62,7 +62,16 @@ pub enum Error {
     Unusable(String),
 }
 
+/// The ending that marks a lack of space in [`Error::Unavailable`], because the released enum cannot get a variant for it.
+const FULL: &str = " is full";
+
 impl Error {
+    /// Returns a temporary error. The backend decides `is_full` by its error code.
+    fn unavailable(message: String, is_full: bool) -> Self {
+        let lacks_mark = is_full && !message.ends_with(FULL);
+        Error::Unavailable(if lacks_mark { format!("{message}; the journal{FULL}") } else { message })
+    }
+
     /// Whether the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Error::Unavailable(_))
@@ -72,7 +81,8 @@ impl Error {
     #[doc(hidden)]
     pub fn failure(&self) -> Option<Failure<JournalCause>> {
         match self {
-            Error::Unavailable(message) => Some(Failure::new(JournalCause::of_message(message), self)),
+            Error::Unavailable(message) if message.ends_with(FULL) => Some(Failure::new(JournalCause::Full, self)),
+            Error::Unavailable(_) => Some(Failure::new(JournalCause::Unreachable, self)),
             Error::Unusable(_) => Some(Failure::new(JournalCause::Corrupt, self)),
             Error::Fenced { .. } | Error::EpochTooHigh { .. } => None,
         }

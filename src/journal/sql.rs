@@ -40,7 +40,9 @@ impl From<sqlx::Error> for Error {
             e if is_postgres(e) => code(e).is_some_and(|c| c.starts_with("42") || c.starts_with("22")),
             e => matches!(sqlite_code(e), Some(11 | 26)),
         };
-        if is_lasting { Error::Unusable(e.to_string()) } else { Error::Unavailable(e.to_string()) }
+        // SQLITE_FULL, and PostgreSQL's disk_full.
+        let is_full = sqlite_code(&e) == Some(13) || code(&e).as_deref() == Some("53100");
+        if is_lasting { Error::Unusable(e.to_string()) } else { Error::unavailable(e.to_string(), is_full) }
     }
 }
 

@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use format::Head;
 use futures::{StreamExt, TryStreamExt, stream};
 use layout::Layout;
+use std::any::Any;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -39,8 +40,11 @@ impl JournalStore for Objects {
     }
 }
 
-fn unavailable(error: impl ToString) -> Error {
-    Error::Unavailable(error.to_string())
+fn unavailable(error: impl ToString + Any) -> Error {
+    let any: &dyn Any = &error;
+    let is_full = matches!(any.downcast_ref::<object::Error>(), Some(object::Error::Full))
+        || any.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::StorageFull);
+    Error::unavailable(error.to_string(), is_full)
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Error> {
@@ -96,7 +100,7 @@ impl StoredJournal {
     fn replace(&self, file: NamedTempFile) -> Result<(), Error> {
         match fs::remove_file(log_of(&self.path)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unavailable(error)),
-            _ => file.persist(&self.path).map(drop).map_err(unavailable),
+            _ => file.persist(&self.path).map(drop).map_err(|failed| unavailable(failed.error)),
         }
     }
 

@@ -3,7 +3,6 @@
 use super::frame::{self, CREDIT_PER_FRAME, Frame, Message, Windows};
 use bytes::{Buf, Bytes, BytesMut};
 use isthmus_link::planted::{self, Planted};
-use isthmus_report::cause::PeerCause;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -66,17 +65,6 @@ pub enum Ended {
     /// The connection was closed locally.
     #[error("the connection was closed locally")]
     Stopped,
-}
-
-impl Ended {
-    /// The cause to report while the peer is disconnected.
-    #[doc(hidden)]
-    pub fn cause(&self) -> PeerCause {
-        match self {
-            Ended::Io(message) | Ended::Goodbye(message) => PeerCause::of_message(message),
-            _ => PeerCause::Unreachable,
-        }
-    }
 }
 
 impl From<std::io::Error> for Ended {

@@ -22,6 +22,7 @@ pub mod store;
 
 pub use ack::PIECES_MAX;
 pub(super) use compression::compress;
+pub(super) use goodbye::protocol_mismatch;
 pub use hello::{
     BUCKETS, CONTENTS, DECIDES, DRILLS, ENCRYPTS, FEATURES_MAX, Hello, LINKS_MAX, LIVE_DRILLS, ONE_WAY_DRILLS, PIECES,
     PROTECTS, PROTOCOL_VERSION, READS, RECONCILES, RETURNS, UNDELETES, Windows,
@@ -361,7 +362,7 @@ impl Message {
                 let mut fields = Fields::parse(payload)?;
                 Message::Pong { number: fields.need(1)?, clock_millis: fields.take(2)? }
             }
-            kind::GOODBYE => Message::Goodbye(goodbye::from_fields(Fields::parse(payload)?)?),
+            kind::GOODBYE => Message::Goodbye(Fields::parse(payload)?.need(1)?),
             kind::DIGEST | kind::ITEMS => {
                 let question = Question::from_fields(Fields::parse(payload)?, kind == kind::ITEMS)?;
                 Message::Question(Box::new(question))

@@ -383,8 +383,7 @@ impl Server {
         }
         let (low, high) = hello.versions;
         if !(low..=high).contains(&PROTOCOL_VERSION) {
-            let goodbye = Message::Goodbye(format!("this site supports only protocol version {PROTOCOL_VERSION}"));
-            write_first_frame(&mut connection, goodbye).await.map_err(failed)?;
+            write_first_frame(&mut connection, Message::Goodbye(frame::protocol_mismatch())).await.map_err(failed)?;
             return Err(refused(
                 Refusal::ProtocolVersion,
                 format!("the client supports only versions {low} to {high}"),

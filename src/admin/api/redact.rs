@@ -141,14 +141,14 @@ mod tests {
     fn a_report_loses_its_keys_and_keeps_the_causes_of_its_verdict() {
         let link = |error: &str| LinkReport {
             retry_versions: 1,
-            last_error: Some(format!("salaries.csv: {error}")),
+            last_error: Some(format!("{error}: salaries.csv")),
             proof: Some(ProofReport { behind_key: Some("salaries.csv".into()), ..ProofReport::default() }),
             ..LinkReport::default()
         };
         let problem = Some(Problem { examples: vec!["salaries.csv".into()], ..Problem::default() });
         let buckets = vec![BucketMigration { problem, ..BucketMigration::default() }];
         let report = SiteReport {
-            links: ["HTTP 507 Full", "cannot encrypt", "refused"].map(link).into(),
+            links: ["HTTP 507 Full", "the peer cannot encrypt", "refused"].map(link).into(),
             migrations: vec![MigrationReport { buckets, ..MigrationReport::default() }],
             ..SiteReport::default()
         };

@@ -85,6 +85,8 @@ mod tests {
         let unfit = |reason, message: &str| target(Error::Unfit { reason, message: message.into() });
         assert_eq!(unfit("CredentialsInvalid", "correct them"), Some("AccessDenied"));
         assert_eq!(unfit("TargetBucketNotFound", "bucket tls-identities does not exist"), Some("ProbeFailed"));
+        assert_eq!(target(Error::Denied("HTTP 403".into())), Some("AccessDenied"));
+        assert_eq!(target(Error::Busy("HTTP 503 SlowDown: bucket tls-logs".into())), Some("ProbeFailed"));
         assert_eq!(target(Error::Silent("a probe".into())), Some("ProbeFailed"));
         assert_eq!(target(Error::Unreachable("invalid peer certificate: UnknownIssuer".into())), Some("TLSFailed"));
         assert_eq!(of_connection(PeerCause::Unreachable, false), Some("DialFailed"));

@@ -106,3 +106,14 @@ async fn a_local_journal_is_adopted_whole_and_stands_in_when_the_store_loses_a_s
     fs::write(&damaged, [7; 8192]).unwrap();
     assert_eq!(fs::read(snapshot(&damaged).await.unwrap()).unwrap(), b"");
 }
+
+#[test]
+fn a_lack_of_space_is_recognized_by_the_type_of_the_error() {
+    use isthmus_report::cause::JournalCause::{Full, Unreachable};
+    let errors = [
+        super::unavailable(object::Error::Full),
+        super::unavailable(std::io::Error::new(std::io::ErrorKind::StorageFull, "kein Platz")),
+        super::unavailable("the queue is fully booked"),
+    ];
+    assert_eq!(errors.map(|error| error.failure().unwrap().cause), [Full, Full, Unreachable]);
+}

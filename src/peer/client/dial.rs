@@ -201,9 +201,13 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         Hello { site: target.site.clone(), features: pool.iter().map(PoolRole::to_feature).collect(), ..hello() };
     let sent_at = Instant::now();
     write_first_frame(&mut stream, Message::Hello(request)).await.map_err(|err| unreachable(err.to_string()))?;
-    let (answer, _) = read_first_frame(&mut stream)
-        .await
-        .map_err(|err| DialError::unreachable(target, err.cause(), format!("no Hello frame received: {err}")))?;
+    let first = read_first_frame(&mut stream).await;
+    let (answer, _) = first.map_err(|err| {
+        // A TLS 1.3 server rejects a client's certificate after the handshake. The session keeps that error.
+        let cause = stream.get_mut().1.process_new_packets().map_or(PeerCause::Tls, |_| PeerCause::Unreachable);
+        DialError::unreachable(target, cause, format!("no Hello frame received: {err}"))
+    })?;
+    let incompatible = |reason: &str| DialError::unreachable(target, PeerCause::Protocol, reason);
     let (windows, features) = match answer.message {
         Message::Hello(hello) if hello.site != target.peer_site => {
             return Err(wrong_identity(
@@ -217,17 +221,9 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
             features,
             ..
         }) => (connection::check(windows).map_err(|err| unreachable(err.to_string()))?, features),
-        Message::Goodbye(reason) => {
-            let cause = PeerCause::of_message(&reason);
-            return Err(DialError::unreachable(target, cause, format!("the peer closed the connection: {reason}")));
-        }
-        _ => {
-            return Err(DialError::unreachable(
-                target,
-                PeerCause::Protocol,
-                "the peer uses an incompatible protocol version",
-            ));
-        }
+        // A server answers Hello with Goodbye only if they have no protocol version in common.
+        Message::Goodbye(reason) => return Err(incompatible(&format!("the peer closed the connection: {reason}"))),
+        _ => return Err(incompatible("the peer uses an incompatible protocol version")),
     };
     let greeting = Greeting {
         windows,

@@ -72,9 +72,9 @@ fn put_why(f: &mut Fields, why: &Why) {
 
 fn need_why(f: &mut Fields) -> Result<Why, Error> {
     let word: Option<String> = f.take(6)?;
-    let mut message = f.need(2)?;
+    let message: String = f.need(2)?;
     if let Some(cause) = f.take::<String>(8)?.as_deref().and_then(DestinationCause::parse) {
-        message = cause.mark(message);
+        return Ok(cause.why(message));
     }
     Ok(Why { message, reason: word.map_or(Reason::Other, |word| Reason::of(&word)) })
 }

@@ -1,28 +1,17 @@
-//! Encodes and decodes the Goodbye frame: a message, and an optional cause code that older releases omit and ignore.
-use super::Error;
-use isthmus_report::cause::PeerCause;
+//! Encodes the Goodbye frame: a message, and a cause code that only older releases read.
+use super::hello::PROTOCOL_VERSION;
 use storage_model::wire::Fields;
 
-/// The cause code for two sites that have no protocol version in common.
-const PROTOCOL: &str = "protocol";
-
-fn is_about_protocol(message: &str) -> bool {
-    PeerCause::of_message(message) == PeerCause::Protocol
+/// The message with which a server answers a Hello frame that offers no protocol version that it supports.
+pub(crate) fn protocol_mismatch() -> String {
+    format!("this site supports only protocol version {PROTOCOL_VERSION}")
 }
 
 pub(super) fn to_fields(message: &str) -> Fields {
     let mut f = Fields::default();
     f.put(1, &message);
-    f.put_some(2, &is_about_protocol(message).then_some(PROTOCOL));
+    f.put_some(2, &(message == protocol_mismatch()).then_some("protocol"));
     f
-}
-
-pub(super) fn from_fields(mut f: Fields) -> Result<String, Error> {
-    let message: String = f.need(1)?;
-    Ok(match f.take::<String>(2)?.as_deref() {
-        Some(PROTOCOL) if !is_about_protocol(&message) => format!("incompatible protocol version: {message}"),
-        _ => message,
-    })
 }
 
 #[cfg(test)]
@@ -30,12 +19,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_protocol_mismatch_survives_other_wording() {
-        let message = "this site supports only protocol version 2";
-        assert_eq!(from_fields(to_fields(message)).unwrap(), message);
-        let mut reworded = to_fields(message);
-        reworded.need::<String>(1).unwrap();
-        reworded.put(1, &"other words");
-        assert!(is_about_protocol(&from_fields(reworded).unwrap()));
+    fn only_a_protocol_mismatch_has_a_code() {
+        let code = |message: &str| to_fields(message).take::<String>(2).unwrap();
+        assert_eq!(code(&protocol_mismatch()).as_deref(), Some("protocol"));
+        assert_eq!(code("restarting for a new protocol version"), None);
     }
 }

@@ -210,6 +210,11 @@ async fn a_failed_connection_names_its_cause() {
         assert_eq!(failed.cause, cause, "{}", failed.error);
         assert_eq!(PeerCause::of_message(&failed.error.to_string()), cause, "the message agrees: {}", failed.error);
     }
+    // Only the listener objects, with an alert that follows the handshake.
+    let authority = certificate::authority("a third CA").unwrap();
+    let stranger = rig.signed(&authority, "fra", &certificate::spiffe_id(TRUST, "fra")).await;
+    let Err(failed) = PeerClient.dial_with_cause(&rig.target(), &stranger, &tasks).await else { panic!("accepted") };
+    assert_eq!(failed.cause, PeerCause::Tls, "{}", failed.error);
 }
 
 #[tokio::test]

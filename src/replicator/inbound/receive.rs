@@ -25,7 +25,7 @@ use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::frame::roles::RoleNews;
 use isthmus_peer::{Ack, Incoming, Portion, Receiver};
-use isthmus_report::cause::DestinationCause;
+use isthmus_report::cause::{DestinationCause, JournalCause};
 use isthmus_rule::allow::{Permission, Refusal, may_apply};
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::{Grant, PeerDoc, RuleSet};
@@ -402,8 +402,10 @@ impl SiteReceiver {
             Some((seen, at)) if epoch <= seen && now.saturating_sub(at) < EPOCH_FRESH_MS => seen,
             // A new epoch is made durable before anything is applied under it.
             _ => {
-                let known = self.journal.see_epoch(&link, epoch).await;
-                let known = known.map_err(|e| retry(Why::new(Reason::Unavailable, e.to_string())))?;
+                let known = self.journal.see_epoch(&link, epoch).await.map_err(|error| match error.failure() {
+                    Some(failure) if failure.cause == JournalCause::Full => retry(DestinationCause::Full.why(error)),
+                    _ => retry(Why::new(Reason::Unavailable, error.to_string())),
+                })?;
                 self.epochs.lock().expect("the lock is not poisoned").insert(link, (known, now));
                 known
             }
@@ -527,12 +529,11 @@ fn ack_error(error: Error) -> Ack {
             Ack::Refused(Why::new(Reason::Bucket, format!("bucket {name} does not exist at the peer; create it there")))
         }
         Error::Invalid(why) | Error::Conflict(why) => Ack::Refused(Why::new(Reason::Rejected, why)),
-        Error::Keys(why) => retry(Why::new(
-            Reason::Unavailable,
-            DestinationCause::CannotEncrypt
-                .mark(format!("the version must be encrypted, but the peer cannot encrypt: {why}")),
-        )),
-        Error::Full => retry(Why::new(Reason::Unavailable, DestinationCause::Full.mark(error.to_string()))),
+        Error::Keys(why) => {
+            let message = format!("the version must be encrypted, but the peer cannot encrypt: {why}");
+            retry(DestinationCause::CannotEncrypt.why(message))
+        }
+        Error::Full => retry(DestinationCause::Full.why(error)),
         Error::BadDigest(_) => retry(Why::new(Reason::Digest, error.to_string())),
         other => retry(Why::new(Reason::Unavailable, other.to_string())),
     }

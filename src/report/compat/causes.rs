@@ -1,10 +1,10 @@
 //! Carries causes through the released types that hold only a message, such as `Why`, a journal row and `LinkReport`.
 //!
-//! The phrases here are part of those formats, because the clients and peers of every release match them. Between
-//! sites, a cause also travels as a code in the Ack or Goodbye frame. The decoder adds the phrase for that code if the
-//! message lacks it, so a peer's wording matters only if the peer sends no code.
+//! The code that detects a [`DestinationCause`] writes it as a fixed beginning of the message, which is part of those formats.
+//! The other phrases serve only released functions that take a report, and the errors of external S3 servers.
 use crate::cause::{Causes, DestinationCause, Failure, JournalCause, PeerCause};
 use crate::{LinkReport, SiteReport};
+use isthmus_link::{Reason, Why};
 
 impl Causes {
     /// Estimates the causes from the messages of a report, for a report that another process serialized. Names that
@@ -15,7 +15,9 @@ impl Causes {
             if error.starts_with("journal cannot be used") {
                 return Some(Failure::new(JournalCause::Corrupt, error));
             }
-            error.starts_with("journal is unavailable").then(|| Failure::new(JournalCause::of_message(error), error))
+            let is_full = mentions(error, &["is full", "no space left"]);
+            let cause = if is_full { JournalCause::Full } else { JournalCause::Unreachable };
+            error.starts_with("journal is unavailable").then(|| Failure::new(cause, error))
         });
         let peers = report.peers.iter().filter_map(|peer| {
             let cause = PeerCause::of_message(peer.last_error.as_ref()?);
@@ -33,8 +35,7 @@ impl Causes {
 }
 
 impl PeerCause {
-    /// Classifies text from the remote side or its transport: the reason in a peer's Goodbye frame, a TLS alert, or the
-    /// error of an S3 server. Pass that text alone, without the endpoint or other names chosen by users.
+    /// Classifies a peer's error in a serialized report, or the error of an S3 server. Names in the text can mislead it.
     #[doc(hidden)]
     pub fn of_message(message: &str) -> PeerCause {
         match message {
@@ -53,13 +54,6 @@ impl PeerCause {
     }
 }
 
-impl JournalCause {
-    /// Classifies a temporary error by the message of SQLite or of the PostgreSQL server.
-    pub fn of_message(message: &str) -> JournalCause {
-        if mentions(message, &["is full", "no space left"]) { JournalCause::Full } else { JournalCause::Unreachable }
-    }
-}
-
 impl DestinationCause {
     /// Returns why the destination rejected the versions that wait on a link, if an operator must act there.
     pub fn of_link(link: &LinkReport) -> Option<DestinationCause> {
@@ -74,26 +68,31 @@ impl DestinationCause {
         }
     }
 
-    /// Returns `message` in a form that [`DestinationCause::of_message`] classifies as this cause.
-    pub fn mark(self, message: String) -> String {
+    /// The beginnings that mark a message with this cause. Releases have written all of them, so none may change.
+    fn marks(self) -> &'static [&'static str] {
         match self {
-            _ if Self::of_message(&message) == Some(self) => message,
-            Self::Full => format!("the drives are full: {message}"),
-            Self::CannotEncrypt => format!("the peer cannot encrypt: {message}"),
+            Self::Full => &["the drives are full", "local store: the drives are full"],
+            Self::CannotEncrypt => {
+                &["the peer cannot encrypt", "the version must be encrypted,", "it must be encrypted,"]
+            }
         }
     }
 
-    /// Classifies the message with which a peer or an S3 target rejected a version. Whole phrases are matched, so that
-    /// the name of a bucket or key in another message is not mistaken for one.
+    /// Returns a failure from which [`DestinationCause::of_message`] reads this cause, however `message` is worded.
+    pub fn why(self, message: impl ToString) -> Why {
+        let message = message.to_string();
+        let is_marked = Self::of_message(&message) == Some(self);
+        Why::new(Reason::Unavailable, if is_marked { message } else { format!("{}: {message}", self.marks()[0]) })
+    }
+
+    /// Reads the mark at the beginning of a message, or else the status and error code of an S3 server.
     pub fn of_message(message: &str) -> Option<DestinationCause> {
         const FULL_CODES: [&str; 3] = ["quotaexceeded", "storagefull", "insufficientstorage"];
         // An S3 error is worded as `HTTP <status> <code>: <message>`.
         let mut s3_error = message.split_once("HTTP ").map_or("", |(_, rest)| rest).split([' ', ':']);
-        let (status, code) = (s3_error.next(), s3_error.next().unwrap_or_default());
-        if status == Some("507") || mentions(code, &FULL_CODES) || mentions(message, &["drives are full"]) {
-            return Some(DestinationCause::Full);
-        }
-        message.contains("cannot encrypt").then_some(DestinationCause::CannotEncrypt)
+        let is_full = s3_error.next() == Some("507") || s3_error.next().is_some_and(|code| mentions(code, &FULL_CODES));
+        let is_marked = |it: &Self| message == it.summary() || it.marks().iter().any(|mark| message.starts_with(mark));
+        [Self::Full, Self::CannotEncrypt].into_iter().find(is_marked).or(is_full.then_some(Self::Full))
     }
 }
 
@@ -137,6 +136,9 @@ mod tests {
             ("the S3 endpoint is busy or failing: HTTP 503 XMinioStorageFull: no space", full),
             ("the version must be encrypted, but the peer cannot encrypt: no master key", keyless),
             ("it must be encrypted, and the peer's version of isthmus cannot encrypt; upgrade the peer", keyless),
+            (format!("local store: {}", storage_object::Error::Full).as_str(), full),
+            ("journal is unavailable: the drives are full", None),
+            ("no grant covers notes/why we cannot encrypt.txt", None),
             ("bucket storagefull-alerts does not exist at the peer; create it there", None),
             ("the S3 endpoint rejected the request: HTTP 400 InvalidArgument: bad key logs/QuotaExceeded", None),
         ] {

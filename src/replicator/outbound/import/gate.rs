@@ -138,7 +138,7 @@ fn of_catalog(error: store::Error) -> Problem {
 }
 
 fn of_request(error: s3::Error, bucket: &str) -> Problem {
-    let cause = if matches!(error, s3::Error::Denied(_)) { PeerCause::AccessDenied } else { cause_of(&error) };
+    let cause = cause_of(&error);
     let message = match error {
         s3::Error::Unfit { reason: "TargetBucketNotFound", .. } | s3::Error::NotFound => {
             format!(

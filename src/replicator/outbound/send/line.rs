@@ -113,7 +113,8 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
                 } else {
                     storage_core::warn!(peer, endpoint = connection.endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
                 }
-                publish(line, Failure::new(ended.cause(), ended));
+                // If the cause lasts, the next attempt to connect names it.
+                publish(line, Failure::new(PeerCause::Unreachable, ended));
             }
             Err(DialError { cause, error }) => {
                 if publish(line, Failure::new(cause, &error)) {

@@ -178,8 +178,7 @@ impl Route {
         if is_encrypted && !connection.encrypts() {
             let message =
                 "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
-            let message = DestinationCause::CannotEncrypt.mark(message.into());
-            return Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, message)));
+            return Pushed::Failed(Failure::Retryable(DestinationCause::CannotEncrypt.why(message)));
         }
         let turn = self.limits.copies.turn(&version).await;
         if let Some(clearance) = &self.limits.clearance

@@ -69,19 +69,15 @@ fn condition(last_error: &Error) -> Option<ConditionReport> {
 /// The cause to report for a failed health check.
 pub fn cause_of(error: &Error) -> PeerCause {
     match error {
-        Error::Unfit { reason: "AccessDenied", .. } => PeerCause::AccessDenied,
+        Error::Unfit { reason: "AccessDenied", .. } | Error::Denied(_) => PeerCause::AccessDenied,
         Error::Unfit { .. } if error.is_about_credentials() => PeerCause::AccessDenied,
         Error::Unfit { reason: "TargetNotVersioned", .. } => PeerCause::Unversioned,
         Error::Unfit { reason: "ClockSkewed", .. } => PeerCause::ClockSkewed,
-        // The server, the AWS SDK or the TLS library worded these.
-        Error::Unfit { reason: "EndpointInvalid", message }
-        | Error::Unreachable(message)
-        | Error::Silent(message)
-        | Error::Busy(message)
-        | Error::Unreadable(message)
-        | Error::Denied(message)
-        | Error::Refused(message) => PeerCause::of_message(message),
-        Error::Unfit { .. } | Error::NotFound | Error::Body(_) => PeerCause::Unreachable,
+        // The server or the AWS SDK worded these, and the released error has no other place for a cause.
+        Error::Unfit { reason: "EndpointInvalid", message } | Error::Unreachable(message) | Error::Refused(message) => {
+            PeerCause::of_message(message)
+        }
+        _ => PeerCause::Unreachable,
     }
 }
 
