@@ -121,9 +121,9 @@ pub struct RestoreReport {
 impl RestoreReport {
     /// Returns the request that undoes this restore, if it may have changed anything.
     pub fn undo(&self) -> Option<RestoreRequest> {
-        let is_stopped = matches!(self.state, RestoreState::Failed | RestoreState::Cancelled);
-        let has_written = self.done.changes() > 0 || is_stopped && self.request.apply;
-        (has_written && !self.creates_bucket).then(|| RestoreRequest {
+        let has_written = self.done.changes() > 0 || self.state == RestoreState::Cancelled && self.request.apply;
+        let is_copy = self.creates_bucket && self.request.into.is_some();
+        (has_written && !is_copy).then(|| RestoreRequest {
             bucket: self.request.target().into(),
             to: exact_time(self.began_at),
             prefix: self.request.prefix.clone(),

@@ -106,7 +106,7 @@ async fn one_command_brings_an_overwritten_purged_and_removed_bucket_back_at_thr
     let plan = restore(ams, &good, 0).await;
     assert_contains(&plan, &["PLANNED", "3 to undelete, 0 to delete", "will be created", "at this site, fra, waw"]);
     assert!(!ams.has_bucket(BUCKET).await);
-    assert_contains(&paste(ams, &plan).await, &["RESTORED"]);
+    assert_contains(&paste(ams, &plan).await, &["RESTORED", "To undo this"]);
     assert_all_have(&sites, &format!("a={large} b= c=good")).await;
     assert_contains(&waw.run("bucket show data", 0).await, &["team"]);
     assert_contains(&restore(fra, &format!("{good} --yes"), 0).await, &["of 0 planned changes"]);
@@ -218,6 +218,7 @@ async fn a_doubtful_time_an_empty_result_and_a_full_quota_change_nothing() {
     assert_contains(&restore(fra, "40d --yes", 1).await, &["REFUSED", "the earliest time"]);
     assert_contains(&restore(fra, &format!("{empty} --yes"), 1).await, &["REFUSED", "has no objects"]);
     let refusal = restore(fra, &format!("{good} --yes"), 1).await;
+    assert_eq!(refusal.matches("run: ").count(), 1, "only a larger quota helps: {refusal}");
     assert_all_have(&sites, "a=bad").await;
     assert_contains(&paste(fra, &refusal).await, &["size 11"]);
     restore(fra, &format!("{good} --yes"), 0).await;

@@ -96,7 +96,7 @@ pub(super) enum Skip {
     Changed,
     #[error("it is dated in the future, so it was written under a wrong clock")]
     Future,
-    #[error("the data of its version is gone; a peer may still have it")]
+    #[error("the data of its version is not at this site; try --from with the site that wrote it")]
     Gone,
     #[error("{0}")]
     Failed(String),

@@ -100,7 +100,7 @@ impl Site {
             let is_behind = own().map(has_all).min() != Some(true);
             is_behind.then(|| match own().find(|link| link.braked_since.is_some()) {
                 Some(link) => format!("the brake holds deletes for {peer}; run: isthmus rule release {}", link.rule),
-                None => format!("{peer} has not confirmed the new versions yet"),
+                None => format!("{peer} has not confirmed the new versions yet; see isthmus status"),
             })
         };
         self.receivers(bucket).into_iter().filter_map(describe).collect()
@@ -115,6 +115,7 @@ impl Site {
     }
 
     /// Says where the planned versions do not fit. `copies` is whether they cannot share the data of the old ones.
+    /// A quota that is too small is an error, because the store would refuse a forced restore too.
     pub(super) async fn shortages(&self, report: &RestoreReport, copies: bool) -> Result<Vec<String>, AdminError> {
         let (bucket, plan) = (report.request.target(), &report.plan);
         let health = self.status.store.health().await?.unwrap_or_default();
@@ -124,7 +125,7 @@ impl Site {
             for (option, limit, used, added) in [("size", it.quota.bytes, it.bytes, plan.bytes), objects] {
                 if added > 0 && limit.is_some_and(|limit| used + added > limit) {
                     let remedy = format!("isthmus bucket quota {bucket} --{option} {}", used + added);
-                    found.push(format!("the new versions exceed the bucket's quota; run: {remedy}"));
+                    return Err(AdminError::Conflict(format!("the restore would exceed the quota; run: {remedy}")));
                 }
             }
         }
