@@ -22,7 +22,6 @@ use isthmus_rule::PeerDoc;
 use isthmus_rule::accept::Doc;
 use isthmus_rule::accepted;
 use isthmus_rule::judge::judge_manifest;
-use isthmus_rule::recovery;
 use isthmus_rule::resource::site_replication::{Buckets, PeerDirection, SitePeer};
 use isthmus_rule::site_replication::recovery;
 use isthmus_rule::site_replication::{self, Member, SiteGroup};
