@@ -144,12 +144,12 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
         let mut snapshot = output::escaped(&snapshot);
         snapshot.report.links = links;
-        let remarks: String = view.protection.remarks().iter().map(|remark| format_escaped!("; {remark}")).collect();
+        let remarks: String = sites::remarks(&view).iter().map(|remark| format_escaped!("; {remark}")).collect();
         say_all!(
             render(&snapshot, format).replacen('\n', &(remarks + "\n"), 1)
                 + &members::text(&status.site_replication, format)
                 + &super::suspend::detour_lines(&status.detours, format)
-                + &sites::details(&view, format)
+                + &sites::details(path, &view, format)
                 + &super::teams::status_line(&teams)
                 + &request_lines(&status.external_requests)
                 + &location_lines(&status.locations)

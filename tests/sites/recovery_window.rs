@@ -73,6 +73,19 @@ async fn a_site_without_peers_keeps_deleted_versions_until_they_are_freed() {
     assert_says(&fra.run("bucket free after --yes", 0).await, &["FREED  1 version"]);
     wait::until("the space is free", async || kept(fra, "after").await.1 == 0).await;
     fra.run("bucket free mistyped --yes", 64).await;
+
+    fra.create_bucket("small").await;
+    fra.run("bucket quota small --objects 1", 0).await;
+    for _ in 0..2 {
+        fra.put("small", "key").await;
+        fra.purge("small").await;
+    }
+    let status = fra.until_prints("status", &["isthmus bucket free small"]).await;
+    assert_says(status.lines().next().unwrap(), &["blocks writes to small"]);
+    fra.s3.put_object().bucket("small").key("refused").send().await.unwrap_err();
+    fra.run("bucket free small --yes", 0).await;
+    fra.put("small", "key").await;
+
     fra.run("replicate --all --recovery-window none", 0).await;
     until_kept(fra, "before", (None, 4)).await;
 }

@@ -1,7 +1,7 @@
 //! `isthmus status --all`, and the lines of every status about roles, received data and the data that no link sends.
 use crate::client::{api, call};
 use crate::output::{self, Format};
-use crate::{gaps, long_list};
+use crate::{gaps, long_list, target};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
 use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
@@ -43,14 +43,14 @@ pub(super) async fn run(site: &Path, format: Format) -> u8 {
     let mut summary = vec![output::count(view.sites.len(), "site")];
     let troubled = view.sites.iter().filter(|site| matches!(site.health, Health::Degraded | Health::Unknown));
     summary.extend(troubled.map(|site| format!("{} is {}", site.site, site.health.name())));
-    summary.extend(view.protection.remarks());
+    summary.extend(remarks(&view));
     let sites = output::table(&["SITE", "HEALTH", "ROLE", "WHY"], view.sites.iter().map(site_row).collect());
     let mut text = format!("{word}  {}\n\n{sites}\n", printable(&summary.join("; ")));
     if !view.flows.is_empty() {
         let head = ["FROM", "TO", "BUCKETS", "STATE", "LAG", "BACKLOG", "SETTINGS", "ACCOUNTS"];
         text += &format!("\n{}\n", output::table(&head, view.flows.iter().map(flow_row).collect()));
     }
-    say_all!(text + &details(&view, format));
+    say_all!(text + &details(site, &view, format));
     code
 }
 
@@ -81,14 +81,22 @@ fn flow_row(flow: &Flow) -> Vec<String> {
     ]
 }
 
+/// Returns what the verdict's line must say even at a healthy site. One tenant's limit does not degrade it.
+pub(super) fn remarks(view: &SitesReport) -> Vec<String> {
+    let full = Vec::from_iter(view.recoverable.buckets.iter().filter(|it| it.is_at_limit).map(|it| it.bucket.clone()));
+    let limit =
+        (!full.is_empty()).then(|| format!("too much recoverable data blocks writes to {}", some_of(&full, ", ")));
+    view.protection.remarks().into_iter().chain(limit).collect()
+}
+
 /// Formats what the view says about this site.
-pub(super) fn details(view: &SitesReport, format: Format) -> String {
+pub(super) fn details(site: &Path, view: &SitesReport, format: Format) -> String {
     let received = view.received.iter().flat_map(|received| received.lines(SystemClock.now_millis()));
     let blocks = [
         long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
         received.map(|line| printable(&line) + "\n").collect(),
         protection(view, format),
-        recoverable(view, format),
+        recoverable(view, format, &target::option_for(site)),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
 }
@@ -133,18 +141,21 @@ fn protection(view: &SitesReport, format: Format) -> String {
     kinds.into_iter().map(|(heading, lines)| long_list::headed(format, heading, lines)).collect()
 }
 
-fn recoverable(view: &SitesReport, format: Format) -> String {
+/// `at` is the option with which a command addresses the site.
+fn recoverable(view: &SitesReport, format: Format, at: &str) -> String {
     let report = &view.recoverable;
     let alerts = view.protection.mass_deletes.iter().map(|bucket| {
-        format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}")
+        format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}{at}")
     });
     let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));
     lines.extend(report.adopt_with.iter().map(|command| {
-        format!("permanent deletes cannot be undone at this site; to change that, and expire older versions: {command}")
+        format!(
+            "permanent deletes cannot be undone at this site; to change that, and expire older versions: {command}{at}"
+        )
     }));
     for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
         lines.push(format!(
-            "{bucket} is at its limit, and refuses writes; raise its quota, or see what can be freed: isthmus bucket free {bucket}"
+            "{bucket} is at its limit, and refuses writes; raise its quota, or see what can be freed: isthmus bucket free {bucket}{at}"
         ));
     }
     lines.extend(
