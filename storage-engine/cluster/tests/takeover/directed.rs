@@ -62,7 +62,14 @@ async fn write_to_five_drives(has_quorum_of_one_machine: bool) -> Verdict {
     cluster.power_cut(3, Loss::All);
     let primary = cluster.take_over(0).await;
     cluster.bays[5].disk().set_fault(Some(std::io::ErrorKind::Other));
-    cluster.clients.put(&primary.objects, KEY, SMALL, None).await;
+    // The small quorum has no drive to spare, so a busy machine can refuse the write. Only an acknowledged one can be lost.
+    let is_written = async || {
+        for slot in 0..5 {
+            primary.attach(slot).await;
+        }
+        cluster.clients.put(&primary.objects, KEY, SMALL, None).await || !has_quorum_of_one_machine
+    };
+    assert!(crate::within(DEADLINE, is_written).await, "five drives do not acknowledge the write");
     primary.objects.settle().await;
     cluster.restart(2).await;
     check_without(&mut cluster, 0, KEY).await
