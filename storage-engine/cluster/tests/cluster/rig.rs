@@ -72,6 +72,8 @@ pub struct Cluster {
     pub configurations: Vec<Configuration>,
     running: [Option<Running>; NODES_MAX],
     network: watch::Sender<Network>,
+    /// The relays have their own thread. On the test's, signing a large body would silence the network and cause an election.
+    relays: Option<Runtime>,
     _turn: SemaphorePermit<'static>,
 }
 
@@ -162,7 +164,9 @@ impl Cluster {
         let (dir, network) = (tempfile::tempdir().unwrap(), watch::Sender::default());
         issue_certificates(dir.path());
         std::fs::write(dir.path().join("secret"), SECRET_KEY).unwrap();
-        let mut cluster = Cluster { dir, configurations: Vec::new(), running: Default::default(), network, _turn };
+        let relays = Some(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
+        let mut cluster =
+            Cluster { dir, configurations: Vec::new(), running: Default::default(), network, relays, _turn };
         for _ in 0..nodes {
             cluster.configure_node(nodes, drives).await;
         }
@@ -187,11 +191,12 @@ impl Cluster {
 
     /// Starts the relays from `node` to `others`, and returns a member list with their addresses.
     async fn members_for(&self, node: usize, others: std::ops::Range<usize>) -> Vec<Member> {
+        let relays = self.relays.as_ref().unwrap();
         let mut members = Vec::new();
         for other in others {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = relays.spawn(TcpListener::bind("127.0.0.1:0")).await.unwrap().unwrap();
             members.push(Member { name: format!("n{other}"), address: listener.local_addr().unwrap().to_string() });
-            tokio::spawn(relay(listener, node, other, self.network.subscribe()));
+            relays.spawn(relay(listener, node, other, self.network.subscribe()));
         }
         members
     }
@@ -404,5 +409,6 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.running.iter_mut().filter_map(Option::take).for_each(|running| running.runtime.shutdown_background());
+        self.relays.take().unwrap().shutdown_background();
     }
 }
