@@ -74,6 +74,13 @@ async fn held_deletes_wait_until_they_are_released() {
 
     fra.run(&format!("release {BUCKET}"), 0).await;
     ams.until_listed("data/", 0).await;
+    // The store learns of the release with the link's progress. Until then, losing the journal holds the deletes again.
+    fra.orders().write_object("last", &body).await;
+    fra.until("the store has the link's progress", async || {
+        let head = fra.s3.head_object().bucket(BUCKET).key("last").send().await;
+        head.is_ok_and(|head| head.replication_status.is_some_and(|status| status.as_str() == "COMPLETED"))
+    })
+    .await;
     fra.stop().await;
     restart_without_journal(fra).await;
     assert_eq!(fra.status().await.unwrap().links[0].braked_since, None);
