@@ -23,6 +23,16 @@ impl Site {
         .await;
     }
 
+    /// Writes a key, and waits until the store knows that it and all earlier changes are replicated.
+    async fn until_progress_is_stored(&self, key: &str) {
+        self.orders().write_object(key, &content("body", 10)).await;
+        self.until("the store has the link's progress", async || {
+            let head = self.s3.head_object().bucket(BUCKET).key(key).send().await;
+            head.is_ok_and(|head| head.replication_status.is_some_and(|status| status.as_str() == "COMPLETED"))
+        })
+        .await;
+    }
+
     async fn until_listed(&self, prefix: &str, count: usize) {
         self.until(&format!("{count} keys under {prefix}"), async || self.orders().keys(prefix).await.len() == count)
             .await;
@@ -62,6 +72,10 @@ async fn held_deletes_wait_until_they_are_released() {
     // The two deletes that are held would be too few to engage the brake again.
     for number in 0..5 {
         ams.until_listed("data/", 5 - number.min(3)).await;
+        if number == 3 {
+            // The brake would also hold a delete whose acknowledgement is still on its way.
+            fra.until_progress_is_stored("first").await;
+        }
         fra.orders().delete(&format!("data/{number}")).await;
     }
     fra.until_status("the brake holds both", |report| report.links[0].braked_versions == 2).await;
@@ -75,12 +89,7 @@ async fn held_deletes_wait_until_they_are_released() {
     fra.run(&format!("release {BUCKET}"), 0).await;
     ams.until_listed("data/", 0).await;
     // The store learns of the release with the link's progress. Until then, losing the journal holds the deletes again.
-    fra.orders().write_object("last", &body).await;
-    fra.until("the store has the link's progress", async || {
-        let head = fra.s3.head_object().bucket(BUCKET).key("last").send().await;
-        head.is_ok_and(|head| head.replication_status.is_some_and(|status| status.as_str() == "COMPLETED"))
-    })
-    .await;
+    fra.until_progress_is_stored("last").await;
     fra.stop().await;
     restart_without_journal(fra).await;
     assert_eq!(fra.status().await.unwrap().links[0].braked_since, None);
