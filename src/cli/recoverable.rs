@@ -168,7 +168,7 @@ pub(super) async fn erase(args: EraseArgs) -> Result<u8, Error> {
     for site in Vec::from_iter(answers.values().flatten().flat_map(|sum| sum.peers.keys().cloned())) {
         answers
             .entry(site)
-            .or_insert_with(|| Err(Error::Refused(format!("it is no peer of this site; run there: {command}"))));
+            .or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
     }
     let verdicts = Vec::from_iter(answers.iter().map(|(site, answer)| (site, judge(answer, args.yes, &command))));
     if args.request.output.is_data() {

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-/// It is no multiple of a transfer chunk.
+/// It is not a multiple of a transfer chunk.
 const PART_BYTES: usize = 5 * MIB + 77;
 const TIMEOUT: Duration = Duration::from_secs(300);
 

@@ -119,7 +119,7 @@ async fn apply(
         } else if version.is_delete_marker()
             && objects.versions(bucket, &version.key).await?.iter().all(|it| !it.is_live() || it.is_delete_marker())
         {
-            // Each site's lifecycle rules write markers of their own. One that hides nothing is no conflict.
+            // Each site's lifecycle rules write markers of their own. One that hides nothing is not a conflict.
             let stamp = Stamp::new(objects.clock_reading(), objects.origin().clone());
             version.purges = Purges::one(version.guards(), stamp.removing(&version));
         } else {
