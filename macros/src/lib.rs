@@ -1,6 +1,8 @@
-//! The procedural macros of the workspace. Both exist to keep builds short.
+//! The procedural macros of the workspace.
 mod commit;
+mod delegate;
 mod outline;
+mod tokens;
 
 use proc_macro::TokenStream;
 
@@ -9,6 +11,16 @@ use proc_macro::TokenStream;
 #[proc_macro]
 pub fn commit(_: TokenStream) -> TokenStream {
     commit::expand()
+}
+
+/// Uses its argument as the body of each method in an `impl` block that has only a signature. `METHOD` stands for the method's
+/// name, and `ARGS` for its arguments after `self`, as in `#[delegate(self.inner.METHOD(ARGS).await)]`.
+///
+/// Put it above `#[async_trait]`. Such a method cannot be generic, and each of its parameters needs a name.
+#[proc_macro_attribute]
+pub fn delegate(template: TokenStream, block: TokenStream) -> TokenStream {
+    let misplaced = r#"compile_error!("put this attribute on an impl block");"#;
+    delegate::expand(&template, block).unwrap_or_else(|| tokens::code(misplaced))
 }
 
 /// Makes an `#[async_trait]` implementation compile faster, without changing its behaviour. Put it below that attribute.

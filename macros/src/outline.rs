@@ -1,6 +1,7 @@
 //! Moves the bodies of the methods that `async_trait` has expanded into inherent methods of the same type. Such a method has the form
 //! `fn NAME<'life0, …, 'async_trait>(PARAMETERS) -> FUTURE where BOUNDS { BODY }`.
-use proc_macro::{Delimiter, Group, Ident, Spacing, TokenStream, TokenTree};
+use crate::tokens::{code, find, group, is_group, is_lone, stream};
+use proc_macro::{Delimiter, Group, Ident, TokenStream, TokenTree};
 
 /// The lifetime of a method's future.
 const LIFETIME: &str = "async_trait";
@@ -64,28 +65,4 @@ fn with_one_lifetime(tokens: TokenStream) -> TokenStream {
         TokenTree::Group(inner) => Group::new(inner.delimiter(), with_one_lifetime(inner.stream())).into(),
         other => other,
     }))
-}
-
-fn find(tokens: &[TokenTree], word: &str) -> Option<usize> {
-    tokens.iter().position(|token| matches!(token, TokenTree::Ident(name) if name.to_string() == word))
-}
-
-fn is_group(token: &TokenTree, delimiter: Delimiter) -> bool {
-    matches!(token, TokenTree::Group(group) if group.delimiter() == delimiter)
-}
-
-fn is_lone(token: &TokenTree, sign: char) -> bool {
-    matches!(token, TokenTree::Punct(punct) if *punct == sign && punct.spacing() == Spacing::Alone)
-}
-
-fn stream(tokens: &[TokenTree]) -> TokenStream {
-    tokens.iter().cloned().collect()
-}
-
-fn group(delimiter: Delimiter, tokens: TokenStream) -> TokenStream {
-    TokenTree::from(Group::new(delimiter, tokens)).into()
-}
-
-fn code(text: &str) -> TokenStream {
-    text.parse().expect("the generated code is valid")
 }

@@ -76,27 +76,22 @@ impl Client for BundledStore {
     }
 }
 
+#[isthmus_macros::delegate(self.0.METHOD(ARGS).await)]
 #[async_trait]
 #[isthmus_macros::outline]
 impl Store for BundledStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         self.0.bucket_info(name).await
     }
-    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
-        self.0.changes(bucket, cursor, limit).await
-    }
+    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
     async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
         self.0.activity(token, wait).await.map(Some)
     }
     async fn locations(&self) -> Result<Option<Locations>, Error> {
         Ok(Some(self.0.locations()))
     }
-    async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        self.0.head(bucket).await
-    }
-    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        self.0.stat(bucket, key, id).await
-    }
+    async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
+    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
     async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
         Ok(self.0.version_bytes(bucket, key, id).await?.1)
     }
@@ -112,9 +107,7 @@ impl Store for BundledStore {
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
         self.0.versions(bucket, key).await
     }
-    async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error> {
-        self.0.versions_since(bucket, key, since).await
-    }
+    async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error>;
     async fn list_versions(
         &self,
         bucket: &str,
@@ -123,39 +116,21 @@ impl Store for BundledStore {
     ) -> Result<Vec<Version>, Error> {
         self.0.versions_after(bucket, after, limit).await
     }
-    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
-        self.0.stretch(bucket, prefix, after, limit).await
-    }
-    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
-        self.0.register(bucket, consumer, keeps_versioning).await
-    }
-    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
-        self.0.commit(bucket, consumer, cursor, floor).await
-    }
+    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
+    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
+    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
     async fn commit_progress(
         &self,
         bucket: &str,
         consumer: &str,
         place: Option<(Cursor, Cursor)>,
         progress: Progress,
-    ) -> Result<(), Error> {
-        self.0.commit_progress(bucket, consumer, place, progress).await
-    }
-    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
-        self.0.set_destinations(destinations).await
-    }
-    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
-        self.0.deregister(bucket, consumer).await
-    }
-    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
-        self.0.consumers().await
-    }
-    async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
-        self.0.lifecycle(question).await
-    }
-    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
-        self.0.backlog(bucket, cursor, interest).await
-    }
+    ) -> Result<(), Error>;
+    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error>;
+    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
+    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error>;
+    async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error>;
+    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
     async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
         self.0.join_bucket_document(bucket, document).await
     }
@@ -178,18 +153,14 @@ impl Store for BundledStore {
     fn audit(&self, entry: AuditEntry) {
         self.0.audit(&entry);
     }
-    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
-        self.0.administer_pools(request).await
-    }
+    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error>;
     async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {
         Ok(Some(self.0.workers().list()))
     }
     async fn lost_versions(&self, after: Option<&str>) -> Result<Option<LostList>, Error> {
         self.0.lost_list(after).await.map(Some)
     }
-    async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error> {
-        self.0.migration(bucket, request).await
-    }
+    async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error>;
     async fn forwarding(&self, request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error> {
         self.0.forwarding(request).await.map(Some)
     }
@@ -202,15 +173,9 @@ impl Store for BundledStore {
     async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
         self.0.failover(request).await.map(Some)
     }
-    async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
-        self.0.migrations().await
-    }
-    async fn coordinate(&self, request: Request, body: Option<Body>) -> Result<(Reply, Option<Body>), Error> {
-        self.0.coordinate(request, body).await
-    }
-    async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
-        self.0.restore_data(bucket, key, id, body).await
-    }
+    async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error>;
+    async fn coordinate(&self, request: Request, body: Option<Body>) -> Result<(Reply, Option<Body>), Error>;
+    async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
         self.0.0.copies.restore_version(restore, body).await
     }

@@ -40,39 +40,20 @@ pub fn of(store: Arc<dyn Store>) -> Arc<dyn Source> {
 
 struct Local(Arc<dyn Store>);
 
+#[isthmus_macros::delegate(self.0.METHOD(ARGS).await)]
 #[async_trait]
 impl Source for Local {
     async fn records(&self, bucket: &str, after: Option<&str>, limit: usize) -> Result<Option<Stretch>, Error> {
         self.0.stretch(bucket, "", after, limit).await.map(Some)
     }
-    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        self.0.bucket(name).await
-    }
-    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
-        self.0.changes(bucket, cursor, limit).await
-    }
-    async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        self.0.head(bucket).await
-    }
-    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
-        self.0.backlog(bucket, cursor, interest).await
-    }
-    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        self.0.stat(bucket, key, id).await
-    }
-    async fn prepare(&self, bucket: &str, version: &Version) -> Result<Option<Version>, Error> {
-        self.0.prepare(bucket, version).await
-    }
-    async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
-        self.0.read_version(bucket, key, id).await
-    }
-    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
-        self.0.register(bucket, consumer, keeps_versioning).await
-    }
-    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
-        self.0.commit(bucket, consumer, cursor, floor).await
-    }
-    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
-        self.0.deregister(bucket, consumer).await
-    }
+    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error>;
+    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
+    async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
+    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
+    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
+    async fn prepare(&self, bucket: &str, version: &Version) -> Result<Option<Version>, Error>;
+    async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error>;
+    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
+    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
+    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
 }

@@ -283,6 +283,7 @@ impl<T: StoreDrive> IntoDrive for T {
     }
 }
 
+#[isthmus_macros::delegate(DriveRequests::METHOD(self, ARGS).await.map_err(RequestError::into_error))]
 #[async_trait]
 impl<T: StoreDrive> Drive for T {
     fn slot(&self) -> usize {
@@ -300,57 +301,33 @@ impl<T: StoreDrive> Drive for T {
     fn standing(&self) -> Membership {
         DriveMirror::standing(self)
     }
-    async fn stand(&self, standing: Membership) -> Result<(), Error> {
-        DriveRequests::stand(self, standing).await.map_err(RequestError::into_error)
-    }
-    async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error> {
-        DriveRequests::call(self, request).await.map_err(RequestError::into_error)
-    }
+    async fn stand(&self, standing: Membership) -> Result<(), Error>;
+    async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error>;
     async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error> {
         Ok(Box::new(SinkAdapter(DriveRequests::create_shard(self, blob).await.map_err(RequestError::into_error)?)))
     }
-    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
-        DriveRequests::read_shard(self, blob, range).await.map_err(RequestError::into_error)
-    }
-    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
-        DriveRequests::shard_bytes(self, blob).await.map_err(RequestError::into_error)
-    }
-    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), Error> {
-        DriveRequests::mend_shard(self, blob, offset, bytes).await.map_err(RequestError::into_error)
-    }
+    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error>;
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error>;
+    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), Error>;
     async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
         maintenance_of(self)?.check_log(after, through).await
     }
-    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error> {
-        DriveRequests::read_key(self, bucket, key).await.map_err(RequestError::into_error)
-    }
-    async fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error> {
-        DriveRequests::scan(self, bucket, prefix, after, limit).await.map_err(RequestError::into_error)
-    }
-    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, Error> {
-        DriveRequests::read_newest(self, bucket, key, also).await.map_err(RequestError::into_error)
-    }
+    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error>;
+    async fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error>;
+    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, Error>;
     async fn read_older(
         &self,
         bucket: BucketId,
         key: &str,
         from: Option<Hlc>,
         limit: usize,
-    ) -> Result<OlderVersions, Error> {
-        DriveRequests::read_older(self, bucket, key, from, limit).await.map_err(RequestError::into_error)
-    }
-    async fn last_change(&self, bucket: BucketId, key: &str, version: VersionId) -> Result<Option<Logged>, Error> {
-        DriveRequests::last_change(self, bucket, key, version).await.map_err(RequestError::into_error)
-    }
-    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error> {
-        DriveRequests::tail(self, bucket, after, limit).await.map_err(RequestError::into_error)
-    }
+    ) -> Result<OlderVersions, Error>;
+    async fn last_change(&self, bucket: BucketId, key: &str, version: VersionId) -> Result<Option<Logged>, Error>;
+    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error>;
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         maintenance_of(self)?.dropped_blobs(from, through, limit).await
     }
-    async fn needs_blob(&self, blob: Uuid) -> Result<bool, Error> {
-        DriveRequests::needs_blob(self, blob).await.map_err(RequestError::into_error)
-    }
+    async fn needs_blob(&self, blob: Uuid) -> Result<bool, Error>;
     async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
         maintenance_of(self)?.dead_shard_bytes(blob).await
     }
@@ -360,24 +337,16 @@ impl<T: StoreDrive> Drive for T {
     async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
         maintenance_of(self)?.free_blobs(blobs).await
     }
-    async fn release_blobs(&self, record: &Record) -> Result<(), Error> {
-        DriveRequests::release_blobs(self, record).await.map_err(RequestError::into_error)
-    }
+    async fn release_blobs(&self, record: &Record) -> Result<(), Error>;
     fn count(&self, bucket: BucketId) -> Count {
         DriveMirror::count(self, bucket)
     }
     async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
         maintenance_of(self)?.compact(least_dead).await
     }
-    async fn refuse_through(&self, ballot: Ballot) -> Result<(), Error> {
-        DriveRequests::refuse_through(self, ballot).await.map_err(RequestError::into_error)
-    }
-    async fn raise_floor(&self, floor: Ballot) -> Result<(), Error> {
-        DriveRequests::raise_floor(self, floor).await.map_err(RequestError::into_error)
-    }
-    async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, Error> {
-        DriveRequests::forget(self, floor, versions).await.map_err(RequestError::into_error)
-    }
+    async fn refuse_through(&self, ballot: Ballot) -> Result<(), Error>;
+    async fn raise_floor(&self, floor: Ballot) -> Result<(), Error>;
+    async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, Error>;
     fn head(&self) -> watch::Receiver<Lsn> {
         DriveMirror::head(self)
     }

@@ -172,6 +172,7 @@ impl StoreDrive for MemoryDrive {
     fn note_miss(&self, _stage: HealingStage) {}
 }
 
+#[isthmus_macros::delegate(self.reachable()?.METHOD(ARGS).await)]
 #[async_trait]
 impl DriveRequests for MemoryDrive {
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, RequestError> {
@@ -180,95 +181,50 @@ impl DriveRequests for MemoryDrive {
         }
         self.reachable()?.call(request).await
     }
-    async fn stand(&self, standing: Membership) -> Result<(), RequestError> {
-        self.reachable()?.stand(standing).await
-    }
-    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardStream>, RequestError> {
-        self.reachable()?.create_shard(blob).await
-    }
-    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError> {
-        self.reachable()?.read_shard(blob, range).await
-    }
-    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError> {
-        self.reachable()?.shard_bytes(blob).await
-    }
-    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), RequestError> {
-        self.reachable()?.mend_shard(blob, offset, bytes).await
-    }
-    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError> {
-        self.reachable()?.read_key(bucket, key).await
-    }
+    async fn stand(&self, standing: Membership) -> Result<(), RequestError>;
+    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardStream>, RequestError>;
+    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError>;
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError>;
+    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), RequestError>;
+    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError>;
     async fn scan(
         &self,
         bucket: BucketId,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Heads, RequestError> {
-        self.reachable()?.scan(bucket, prefix, after, limit).await
-    }
-    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError> {
-        self.reachable()?.read_newest(bucket, key, also).await
-    }
+    ) -> Result<Heads, RequestError>;
+    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError>;
     async fn read_older(
         &self,
         bucket: BucketId,
         key: &str,
         from: Option<Hlc>,
         limit: usize,
-    ) -> Result<OlderVersions, RequestError> {
-        self.reachable()?.read_older(bucket, key, from, limit).await
-    }
+    ) -> Result<OlderVersions, RequestError>;
     async fn last_change(
         &self,
         bucket: BucketId,
         key: &str,
         version: VersionId,
-    ) -> Result<Option<Logged>, RequestError> {
-        self.reachable()?.last_change(bucket, key, version).await
-    }
-    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError> {
-        self.reachable()?.tail(bucket, after, limit).await
-    }
-    async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError> {
-        self.reachable()?.needs_blob(blob).await
-    }
-    async fn release_blobs(&self, record: &Record) -> Result<(), RequestError> {
-        self.reachable()?.release_blobs(record).await
-    }
-    async fn refuse_through(&self, ballot: Ballot) -> Result<(), RequestError> {
-        self.reachable()?.refuse_through(ballot).await
-    }
-    async fn raise_floor(&self, floor: Ballot) -> Result<(), RequestError> {
-        self.reachable()?.raise_floor(floor).await
-    }
-    async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, RequestError> {
-        self.reachable()?.forget(floor, versions).await
-    }
-    async fn probe(&self, probe: Probe) -> Result<(), RequestError> {
-        self.reachable()?.probe(probe).await
-    }
+    ) -> Result<Option<Logged>, RequestError>;
+    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError>;
+    async fn release_blobs(&self, record: &Record) -> Result<(), RequestError>;
+    async fn refuse_through(&self, ballot: Ballot) -> Result<(), RequestError>;
+    async fn raise_floor(&self, floor: Ballot) -> Result<(), RequestError>;
+    async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, RequestError>;
+    async fn probe(&self, probe: Probe) -> Result<(), RequestError>;
 }
 
+#[isthmus_macros::delegate(self.drive.METHOD(ARGS))]
 impl DriveMirror for MemoryDrive {
-    fn slot(&self) -> usize {
-        self.drive.slot()
-    }
-    fn incarnation(&self) -> Option<Uuid> {
-        self.drive.incarnation()
-    }
-    fn ceiling(&self) -> Hlc {
-        self.drive.ceiling()
-    }
-    fn epoch(&self) -> u64 {
-        self.drive.epoch()
-    }
-    fn standing(&self) -> Membership {
-        self.drive.standing()
-    }
-    fn count(&self, bucket: BucketId) -> Count {
-        self.drive.count(bucket)
-    }
+    fn slot(&self) -> usize;
+    fn incarnation(&self) -> Option<Uuid>;
+    fn ceiling(&self) -> Hlc;
+    fn epoch(&self) -> u64;
+    fn standing(&self) -> Membership;
+    fn count(&self, bucket: BucketId) -> Count;
     fn head(&self) -> watch::Receiver<Lsn> {
         let held = self.held_head.lock();
         held.as_ref().map_or_else(|| self.drive.head(), watch::Sender::subscribe)
@@ -288,34 +244,19 @@ impl DriveMirror for MemoryDrive {
     fn is_avoided(&self) -> bool {
         false
     }
-    fn space(&self) -> (u64, u64) {
-        self.drive.space()
-    }
+    fn space(&self) -> (u64, u64);
 }
 
+#[isthmus_macros::delegate(self.online()?.METHOD(ARGS).await)]
 #[async_trait]
 impl DriveMaintenance for MemoryDrive {
-    async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
-        self.online()?.check_log(after, through).await
-    }
-    async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
-        self.online()?.compact(least_dead).await
-    }
-    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
-        self.online()?.erase_from_log(prefix, segment).await
-    }
-    async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
-        self.online()?.dropped_blobs(from, through, limit).await
-    }
-    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
-        self.online()?.dead_shard_bytes(blob).await
-    }
-    async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error> {
-        self.online()?.unnamed_blobs(folder).await
-    }
-    async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
-        self.online()?.free_blobs(blobs).await
-    }
+    async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error>;
+    async fn compact(&self, least_dead: f64) -> Result<bool, Error>;
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error>;
+    async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error>;
+    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error>;
+    async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error>;
+    async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error>;
     async fn close(&self) {
         self.drive.close().await;
     }

@@ -296,6 +296,7 @@ impl StoreDrive for DriveSlot {
     }
 }
 
+#[isthmus_macros::delegate(self.voter()?.METHOD(ARGS).await)]
 #[async_trait]
 impl DriveRequests for DriveSlot {
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, RequestError> {
@@ -319,18 +320,14 @@ impl DriveRequests for DriveSlot {
     async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), RequestError> {
         self.writer()?.mend_shard(blob, offset, bytes).await
     }
-    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError> {
-        self.voter()?.read_key(bucket, key).await
-    }
+    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError>;
     async fn scan(
         &self,
         bucket: BucketId,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Heads, RequestError> {
-        self.voter()?.scan(bucket, prefix, after, limit).await
-    }
+    ) -> Result<Heads, RequestError>;
     async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError> {
         let drive = self.voter()?;
         drive.monitor().run(Kind::Read, drive.inner().read_newest(bucket, key, also)).await
@@ -341,35 +338,21 @@ impl DriveRequests for DriveSlot {
         key: &str,
         from: Option<Hlc>,
         limit: usize,
-    ) -> Result<OlderVersions, RequestError> {
-        self.voter()?.read_older(bucket, key, from, limit).await
-    }
+    ) -> Result<OlderVersions, RequestError>;
     async fn last_change(
         &self,
         bucket: BucketId,
         key: &str,
         version: VersionId,
-    ) -> Result<Option<Logged>, RequestError> {
-        self.voter()?.last_change(bucket, key, version).await
-    }
-    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError> {
-        self.voter()?.tail(bucket, after, limit).await
-    }
-    async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError> {
-        self.voter()?.needs_blob(blob).await
-    }
+    ) -> Result<Option<Logged>, RequestError>;
+    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError>;
     async fn release_blobs(&self, record: &Record) -> Result<(), RequestError> {
         self.writer()?.release_blobs(record).await
     }
-    async fn refuse_through(&self, ballot: Ballot) -> Result<(), RequestError> {
-        self.voter()?.refuse_through(ballot).await
-    }
-    async fn raise_floor(&self, floor: Ballot) -> Result<(), RequestError> {
-        self.voter()?.raise_floor(floor).await
-    }
-    async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, RequestError> {
-        self.voter()?.forget(floor, versions).await
-    }
+    async fn refuse_through(&self, ballot: Ballot) -> Result<(), RequestError>;
+    async fn raise_floor(&self, floor: Ballot) -> Result<(), RequestError>;
+    async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, RequestError>;
     async fn probe(&self, probe: Probe) -> Result<(), RequestError> {
         self.writer()?.probe(probe).await
     }
@@ -427,29 +410,16 @@ impl DriveMirror for DriveSlot {
     }
 }
 
+#[isthmus_macros::delegate(maintenance_of(&*self.writer()?)?.METHOD(ARGS).await)]
 #[async_trait]
 impl DriveMaintenance for DriveSlot {
-    async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
-        maintenance_of(&*self.writer()?)?.check_log(after, through).await
-    }
-    async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
-        maintenance_of(&*self.writer()?)?.compact(least_dead).await
-    }
-    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
-        maintenance_of(&*self.writer()?)?.erase_from_log(prefix, segment).await
-    }
-    async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
-        maintenance_of(&*self.writer()?)?.dropped_blobs(from, through, limit).await
-    }
-    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
-        maintenance_of(&*self.writer()?)?.dead_shard_bytes(blob).await
-    }
-    async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error> {
-        maintenance_of(&*self.writer()?)?.unnamed_blobs(folder).await
-    }
-    async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
-        maintenance_of(&*self.writer()?)?.free_blobs(blobs).await
-    }
+    async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error>;
+    async fn compact(&self, least_dead: f64) -> Result<bool, Error>;
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error>;
+    async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error>;
+    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error>;
+    async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error>;
+    async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error>;
     async fn close(&self) {
         if let Ok(drive) = self.writer()
             && let Some(maintenance) = drive.maintenance()

@@ -7,53 +7,28 @@ use crate::{
 use async_trait::async_trait;
 use storage_model::version::{Version, VersionId};
 
+#[isthmus_macros::delegate(ExternalStore::METHOD(self, ARGS).await)]
 #[async_trait]
 #[isthmus_macros::outline]
 impl Store for ExternalStore {
-    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        ExternalStore::bucket(self, name).await
-    }
-    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
-        ExternalStore::changes(self, bucket, cursor, limit).await
-    }
-    async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        ExternalStore::head(self, bucket).await
-    }
-    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        ExternalStore::stat(self, bucket, key, id).await
-    }
-    async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
-        ExternalStore::read_version(self, bucket, key, id).await
-    }
-    async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
-        ExternalStore::versions_of(self, bucket, key).await
-    }
+    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error>;
+    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
+    async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
+    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
+    async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error>;
+    async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
     async fn list_versions(
         &self,
         bucket: &str,
         after: Option<(String, VersionId)>,
         limit: usize,
-    ) -> Result<Vec<Version>, Error> {
-        ExternalStore::list_versions(self, bucket, after, limit).await
-    }
-    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
-        ExternalStore::stretch(self, bucket, prefix, after, limit).await
-    }
-    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
-        ExternalStore::register(self, bucket, consumer, keeps_versioning).await
-    }
-    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
-        ExternalStore::commit(self, bucket, consumer, cursor, floor).await
-    }
-    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
-        ExternalStore::deregister(self, bucket, consumer).await
-    }
-    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
-        ExternalStore::consumers(self).await
-    }
-    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
-        ExternalStore::backlog(self, bucket, cursor, interest).await
-    }
+    ) -> Result<Vec<Version>, Error>;
+    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
+    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
+    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
+    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
+    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error>;
+    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
     async fn prepare(&self, bucket: &str, version: &Version) -> Result<Option<Version>, Error> {
         if is_provisional(version) { ExternalStore::prepare(self, bucket, version).await.map(Some) } else { Ok(None) }
     }

@@ -279,37 +279,22 @@ impl DriveMaintenance for NodeDrive {
     }
 }
 
+#[isthmus_macros::delegate(self.mirror.METHOD(ARGS))]
 impl DriveMirror for NodeDrive {
     fn slot(&self) -> usize {
         self.slot
     }
-    fn incarnation(&self) -> Option<Uuid> {
-        self.mirror.incarnation()
-    }
-    fn ceiling(&self) -> Hlc {
-        self.mirror.ceiling()
-    }
+    fn incarnation(&self) -> Option<Uuid>;
+    fn ceiling(&self) -> Hlc;
     fn epoch(&self) -> u64 {
         self.epoch
     }
-    fn standing(&self) -> Membership {
-        self.mirror.standing()
-    }
-    fn count(&self, bucket: BucketId) -> Count {
-        self.mirror.count(bucket)
-    }
-    fn head(&self) -> watch::Receiver<Lsn> {
-        self.mirror.head()
-    }
-    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
-        self.mirror.head_of(bucket)
-    }
-    fn space(&self) -> (u64, u64) {
-        self.mirror.space()
-    }
-    fn is_avoided(&self) -> bool {
-        self.mirror.is_avoided()
-    }
+    fn standing(&self) -> Membership;
+    fn count(&self, bucket: BucketId) -> Count;
+    fn head(&self) -> watch::Receiver<Lsn>;
+    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn>;
+    fn space(&self) -> (u64, u64);
+    fn is_avoided(&self) -> bool;
     fn health(&self) -> DriveStatus {
         let status = self.mirror.health();
         let gone = self.link.ended().or(self.retired());

@@ -59,6 +59,7 @@ impl StoreDrive for WatchedDrive {
     }
 }
 
+#[isthmus_macros::delegate(self.monitor.run(Kind::Read, self.drive.METHOD(ARGS)).await)]
 #[async_trait]
 impl DriveRequests for WatchedDrive {
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, RequestError> {
@@ -71,53 +72,37 @@ impl DriveRequests for WatchedDrive {
     async fn stand(&self, standing: Membership) -> Result<(), RequestError> {
         self.monitor.run(Kind::Other, self.drive.stand(standing)).await
     }
-    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.read_shard(blob, range)).await
-    }
+    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError>;
     async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError> {
         self.monitor.run(Kind::Other, self.drive.shard_bytes(blob)).await
     }
     async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), RequestError> {
         self.monitor.run(Kind::Write, self.drive.mend_shard(blob, offset, bytes)).await
     }
-    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.read_key(bucket, key)).await
-    }
+    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError>;
     async fn scan(
         &self,
         bucket: BucketId,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Heads, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.scan(bucket, prefix, after, limit)).await
-    }
-    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.read_newest(bucket, key, also)).await
-    }
+    ) -> Result<Heads, RequestError>;
+    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError>;
     async fn read_older(
         &self,
         bucket: BucketId,
         key: &str,
         from: Option<Hlc>,
         limit: usize,
-    ) -> Result<OlderVersions, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.read_older(bucket, key, from, limit)).await
-    }
+    ) -> Result<OlderVersions, RequestError>;
     async fn last_change(
         &self,
         bucket: BucketId,
         key: &str,
         version: VersionId,
-    ) -> Result<Option<Logged>, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.last_change(bucket, key, version)).await
-    }
-    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.tail(bucket, after, limit)).await
-    }
-    async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError> {
-        self.monitor.run(Kind::Read, self.drive.needs_blob(blob)).await
-    }
+    ) -> Result<Option<Logged>, RequestError>;
+    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, blob: Uuid) -> Result<bool, RequestError>;
     async fn release_blobs(&self, record: &Record) -> Result<(), RequestError> {
         self.monitor.run(Kind::Other, self.drive.release_blobs(record)).await
     }
@@ -136,34 +121,17 @@ impl DriveRequests for WatchedDrive {
     }
 }
 
+#[isthmus_macros::delegate(self.drive.METHOD(ARGS))]
 impl DriveMirror for WatchedDrive {
-    fn slot(&self) -> usize {
-        self.drive.slot()
-    }
-    fn incarnation(&self) -> Option<Uuid> {
-        self.drive.incarnation()
-    }
-    fn ceiling(&self) -> Hlc {
-        self.drive.ceiling()
-    }
-    fn epoch(&self) -> u64 {
-        self.drive.epoch()
-    }
-    fn standing(&self) -> Membership {
-        self.drive.standing()
-    }
-    fn count(&self, bucket: BucketId) -> Count {
-        self.drive.count(bucket)
-    }
-    fn head(&self) -> watch::Receiver<Lsn> {
-        self.drive.head()
-    }
-    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
-        self.drive.head_of(bucket)
-    }
-    fn space(&self) -> (u64, u64) {
-        self.drive.space()
-    }
+    fn slot(&self) -> usize;
+    fn incarnation(&self) -> Option<Uuid>;
+    fn ceiling(&self) -> Hlc;
+    fn epoch(&self) -> u64;
+    fn standing(&self) -> Membership;
+    fn count(&self, bucket: BucketId) -> Count;
+    fn head(&self) -> watch::Receiver<Lsn>;
+    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn>;
+    fn space(&self) -> (u64, u64);
     fn health(&self) -> DriveStatus {
         let status = self.drive.health();
         let responsiveness = self.monitor.responsiveness.lock();
@@ -179,29 +147,16 @@ impl DriveMirror for WatchedDrive {
     }
 }
 
+#[isthmus_macros::delegate(self.maintain(maintenance_of(&*self.drive)?.METHOD(ARGS)).await)]
 #[async_trait]
 impl DriveMaintenance for WatchedDrive {
-    async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
-        self.maintain(maintenance_of(&*self.drive)?.check_log(after, through)).await
-    }
-    async fn compact(&self, least_dead: f64) -> Result<bool, Error> {
-        self.maintain(maintenance_of(&*self.drive)?.compact(least_dead)).await
-    }
-    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
-        self.maintain(maintenance_of(&*self.drive)?.erase_from_log(prefix, segment)).await
-    }
-    async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
-        self.maintain(maintenance_of(&*self.drive)?.dropped_blobs(from, through, limit)).await
-    }
-    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
-        self.maintain(maintenance_of(&*self.drive)?.dead_shard_bytes(blob)).await
-    }
-    async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error> {
-        self.maintain(maintenance_of(&*self.drive)?.unnamed_blobs(folder)).await
-    }
-    async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error> {
-        self.maintain(maintenance_of(&*self.drive)?.free_blobs(blobs)).await
-    }
+    async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error>;
+    async fn compact(&self, least_dead: f64) -> Result<bool, Error>;
+    async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error>;
+    async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error>;
+    async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error>;
+    async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error>;
+    async fn free_blobs(&self, blobs: Vec<DroppedBlob>) -> Result<(), Error>;
     /// A hung drive is told to close too, but is not waited for. It then recovers as it would after a crash.
     async fn close(&self) {
         let Some(local) = self.drive.maintenance() else { return };
