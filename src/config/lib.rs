@@ -171,12 +171,16 @@ pub fn listed(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// The kind of process that a configuration file is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    Site,
-    Store,
-    Replicator,
+storage_core::word_enum! {
+    /// The kind of process that a configuration file is for.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Role {
+        Site = "site",
+        Store = "store",
+        Replicator = "replicator",
+    }
+    /// The role's name on the command line.
+    pub fn name;
 }
 
 impl Role {
@@ -199,15 +203,6 @@ impl Role {
             Role::Site => file_schema::<site::File>(),
             Role::Store => file_schema::<store::File>(),
             Role::Replicator => file_schema::<replicator::File>(),
-        }
-    }
-
-    /// The role's name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Role::Site => "site",
-            Role::Store => "store",
-            Role::Replicator => "replicator",
         }
     }
 }

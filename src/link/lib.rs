@@ -145,23 +145,16 @@ impl RetryRequest {
     }
 }
 
-/// The result of a successful transfer of a version to the peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Applied,
-    AlreadyPresent,
-    Superseded,
-}
-
-impl Outcome {
-    /// The outcome's name in metrics and traces.
-    pub fn word(self) -> &'static str {
-        match self {
-            Outcome::Applied => "applied",
-            Outcome::AlreadyPresent => "already_present",
-            Outcome::Superseded => "superseded",
-        }
+word_enum! {
+    /// The result of a successful transfer of a version to the peer.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Outcome {
+        Applied = "applied",
+        AlreadyPresent = "already_present",
+        Superseded = "superseded",
     }
+    /// The outcome's name in metrics and traces.
+    pub fn word;
 }
 
 /// Why a push did not succeed.

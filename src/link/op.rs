@@ -2,23 +2,26 @@
 //! labels.
 use storage_model::version::{Hlc, Version, VersionKind};
 
-/// The type of change that a link sends for a version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Op {
-    /// A new object version.
-    Put,
-    /// A delete marker.
-    Marker,
-    /// A permanent delete.
-    Purge,
-    /// A change of tags, retention or legal hold after the version was created.
-    Meta,
+word_enum! {
+    /// The type of change that a link sends for a version.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Op {
+        /// A new object version.
+        Put = "put",
+        /// A delete marker.
+        Marker = "marker",
+        /// A permanent delete.
+        Purge = "purge",
+        /// A change of tags, retention or legal hold after the version was created.
+        Meta = "meta",
+    }
+    /// The label value used in metrics.
+    pub fn word;
+    /// All types of change.
+    pub const ALL;
 }
 
 impl Op {
-    /// All types of change.
-    pub const ALL: [Op; 4] = [Op::Put, Op::Marker, Op::Purge, Op::Meta];
-
     /// Classifies a version by its latest change. For example, an object that was tagged before it was sent is `Meta`.
     pub fn of(version: &Version) -> Self {
         let born = version.birth.as_ref().map_or(Hlc::ZERO, |b| b.order.hlc);
@@ -27,16 +30,6 @@ impl Op {
             _ if version.max_hlc() > born => Op::Meta,
             Some(VersionKind::DeleteMarker) => Op::Marker,
             _ => Op::Put,
-        }
-    }
-
-    /// The label value used in metrics.
-    pub fn word(self) -> &'static str {
-        match self {
-            Op::Put => "put",
-            Op::Marker => "marker",
-            Op::Purge => "purge",
-            Op::Meta => "meta",
         }
     }
 }

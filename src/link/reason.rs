@@ -2,66 +2,43 @@
 //! human-readable message.
 use std::fmt;
 
-/// The reason code for a replication failure. The codes are stored in journals and sent to peers, so their meanings
-/// must never change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Reason {
-    /// The peer does not allow the write: it has no Peer resource for this site, or no `inbound` entry there permits the write.
-    Grant,
-    /// The bucket does not exist at the peer.
-    Bucket,
-    /// The destination rejects this version permanently.
-    Rejected,
-    /// The destination is temporarily unable to accept the version, because of its drives, journal, free space or a
-    /// timeout.
-    Unavailable,
-    /// The object data failed its checksum on arrival.
-    Digest,
-    /// The local store cannot return the version.
-    OwnStore,
-    /// The version's timestamp is too far ahead of the peer's clock.
-    ClockAhead,
-    /// An older version of the same key must be sent first.
-    Order,
-    /// A failover drill has disconnected the link.
-    Drill,
-    /// The reason is unknown, for example because an older release did not record it.
-    #[default]
-    Other,
+word_enum! {
+    /// The reason code for a replication failure. The codes are stored in journals and sent to peers, so their meanings
+    /// must never change.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Reason {
+        /// The peer does not allow the write: it has no Peer resource for this site, or no `inbound` entry there permits the write.
+        Grant = "grant",
+        /// The bucket does not exist at the peer.
+        Bucket = "bucket",
+        /// The destination rejects this version permanently.
+        Rejected = "rejected",
+        /// The destination is temporarily unable to accept the version, because of its drives, journal, free space or a
+        /// timeout.
+        Unavailable = "unavailable",
+        /// The object data failed its checksum on arrival.
+        Digest = "digest",
+        /// The local store cannot return the version.
+        OwnStore = "own_store",
+        /// The version's timestamp is too far ahead of the peer's clock.
+        ClockAhead = "clock_ahead",
+        /// An older version of the same key must be sent first.
+        Order = "order",
+        /// A failover drill has disconnected the link.
+        Drill = "drill",
+        /// The reason is unknown, for example because an older release did not record it.
+        #[default]
+        Other = "other",
+    }
+    /// The reason code as written in journals, frames and metrics.
+    pub fn word;
+    /// All reason codes.
+    pub const ALL;
 }
 
 impl Reason {
-    /// All reason codes.
-    pub const ALL: [Reason; 10] = [
-        Reason::Grant,
-        Reason::Bucket,
-        Reason::Rejected,
-        Reason::Unavailable,
-        Reason::Digest,
-        Reason::OwnStore,
-        Reason::ClockAhead,
-        Reason::Order,
-        Reason::Drill,
-        Reason::Other,
-    ];
     /// The reasons for which a version can be parked. The others resolve without manual action.
     pub const PARK: [Reason; 5] = [Reason::Grant, Reason::Bucket, Reason::Rejected, Reason::OwnStore, Reason::Other];
-
-    /// The reason code as written in journals, frames and metrics.
-    pub fn word(self) -> &'static str {
-        match self {
-            Reason::Grant => "grant",
-            Reason::Bucket => "bucket",
-            Reason::Rejected => "rejected",
-            Reason::Unavailable => "unavailable",
-            Reason::Digest => "digest",
-            Reason::OwnStore => "own_store",
-            Reason::ClockAhead => "clock_ahead",
-            Reason::Order => "order",
-            Reason::Drill => "drill",
-            Reason::Other => "other",
-        }
-    }
 
     /// Parses a reason code. An unknown code from a newer release becomes [`Reason::Other`].
     pub fn of(word: &str) -> Self {

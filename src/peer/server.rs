@@ -95,65 +95,37 @@ pub struct KnownPeer {
 /// Looks up a peer by the URI in its certificate. Returns `None` if no active Peer resource matches or the peer is suspended.
 pub type Resolver = Arc<dyn Fn(&str) -> Option<KnownPeer> + Send + Sync>;
 
-/// Why the peer listener rejected a connection or frame. Used as a metric label.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Refusal {
-    /// The TLS handshake failed because the client certificate was missing, expired or signed by an untrusted CA.
-    Certificate,
-    /// The certificate does not contain exactly one URI.
-    Name,
-    /// The URI in the client certificate matches no Peer resource.
-    UnknownPeer,
-    /// The site ID in Hello does not match the certificate.
-    ForgedSite,
-    /// The client and this site have no protocol version in common.
-    ProtocolVersion,
-    /// The handshake failed or timed out before a valid Hello.
-    Handshake,
-    /// The listener has reached its connection limit.
-    ConnectionLimit,
-    /// A frame exceeded the size limit.
-    Oversized,
-    /// A frame could not be decoded.
-    Malformed,
-    /// The peer violated the protocol's rules for flow control, streams or frame order.
-    Protocol,
-    /// A frame of an unknown type was skipped; the connection continues.
-    UnknownFrame,
-}
-
-impl Refusal {
-    /// All rejection reasons, in declaration order.
-    pub const ALL: [Refusal; 11] = [
-        Refusal::Certificate,
-        Refusal::Name,
-        Refusal::UnknownPeer,
-        Refusal::ForgedSite,
-        Refusal::ProtocolVersion,
-        Refusal::Handshake,
-        Refusal::ConnectionLimit,
-        Refusal::Oversized,
-        Refusal::Malformed,
-        Refusal::Protocol,
-        Refusal::UnknownFrame,
-    ];
-
-    /// The reason's metric label value.
-    pub fn label(self) -> &'static str {
-        match self {
-            Refusal::Certificate => "certificate",
-            Refusal::Name => "name",
-            Refusal::UnknownPeer => "unknown_peer",
-            Refusal::ForgedSite => "forged_site",
-            Refusal::ProtocolVersion => "protocol_version",
-            Refusal::Handshake => "handshake",
-            Refusal::ConnectionLimit => "connection_limit",
-            Refusal::Oversized => "oversized",
-            Refusal::Malformed => "malformed",
-            Refusal::Protocol => "protocol",
-            Refusal::UnknownFrame => "unknown_frame",
-        }
+storage_core::word_enum! {
+    /// Why the peer listener rejected a connection or frame. Used as a metric label.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Refusal {
+        /// The TLS handshake failed because the client certificate was missing, expired or signed by an untrusted CA.
+        Certificate = "certificate",
+        /// The certificate does not contain exactly one URI.
+        Name = "name",
+        /// The URI in the client certificate matches no Peer resource.
+        UnknownPeer = "unknown_peer",
+        /// The site ID in Hello does not match the certificate.
+        ForgedSite = "forged_site",
+        /// The client and this site have no protocol version in common.
+        ProtocolVersion = "protocol_version",
+        /// The handshake failed or timed out before a valid Hello.
+        Handshake = "handshake",
+        /// The listener has reached its connection limit.
+        ConnectionLimit = "connection_limit",
+        /// A frame exceeded the size limit.
+        Oversized = "oversized",
+        /// A frame could not be decoded.
+        Malformed = "malformed",
+        /// The peer violated the protocol's rules for flow control, streams or frame order.
+        Protocol = "protocol",
+        /// A frame of an unknown type was skipped; the connection continues.
+        UnknownFrame = "unknown_frame",
     }
+    /// The reason's metric label value.
+    pub fn label;
+    /// All rejection reasons, in declaration order.
+    pub const ALL;
 }
 
 /// The listener's counters, for `telemetry/metrics.rs`.

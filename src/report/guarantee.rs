@@ -172,27 +172,20 @@ impl OptionState {
     }
 }
 
-/// How an operator moves the role of the deciding site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum RoleMove {
-    /// From this site to the peer. All sites must be reachable.
-    HandOver,
-    /// From the peer to this site. All sites must be reachable.
-    TakeOver,
-    /// To this site, without the sites that are unreachable.
-    Force,
-}
-
-impl RoleMove {
-    /// The name in requests.
-    pub fn name(self) -> &'static str {
-        match self {
-            RoleMove::HandOver => "hand-over",
-            RoleMove::TakeOver => "take-over",
-            RoleMove::Force => "force",
-        }
+word_enum! {
+    /// How an operator moves the role of the deciding site.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum RoleMove {
+        /// From this site to the peer. All sites must be reachable.
+        HandOver = "hand-over",
+        /// From the peer to this site. All sites must be reachable.
+        TakeOver = "take-over",
+        /// To this site, without the sites that are unreachable.
+        Force = "force",
     }
+    /// The name in requests.
+    pub fn name;
 }
 
 /// The result of a command that moves the role of one rule.

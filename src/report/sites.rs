@@ -48,17 +48,20 @@ pub struct SiteView {
     pub roles: BTreeMap<String, String>,
 }
 
-/// The verdict on one site.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Health {
-    Healthy,
-    Degraded,
-    /// The peer is an S3 store that answers, but reports nothing about itself.
-    External,
-    #[default]
-    #[serde(other)]
-    Unknown,
+word_enum! {
+    /// The verdict on one site.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Health {
+        Healthy = "healthy",
+        Degraded = "degraded",
+        /// The peer is an S3 store that answers, but reports nothing about itself.
+        External = "external",
+        #[default]
+        #[serde(other)]
+        Unknown = "unknown",
+    }
+    pub fn name;
 }
 
 /// The replication from one site to another, over all links. A figure is absent if it is unknown for any link.
@@ -81,29 +84,21 @@ pub struct Flow {
     pub accounts_lag_seconds: Option<f64>,
 }
 
-/// The state of the worst link in one direction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum FlowState {
-    /// The existing objects have been sent, and the lag is at most 5 seconds.
-    Current,
-    Behind,
-    /// A link cannot send, or holds versions that need manual action.
-    Stalled,
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
-
-impl Health {
-    pub fn name(self) -> &'static str {
-        match self {
-            Health::Healthy => "healthy",
-            Health::Degraded => "degraded",
-            Health::External => "external",
-            Health::Unknown => "unknown",
-        }
+word_enum! {
+    /// The state of the worst link in one direction.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
+    pub enum FlowState {
+        /// The existing objects have been sent, and the lag is at most 5 seconds.
+        Current = "current",
+        Behind = "behind",
+        /// A link cannot send, or holds versions that need manual action.
+        Stalled = "stalled",
+        #[default]
+        #[serde(other)]
+        Unknown = "unknown",
     }
+    pub fn name;
 }
 
 impl FlowState {
@@ -116,15 +111,6 @@ impl FlowState {
             None => FlowState::Unknown,
             Some(lag) if is_copying || lag > CURRENT_LAG_MAX_SECONDS => FlowState::Behind,
             Some(_) => FlowState::Current,
-        }
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            FlowState::Current => "current",
-            FlowState::Behind => "behind",
-            FlowState::Stalled => "stalled",
-            FlowState::Unknown => "unknown",
         }
     }
 }

@@ -14,4 +14,6 @@ pub mod https;
 pub mod rfc2047;
 pub mod shutdown;
 
+pub use storage_core::word_enum;
+
 const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus")];

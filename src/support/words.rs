@@ -3,35 +3,6 @@
 #[macro_use]
 pub mod terminal;
 
-/// Defines an enum whose values are serialized as fixed words. The serialized fields stay strings, so that a release can
-/// read and pass on a word that a later one has added.
-#[macro_export]
-macro_rules! word_enum {
-    ($(#[$meta:meta])* $vis:vis enum $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
-        $(#[$meta])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        $vis enum $name { $($(#[$doc])* $variant,)+ }
-
-        impl $name {
-            /// The serialized form.
-            pub const fn word(self) -> &'static str {
-                match self { $(Self::$variant => $word,)+ }
-            }
-
-            /// Parses the serialized form. Returns `None` for a word that this release does not know.
-            pub fn parse(word: &str) -> Option<Self> {
-                match word { $($word => Some(Self::$variant),)+ _ => None }
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(value: $name) -> String {
-                value.word().into()
-            }
-        }
-    };
-}
-
 /// Formats a duration, such as `0.4s` or `4m12s`.
 pub fn seconds(value: f64) -> String {
     if value < 60.0 {

@@ -6,23 +6,16 @@ mod store;
 
 use std::fmt::Write;
 
-/// Type of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    Gauge,
-    Counter,
-    Histogram,
-}
-
-impl Kind {
-    /// Returns the type's name in OpenMetrics.
-    pub fn word(self) -> &'static str {
-        match self {
-            Kind::Gauge => "gauge",
-            Kind::Counter => "counter",
-            Kind::Histogram => "histogram",
-        }
+storage_core::word_enum! {
+    /// Type of a metric.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Kind {
+        Gauge = "gauge",
+        Counter = "counter",
+        Histogram = "histogram",
     }
+    /// Returns the type's name in OpenMetrics.
+    pub fn word;
 }
 
 /// A catalogue entry for one metric, or for several related metrics that share a description.

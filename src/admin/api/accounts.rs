@@ -50,27 +50,18 @@ pub const ALL: &[&str] = &[
     LIST_KEYS,
 ];
 
-/// The kind of thing that a request is about.
-#[derive(Clone, Copy)]
-enum Kind {
-    User,
-    Group,
-    Policy,
-    Key,
-    /// Where imported accounts come from.
-    Source,
-}
-
-impl Kind {
-    fn name(self) -> &'static str {
-        match self {
-            Kind::User => "user",
-            Kind::Group => "group",
-            Kind::Policy => "policy",
-            Kind::Key => "key",
-            Kind::Source => "source",
-        }
+word_enum! {
+    /// The kind of thing that a request is about.
+    #[derive(Clone, Copy)]
+    enum Kind {
+        User = "user",
+        Group = "group",
+        Policy = "policy",
+        Key = "key",
+        /// Where imported accounts come from.
+        Source = "source",
     }
+    fn name;
 }
 
 fn subject(request: &AccountRequest) -> Option<(Kind, &str)> {

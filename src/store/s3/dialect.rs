@@ -9,13 +9,17 @@
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use storage_model::version::{Hlc, Version, VersionId};
 
-/// The kind of S3 server that a target is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
-    Aws,
-    MinIO,
-    RustFs,
-    Ceph,
+storage_core::word_enum! {
+    /// The kind of S3 server that a target is.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Dialect {
+        Aws = "AWS",
+        MinIO = "MinIO",
+        RustFs = "RustFS",
+        Ceph = "Ceph",
+    }
+    /// Returns the dialect's display name.
+    pub fn name;
 }
 
 /// The vendor-specific headers and query parameters to add to a request.
@@ -43,16 +47,6 @@ pub enum Ask {
 }
 
 impl Dialect {
-    /// Returns the dialect's display name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Dialect::Aws => "AWS",
-            Dialect::MinIO => "MinIO",
-            Dialect::RustFs => "RustFS",
-            Dialect::Ceph => "Ceph",
-        }
-    }
-
     /// Whether the target preserves the source's version IDs instead of assigning its own.
     pub fn keeps_ids(self) -> bool {
         self != Dialect::Aws

@@ -20,6 +20,7 @@ pub mod seal;
 pub mod shared_buckets;
 pub mod team_buckets;
 pub mod trace;
+mod words;
 pub mod worker;
 
 const LOG_TARGETS: crate::log::Targets = &[("", "storage_engine")];

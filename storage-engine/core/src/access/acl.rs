@@ -6,44 +6,44 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of grants in one ACL, as in S3.
 pub const GRANTS_MAX: usize = 100;
 
-/// The permission that an ACL grant gives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Permission {
-    Read,
-    Write,
-    ReadAcp,
-    WriteAcp,
-    FullControl,
+crate::word_enum! {
+    /// The permission that an ACL grant gives.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+    pub enum Permission {
+        Read = "READ",
+        Write = "WRITE",
+        ReadAcp = "READ_ACP",
+        WriteAcp = "WRITE_ACP",
+        FullControl = "FULL_CONTROL",
+    }
+    /// Returns the S3 name of this permission, such as `FULL_CONTROL`.
+    pub fn name;
+    pub const ALL;
 }
 
-/// The S3 Object Ownership setting of a bucket: it determines who owns new objects and whether ACLs are enabled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ownership {
-    /// The bucket owner owns every object, and ACLs are disabled. This is the default.
-    #[default]
-    #[serde(rename = "BucketOwnerEnforced")]
-    Enforced,
-    /// The uploader owns an object, unless the upload gives the bucket owner full control.
-    #[serde(rename = "BucketOwnerPreferred")]
-    Preferred,
-    #[serde(rename = "ObjectWriter")]
-    Writer,
-    /// The bucket's ownership controls were deleted. It behaves like `ObjectWriter`, but the S3 API reports no controls.
-    #[serde(skip)]
-    Unsaid,
+crate::word_enum! {
+    /// The S3 Object Ownership setting of a bucket: it determines who owns new objects and whether ACLs are enabled.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum Ownership {
+        /// The bucket owner owns every object, and ACLs are disabled. This is the default.
+        #[default]
+        #[serde(rename = "BucketOwnerEnforced")]
+        Enforced = "BucketOwnerEnforced",
+        /// The uploader owns an object, unless the upload gives the bucket owner full control.
+        #[serde(rename = "BucketOwnerPreferred")]
+        Preferred = "BucketOwnerPreferred",
+        #[serde(rename = "ObjectWriter")]
+        Writer = "ObjectWriter",
+        /// The bucket's ownership controls were deleted. It behaves like `ObjectWriter`, but the S3 API reports no controls.
+        #[serde(skip)]
+        Unsaid = "",
+    }
+    /// Returns the S3 name of this setting, such as `BucketOwnerEnforced`.
+    pub fn name;
 }
 
 impl Ownership {
-    /// Returns the S3 name of this setting, such as `BucketOwnerEnforced`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Ownership::Enforced => "BucketOwnerEnforced",
-            Ownership::Preferred => "BucketOwnerPreferred",
-            Ownership::Writer => "ObjectWriter",
-            Ownership::Unsaid => "",
-        }
-    }
     /// Parses an S3 Object Ownership value. Returns `None` if the name is unknown.
     pub fn named(name: &str) -> Option<Ownership> {
         let all = [Ownership::Enforced, Ownership::Preferred, Ownership::Writer];
@@ -86,19 +86,6 @@ pub struct Acl {
 pub static PRIVATE: Acl = Acl { owner: None, grants: Vec::new() };
 
 impl Permission {
-    pub const ALL: [Permission; 5] =
-        [Permission::Read, Permission::Write, Permission::ReadAcp, Permission::WriteAcp, Permission::FullControl];
-
-    /// Returns the S3 name of this permission, such as `FULL_CONTROL`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Permission::Read => "READ",
-            Permission::Write => "WRITE",
-            Permission::ReadAcp => "READ_ACP",
-            Permission::WriteAcp => "WRITE_ACP",
-            Permission::FullControl => "FULL_CONTROL",
-        }
-    }
     /// Parses an S3 permission name. Returns `None` if the name is unknown.
     pub fn named(name: &str) -> Option<Permission> {
         Permission::ALL.into_iter().find(|permission| permission.name() == name)

@@ -21,30 +21,22 @@ const SKEW_MAX_MILLIS: u64 = 60_000;
 /// The replication destinations of each bucket that has any, by bucket name.
 pub type Destinations = BTreeMap<String, Vec<Destination>>;
 
-/// The value of the `x-amz-replication-status` header. With several destinations, the variant that is declared last
-/// takes precedence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ReplicationStatus {
-    /// The version is a replica of one that was written at another store.
-    Replica,
-    /// The destination has the version in its present state.
-    Completed,
-    /// The destination is not known to have the version in its present state.
-    Pending,
-    /// Replication of the version has failed. It is not sent again until an operator requests a retry.
-    Failed,
-}
-
-impl ReplicationStatus {
-    /// Returns the status as it appears in the S3 header.
-    pub fn name(self) -> &'static str {
-        match self {
-            ReplicationStatus::Replica => "REPLICA",
-            ReplicationStatus::Completed => "COMPLETED",
-            ReplicationStatus::Pending => "PENDING",
-            ReplicationStatus::Failed => "FAILED",
-        }
+crate::word_enum! {
+    /// The value of the `x-amz-replication-status` header. With several destinations, the variant that is declared last
+    /// takes precedence.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum ReplicationStatus {
+        /// The version is a replica of one that was written at another store.
+        Replica = "REPLICA",
+        /// The destination has the version in its present state.
+        Completed = "COMPLETED",
+        /// The destination is not known to have the version in its present state.
+        Pending = "PENDING",
+        /// Replication of the version has failed. It is not sent again until an operator requests a retry.
+        Failed = "FAILED",
     }
+    /// Returns the status as it appears in the S3 header.
+    pub fn name;
 }
 
 /// A filter that matches versions by key prefix and tags. A version must have all of the tags.

@@ -10,55 +10,39 @@ pub const TOMBSTONES_MAX: usize = 256;
 /// Bucket IDs, each with a generation. A tombstone deletes every generation up to its own, so a higher one undoes it.
 pub type Generations = BTreeMap<String, u64>;
 
-/// A setting that sites can share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Setting {
-    Owner,
-    /// The [`Team`] to which the bucket belongs, as JSON.
-    Team,
-    /// Whether Object Lock is enabled. It is never removed.
-    Lock,
-    Retention,
-    Encryption,
-    Quota,
-    Policy,
-    PublicAccess,
-    Ownership,
-    Acl,
-    /// The lifecycle rules without their transitions.
-    Expiry,
-    Tags,
-    Cors,
-    /// A setting of a later release, which is ignored.
-    #[serde(other)]
-    Unknown,
+crate::word_enum! {
+    /// A setting that sites can share.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Setting {
+        Owner = "owner",
+        /// The [`Team`] to which the bucket belongs, as JSON.
+        Team = "team",
+        /// Whether Object Lock is enabled. It is never removed.
+        Lock = "Object Lock",
+        Retention = "default retention",
+        Encryption = "default encryption",
+        Quota = "quota",
+        Policy = "policy",
+        PublicAccess = "public access block",
+        Ownership = "ownership controls",
+        Acl = "ACL",
+        /// The lifecycle rules without their transitions.
+        Expiry = "expiry rules",
+        Tags = "tags",
+        Cors = "CORS",
+        /// A setting of a later release, which is ignored.
+        #[serde(other)]
+        Unknown = "unknown setting",
+    }
+    /// Returns the setting's name in messages.
+    pub fn name;
 }
 
 impl Setting {
     /// Whether a new copy of a bucket gets this setting even between sites that do not share settings.
     pub fn is_initial(self) -> bool {
         matches!(self, Setting::Owner | Setting::Team | Setting::Lock | Setting::Retention | Setting::Encryption)
-    }
-
-    /// Returns the setting's name in messages.
-    pub fn name(self) -> &'static str {
-        match self {
-            Setting::Owner => "owner",
-            Setting::Team => "team",
-            Setting::Lock => "Object Lock",
-            Setting::Retention => "default retention",
-            Setting::Encryption => "default encryption",
-            Setting::Quota => "quota",
-            Setting::Policy => "policy",
-            Setting::PublicAccess => "public access block",
-            Setting::Ownership => "ownership controls",
-            Setting::Acl => "ACL",
-            Setting::Expiry => "expiry rules",
-            Setting::Tags => "tags",
-            Setting::Cors => "CORS",
-            Setting::Unknown => "unknown setting",
-        }
     }
 }
 

@@ -111,32 +111,25 @@ pub struct Refusal {
     pub message: String,
 }
 
-/// The kind of a [`Refusal`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reason {
-    /// The name is somebody else's, or another claim has the bucket.
-    BucketConflict,
-    /// The name is invalid, reserved or outside the class's prefix, or the claim is bound to another bucket.
-    InvalidBucketName,
-    QuotaExceeded,
-    InvalidSetting,
-    /// The claim may have been applied in part. Repeat the request.
-    #[serde(other)]
-    StoreUnavailable,
+crate::word_enum! {
+    /// The kind of a [`Refusal`].
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum Reason {
+        /// The name is somebody else's, or another claim has the bucket.
+        BucketConflict = "BucketConflict",
+        /// The name is invalid, reserved or outside the class's prefix, or the claim is bound to another bucket.
+        InvalidBucketName = "InvalidBucketName",
+        QuotaExceeded = "QuotaExceeded",
+        InvalidSetting = "InvalidSetting",
+        /// The claim may have been applied in part. Repeat the request.
+        #[serde(other)]
+        StoreUnavailable = "StoreUnavailable",
+    }
+    /// Returns the reason code for conditions.
+    pub fn name;
 }
 
 impl Reason {
-    /// Returns the reason code for conditions.
-    pub fn name(self) -> &'static str {
-        match self {
-            Reason::BucketConflict => "BucketConflict",
-            Reason::InvalidBucketName => "InvalidBucketName",
-            Reason::QuotaExceeded => "QuotaExceeded",
-            Reason::InvalidSetting => "InvalidSetting",
-            Reason::StoreUnavailable => "StoreUnavailable",
-        }
-    }
-
     #[doc(hidden)]
     pub fn because(self, message: impl ToString) -> Refusal {
         Refusal { reason: self, message: message.to_string() }

@@ -12,43 +12,31 @@ pub(super) const STALLED_AFTER: Duration = Duration::from_secs(600);
 /// The longest error message that is kept. It has space for an object key of the maximum length.
 pub(super) const ERROR_BYTES_MAX: usize = 2048;
 
-/// What a worker is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum WorkerState {
-    /// The worker has not completed a pass yet, or its last pass was postponed.
-    Waiting,
-    /// A pass is running.
-    Busy,
-    /// The last pass succeeded.
-    Idle,
-    /// The last pass failed, or the running pass has had an error.
-    Failing,
-    /// The worker had a single task and has completed it.
-    Done,
-    /// The worker's loop has ended, was cancelled or has panicked.
-    Stopped,
-    /// A pass is running, but has reported no new progress for 10 minutes. It hangs, or has a very long step.
-    Stalled,
-    /// A state that a newer release reported.
-    #[serde(other)]
-    Unknown,
-}
-
-impl WorkerState {
-    /// Returns the name of the state, as it appears in JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            WorkerState::Waiting => "waiting",
-            WorkerState::Busy => "busy",
-            WorkerState::Idle => "idle",
-            WorkerState::Failing => "failing",
-            WorkerState::Done => "done",
-            WorkerState::Stopped => "stopped",
-            WorkerState::Stalled => "stalled",
-            WorkerState::Unknown => "unknown",
-        }
+crate::word_enum! {
+    /// What a worker is doing.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "lowercase")]
+    pub enum WorkerState {
+        /// The worker has not completed a pass yet, or its last pass was postponed.
+        Waiting = "waiting",
+        /// A pass is running.
+        Busy = "busy",
+        /// The last pass succeeded.
+        Idle = "idle",
+        /// The last pass failed, or the running pass has had an error.
+        Failing = "failing",
+        /// The worker had a single task and has completed it.
+        Done = "done",
+        /// The worker's loop has ended, was cancelled or has panicked.
+        Stopped = "stopped",
+        /// A pass is running, but has reported no new progress for 10 minutes. It hangs, or has a very long step.
+        Stalled = "stalled",
+        /// A state that a newer release reported.
+        #[serde(other)]
+        Unknown = "unknown",
     }
+    /// Returns the name of the state, as it appears in JSON.
+    pub fn name;
 }
 
 /// A snapshot of one worker.

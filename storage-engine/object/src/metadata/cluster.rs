@@ -59,44 +59,32 @@ pub struct NodeReport {
     pub problems: Vec<String>,
 }
 
-/// What a node does in its store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum NodeRole {
-    /// It coordinates all requests.
-    Primary,
-    /// It serves its drives, and forwards requests to the primary.
-    Follower,
-    /// It has no primary, and serves reads if it reaches enough drives.
-    ReadOnly,
-    /// It is starting, or waiting for an election.
-    Waiting,
-    /// It answers, but its configuration, store or release does not match.
-    Refused,
-    /// It does not answer.
-    Down,
-    /// Its pool has been removed, and nothing depends on it. It can be switched off.
-    Removed,
-    /// A later release has reported a role that this one does not know.
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
-
-impl NodeRole {
-    /// Returns the role's name in reports and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            NodeRole::Primary => "primary",
-            NodeRole::Follower => "follower",
-            NodeRole::ReadOnly => "read-only",
-            NodeRole::Waiting => "waiting",
-            NodeRole::Refused => "refused",
-            NodeRole::Down => "down",
-            NodeRole::Removed => "removed",
-            NodeRole::Unknown => "unknown",
-        }
+storage_core::word_enum! {
+    /// What a node does in its store.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum NodeRole {
+        /// It coordinates all requests.
+        Primary = "primary",
+        /// It serves its drives, and forwards requests to the primary.
+        Follower = "follower",
+        /// It has no primary, and serves reads if it reaches enough drives.
+        ReadOnly = "read-only",
+        /// It is starting, or waiting for an election.
+        Waiting = "waiting",
+        /// It answers, but its configuration, store or release does not match.
+        Refused = "refused",
+        /// It does not answer.
+        Down = "down",
+        /// Its pool has been removed, and nothing depends on it. It can be switched off.
+        Removed = "removed",
+        /// A later release has reported a role that this one does not know.
+        #[default]
+        #[serde(other)]
+        Unknown = "unknown",
     }
+    /// Returns the role's name in reports and metrics.
+    pub fn name;
 }
 
 /// The nodes and drive locations of the store.

@@ -1,23 +1,27 @@
 //! The events that this store sends, by the names that S3 gives them. Pure.
 
-/// The type of an S3 event, such as `ObjectCreated:Put`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EventName {
-    CreatedPut,
-    CreatedPost,
-    CreatedCopy,
-    CreatedInParts,
-    RemovedForGood,
-    RemovedByMarker,
-    TagsPut,
-    TagsDeleted,
-    AccessListPut,
-    ExpiredForGood,
-    ExpiredByMarker,
-    /// MinIO's name for `TagsPut`.
-    MinioTagsPut,
-    /// MinIO's name for `TagsDeleted`.
-    MinioTagsDeleted,
+storage_core::word_enum! {
+    /// The type of an S3 event, such as `ObjectCreated:Put`.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum EventName {
+        CreatedPut = "ObjectCreated:Put",
+        CreatedPost = "ObjectCreated:Post",
+        CreatedCopy = "ObjectCreated:Copy",
+        CreatedInParts = "ObjectCreated:CompleteMultipartUpload",
+        RemovedForGood = "ObjectRemoved:Delete",
+        RemovedByMarker = "ObjectRemoved:DeleteMarkerCreated",
+        TagsPut = "ObjectTagging:Put",
+        TagsDeleted = "ObjectTagging:Delete",
+        AccessListPut = "ObjectAcl:Put",
+        ExpiredForGood = "LifecycleExpiration:Delete",
+        ExpiredByMarker = "LifecycleExpiration:DeleteMarkerCreated",
+        /// MinIO's name for `TagsPut`.
+        MinioTagsPut = "ObjectCreated:PutTagging",
+        /// MinIO's name for `TagsDeleted`.
+        MinioTagsDeleted = "ObjectCreated:DeleteTagging",
+    }
+    /// Returns the name used in event records. Notification configurations prefix it with `s3:`.
+    pub fn as_str;
 }
 
 impl EventName {
@@ -35,25 +39,6 @@ impl EventName {
         EventName::ExpiredForGood,
         EventName::ExpiredByMarker,
     ];
-
-    /// Returns the name used in event records. Notification configurations prefix it with `s3:`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            EventName::CreatedPut => "ObjectCreated:Put",
-            EventName::CreatedPost => "ObjectCreated:Post",
-            EventName::CreatedCopy => "ObjectCreated:Copy",
-            EventName::CreatedInParts => "ObjectCreated:CompleteMultipartUpload",
-            EventName::RemovedForGood => "ObjectRemoved:Delete",
-            EventName::RemovedByMarker => "ObjectRemoved:DeleteMarkerCreated",
-            EventName::TagsPut => "ObjectTagging:Put",
-            EventName::TagsDeleted => "ObjectTagging:Delete",
-            EventName::AccessListPut => "ObjectAcl:Put",
-            EventName::ExpiredForGood => "LifecycleExpiration:Delete",
-            EventName::ExpiredByMarker => "LifecycleExpiration:DeleteMarkerCreated",
-            EventName::MinioTagsPut => "ObjectCreated:PutTagging",
-            EventName::MinioTagsDeleted => "ObjectCreated:DeleteTagging",
-        }
-    }
 
     /// Returns the type under which MinIO reports this event.
     pub fn in_minio(self) -> EventName {

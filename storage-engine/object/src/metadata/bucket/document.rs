@@ -18,51 +18,28 @@ pub const TEXT_BYTES_MAX: usize = 512 << 10;
 /// Computes the new text of a bucket configuration from the old text. `None` means that it is not set.
 pub type EditText<'a> = &'a (dyn Fn(Option<&str>) -> Option<String> + Sync);
 
-/// The types of bucket configuration, such as CORS, lifecycle and policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DocumentKind {
-    Tags,
-    Cors,
-    Lifecycle,
-    Policy,
-    PublicAccess,
-    Acl,
-    Ownership,
-    Notifications,
-    Inventories,
-    RequestMetrics,
+storage_core::word_enum! {
+    /// The types of bucket configuration, such as CORS, lifecycle and policy.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum DocumentKind {
+        Tags = "tags",
+        Cors = "cors",
+        Lifecycle = "lifecycle",
+        Policy = "policy",
+        PublicAccess = "public-access",
+        Acl = "acl",
+        Ownership = "ownership",
+        Notifications = "notifications",
+        Inventories = "inventories",
+        RequestMetrics = "request-metrics",
+    }
+    /// Returns the type's name, as used in system object keys and on the wire.
+    pub fn name;
+    /// All types of bucket configuration.
+    pub const ALL;
 }
 
 impl DocumentKind {
-    /// All types of bucket configuration.
-    pub const ALL: [DocumentKind; 10] = [
-        DocumentKind::Tags,
-        DocumentKind::Cors,
-        DocumentKind::Lifecycle,
-        DocumentKind::Policy,
-        DocumentKind::PublicAccess,
-        DocumentKind::Acl,
-        DocumentKind::Ownership,
-        DocumentKind::Notifications,
-        DocumentKind::Inventories,
-        DocumentKind::RequestMetrics,
-    ];
-
-    /// Returns the type's name, as used in system object keys and on the wire.
-    pub fn name(self) -> &'static str {
-        match self {
-            DocumentKind::Tags => "tags",
-            DocumentKind::Cors => "cors",
-            DocumentKind::Lifecycle => "lifecycle",
-            DocumentKind::Policy => "policy",
-            DocumentKind::PublicAccess => "public-access",
-            DocumentKind::Acl => "acl",
-            DocumentKind::Ownership => "ownership",
-            DocumentKind::Notifications => "notifications",
-            DocumentKind::Inventories => "inventories",
-            DocumentKind::RequestMetrics => "request-metrics",
-        }
-    }
     /// Looks up a configuration type by its name.
     pub fn named(name: &str) -> Option<DocumentKind> {
         DocumentKind::ALL.into_iter().find(|kind| kind.name() == name)

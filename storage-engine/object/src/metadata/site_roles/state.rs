@@ -4,37 +4,29 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::bucket_pattern;
 
-/// What a site does with the writes of clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "SiteRole")]
-pub enum Role {
-    /// The site accepts writes.
-    #[default]
-    Active,
-    /// The site hands over to another one, and holds writes until the switch has ended.
-    Leaving,
-    /// The site takes over from another one, and holds writes until the switch has ended.
-    Arriving,
-    /// The site holds writes until its peers have confirmed its role.
-    Unconfirmed,
-    /// The site refuses writes.
-    Standby,
+storage_core::word_enum! {
+    /// What a site does with the writes of clients.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
+    #[schemars(rename = "SiteRole")]
+    pub enum Role {
+        /// The site accepts writes.
+        #[default]
+        Active = "active",
+        /// The site hands over to another one, and holds writes until the switch has ended.
+        Leaving = "leaving",
+        /// The site takes over from another one, and holds writes until the switch has ended.
+        Arriving = "arriving",
+        /// The site holds writes until its peers have confirmed its role.
+        Unconfirmed = "unconfirmed",
+        /// The site refuses writes.
+        Standby = "standby",
+    }
+    pub fn name;
+    pub const ALL;
 }
 
 impl Role {
-    pub const ALL: [Role; 5] = [Role::Active, Role::Leaving, Role::Arriving, Role::Unconfirmed, Role::Standby];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Role::Active => "active",
-            Role::Leaving => "leaving",
-            Role::Arriving => "arriving",
-            Role::Unconfirmed => "unconfirmed",
-            Role::Standby => "standby",
-        }
-    }
-
     /// Whether a balancer should send clients here. Both ends of a switch qualify, so that it always has a backend.
     pub fn takes_clients(self) -> bool {
         self <= Role::Arriving

@@ -81,29 +81,20 @@ pub struct EncryptionSetting {
     pub uses_bucket_key: bool,
 }
 
-/// A setting that is copied to another bucket on request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Copyable {
-    Policy,
-    Lifecycle,
-    Cors,
-    Tags,
-}
-
-impl Copyable {
-    /// All settings that can be copied.
-    pub const ALL: [Copyable; 4] = [Copyable::Policy, Copyable::Lifecycle, Copyable::Cors, Copyable::Tags];
-
-    /// Returns the setting's name in [`BucketSettings::digests`].
-    pub fn name(self) -> &'static str {
-        match self {
-            Copyable::Policy => "policy",
-            Copyable::Lifecycle => "lifecycle",
-            Copyable::Cors => "CORS",
-            Copyable::Tags => "tags",
-        }
+storage_core::word_enum! {
+    /// A setting that is copied to another bucket on request.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Copyable {
+        Policy = "policy",
+        Lifecycle = "lifecycle",
+        Cors = "CORS",
+        Tags = "tags",
     }
+    /// Returns the setting's name in [`BucketSettings::digests`].
+    pub fn name;
+    /// All settings that can be copied.
+    pub const ALL;
 }
 
 /// Creates a bucket or changes an existing one. Versioning is enabled in both cases.
