@@ -3,6 +3,17 @@
 //! Requests are idempotent and are retried on the next connection for a limited time. A request with a streamed body
 //! cannot be replayed, so its caller must retry. An unreachable store returns [`Error::Unavailable`], never "not
 //! found". `network/line.rs` maintains the connection.
+
+/// Takes a value from an answer, and fails unless the answer has the expected form.
+macro_rules! unpack {
+    ($answer:expr, $pattern:pat => $value:expr) => {
+        match $answer {
+            $pattern => Ok($value),
+            other => Err($crate::bundled::network::unexpected(&other)),
+        }
+    };
+}
+
 mod audit;
 mod chunks;
 mod commands;
@@ -110,6 +121,11 @@ impl NetworkStore {
         self.ask_encoded(call.operation(), framed(&ApiRequest::from(call).to_bytes()), time_limit).await
     }
 
+    /// Sends a request that is safe to repeat, and whose answer is not followed by anything.
+    async fn answer_to(&self, call: ApiCall) -> Result<ApiAnswer, Error> {
+        Ok(self.ask(call, CONNECT_TIMEOUT).await?.0)
+    }
+
     async fn ask_encoded(
         &self,
         operation: &str,
@@ -159,11 +175,6 @@ impl NetworkStore {
                 None => Error::Unavailable(why),
             }),
         }
-    }
-
-    /// Sends a request with one short time limit for everything together.
-    async fn ask_briefly(&self, call: ApiCall) -> Result<ApiAnswer, Error> {
-        self.ask_within(call, BRIEF).await
     }
 
     /// Sends a request that waits only briefly for a connection, and at most `limit` in total.
@@ -266,10 +277,8 @@ impl Administration for NetworkStore {
 
     /// It is asked once: a key that was made twice would leave one that nobody knows.
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
-        match self.ask_with_body(ApiCall::Accounts { request }, stream::empty().boxed()).await? {
-            ApiAnswer::Accounts(answer) => Ok(answer),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::Accounts { request };
+        unpack!(self.ask_with_body(call, stream::empty().boxed()).await?, ApiAnswer::Accounts(answer) => answer)
     }
 }
 
@@ -299,10 +308,8 @@ impl Provisioning for NetworkStore {
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
         // Sent only once: a repeated request would find the bucket that the first one created.
         match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {
-            Ok(ApiAnswer::Provision(answer)) => Ok(Some(*answer)),
-            Ok(other) => Err(unexpected(&other)),
             Err(error) if lacks("Provision", &error) => Ok(None),
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::Provision(answer) => Some(*answer)),
         }
     }
 }
@@ -327,10 +334,7 @@ impl Client for NetworkStore {
 #[isthmus_macros::outline]
 impl Store for NetworkStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        match self.ask(ApiCall::Bucket { bucket: name.into() }, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Bucket(info) => Ok(info),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.answer_to(ApiCall::Bucket { bucket: name.into() }).await?, ApiAnswer::Bucket(info) => info)
     }
 
     async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
@@ -353,27 +357,18 @@ impl Store for NetworkStore {
     }
 
     async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        match self.ask_within(ApiCall::Head { bucket: bucket.into() }, POSITION_TIMEOUT).await? {
-            ApiAnswer::Cursor(Some(head)) => Ok(head),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::Head { bucket: bucket.into() };
+        unpack!(self.ask_within(call, POSITION_TIMEOUT).await?, ApiAnswer::Cursor(Some(head)) => head)
     }
 
     async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        match self.ask(ApiCall::Stat { bucket: bucket.into(), key: key.into(), id }, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Version(version) => Ok(version.map(|v| *v)),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::Stat { bucket: bucket.into(), key: key.into(), id };
+        unpack!(self.answer_to(call).await?, ApiAnswer::Version(version) => version.map(|v| *v))
     }
 
     async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
-        match self
-            .ask(
-                ApiCall::ReadVersion { bucket: bucket.into(), key: key.into(), id, knows_encryption: true },
-                CONNECT_TIMEOUT,
-            )
-            .await?
-        {
+        let call = ApiCall::ReadVersion { bucket: bucket.into(), key: key.into(), id, knows_encryption: true };
+        match self.ask(call, CONNECT_TIMEOUT).await? {
             (ApiAnswer::Bytes { .. }, reader) => Ok(reader.rest()),
             (other, _) => Err(unexpected(&other)),
         }
@@ -389,13 +384,10 @@ impl Store for NetworkStore {
         let (version, has_body) = (Box::new(version), body.is_some());
         let call = ApiCall::Apply { bucket: bucket.into(), version, has_body, traceparent };
         let answer = match body {
-            None => self.ask(call, CONNECT_TIMEOUT).await?.0,
+            None => self.answer_to(call).await?,
             Some(body) => self.ask_with_body(call, body).await?,
         };
-        match answer {
-            ApiAnswer::Applied(applied) => Ok(applied),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(answer, ApiAnswer::Applied(applied) => applied)
     }
 
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
@@ -434,19 +426,13 @@ impl Store for NetworkStore {
 
     async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
         let call = ApiCall::Register { bucket: bucket.into(), consumer: consumer.into(), keeps_versioning };
-        match self.ask(call, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Cursor(cursor) => Ok(cursor),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.answer_to(call).await?, ApiAnswer::Cursor(cursor) => cursor)
     }
 
     async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         let (cursor, floor) = (cursor.clone(), floor.clone());
         let call = ApiCall::Commit { bucket: bucket.into(), consumer: consumer.into(), cursor, floor };
-        match self.ask_within(call, POSITION_TIMEOUT).await? {
-            ApiAnswer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.ask_within(call, POSITION_TIMEOUT).await?, ApiAnswer::Done => ())
     }
 
     async fn commit_progress(
@@ -457,54 +443,36 @@ impl Store for NetworkStore {
         progress: Progress,
     ) -> Result<(), Error> {
         let (bucket, consumer, progress) = (bucket.into(), consumer.into(), Box::new(progress));
-        match self.ask_within(ApiCall::CommitProgress { bucket, consumer, place, progress }, POSITION_TIMEOUT).await? {
-            ApiAnswer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::CommitProgress { bucket, consumer, place, progress };
+        unpack!(self.ask_within(call, POSITION_TIMEOUT).await?, ApiAnswer::Done => ())
     }
 
     async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
-        match self.ask(ApiCall::SetDestinations { destinations }, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.answer_to(ApiCall::SetDestinations { destinations }).await?, ApiAnswer::Done => ())
     }
 
     async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
         let call = ApiCall::Deregister { bucket: bucket.into(), consumer: consumer.into() };
-        match self.ask(call, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.answer_to(call).await?, ApiAnswer::Done => ())
     }
 
     async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
-        match self.ask(ApiCall::Consumers, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Consumers(consumers) => Ok(consumers),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.answer_to(ApiCall::Consumers).await?, ApiAnswer::Consumers(consumers) => consumers)
     }
 
     async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
-        match self.ask(ApiCall::Lifecycle { question: question.clone() }, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Lifecycle(answer) => Ok(*answer),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::Lifecycle { question: question.clone() };
+        unpack!(self.answer_to(call).await?, ApiAnswer::Lifecycle(answer) => *answer)
     }
 
     async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
         let call = ApiCall::Backlog { bucket: bucket.into(), cursor: cursor.cloned(), interest: interest.clone() };
-        match self.ask_briefly(call).await? {
-            ApiAnswer::Backlog(backlog) => Ok(backlog),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.ask_within(call, BRIEF).await?, ApiAnswer::Backlog(backlog) => backlog)
     }
 
     async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
-        match self.ask(ApiCall::JoinDocument { bucket: bucket.into(), document }, CONNECT_TIMEOUT).await?.0 {
-            ApiAnswer::Applied(applied) => Ok(applied == Applied::Applied),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::JoinDocument { bucket: bucket.into(), document };
+        unpack!(self.answer_to(call).await?, ApiAnswer::Applied(applied) => applied == Applied::Applied)
     }
 
     async fn serving(&self, verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
@@ -512,10 +480,7 @@ impl Store for NetworkStore {
     }
 
     async fn health(&self) -> Result<Option<StoreHealth>, Error> {
-        match self.ask_within(ApiCall::Health, HEALTH_TIMEOUT).await? {
-            ApiAnswer::Health(health) => Ok(Some(health)),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.ask_within(ApiCall::Health, HEALTH_TIMEOUT).await?, ApiAnswer::Health(health) => Some(health))
     }
 
     async fn completeness(
@@ -523,40 +488,32 @@ impl Store for NetworkStore {
         result: Option<(Completeness, Cursor)>,
     ) -> Result<Option<(Completeness, Cursor)>, Error> {
         match self.ask_within(ApiCall::Completeness { result }, HEALTH_TIMEOUT).await {
-            Ok(ApiAnswer::Completeness(state)) => Ok(state),
-            Ok(other) => Err(unexpected(&other)),
             // An older store does not know the request.
             Err(Error::Invalid(_)) => Ok(None),
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::Completeness(state) => state),
         }
     }
 
     async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
-        match self.ask(ApiCall::Pools { request }, CONNECT_TIMEOUT).await {
-            Ok((ApiAnswer::Pools(list), _)) => Ok(*list),
-            Ok((other, _)) => Err(unexpected(&other)),
+        match self.answer_to(ApiCall::Pools { request }).await {
             Err(error) if lacks("Pools", &error) => {
                 Err(Error::Invalid("the store's release does not support pools; upgrade it".into()))
             }
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::Pools(list) => *list),
         }
     }
 
     async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {
-        match self.ask_briefly(ApiCall::Workers).await {
-            Ok(ApiAnswer::Workers(workers)) => Ok(Some(workers)),
-            Ok(other) => Err(unexpected(&other)),
+        match self.ask_within(ApiCall::Workers, BRIEF).await {
             Err(error) if lacks("Workers", &error) => Ok(None),
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::Workers(workers) => Some(workers)),
         }
     }
 
     async fn lost_versions(&self, after: Option<&str>) -> Result<Option<LostList>, Error> {
-        match self.ask(ApiCall::LostVersions { after: after.map(String::from) }, CONNECT_TIMEOUT).await {
-            Ok((ApiAnswer::LostVersions(list), _)) => Ok(Some(list)),
-            Ok((other, _)) => Err(unexpected(&other)),
+        match self.answer_to(ApiCall::LostVersions { after: after.map(String::from) }).await {
             Err(error) if lacks("LostVersions", &error) => Ok(None),
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::LostVersions(list) => Some(list)),
         }
     }
 
@@ -564,12 +521,10 @@ impl Store for NetworkStore {
         // Sent only once: a repeated change would conflict with the first one.
         let call = ApiCall::Migration { bucket: bucket.into(), request: Box::new(request) };
         match self.ask_with_body(call, stream::empty().boxed()).await {
-            Ok(ApiAnswer::Migrations(mut states)) => Ok(states.pop()),
-            Ok(other) => Err(unexpected(&other)),
             Err(error) if lacks("Migration", &error) => {
                 Err(Error::Invalid("the store's release does not support migrations; upgrade it".into()))
             }
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::Migrations(mut states) => states.pop()),
         }
     }
 
@@ -589,11 +544,9 @@ impl Store for NetworkStore {
     }
 
     async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
-        match self.ask(ApiCall::Migrations, CONNECT_TIMEOUT).await {
-            Ok((ApiAnswer::Migrations(states), _)) => Ok(states),
-            Ok((other, _)) => Err(unexpected(&other)),
+        match self.answer_to(ApiCall::Migrations).await {
             Err(error) if lacks("Migrations", &error) => Ok(Vec::new()),
-            Err(error) => Err(error),
+            answer => unpack!(answer?, ApiAnswer::Migrations(states) => states),
         }
     }
 
@@ -608,17 +561,12 @@ impl Store for NetworkStore {
             None if is_repeatable => self.ask(call, CONNECT_TIMEOUT).await.map(|(it, rest)| (it, Some(rest)))?,
             body => (self.ask_with_body(call, body.unwrap_or_else(|| stream::empty().boxed())).await?, None),
         };
-        match answer {
-            ApiAnswer::Coordinated(reply) => Ok((*reply, data.map(|reader| reader.rest()))),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(answer, ApiAnswer::Coordinated(reply) => (*reply, data.map(|reader| reader.rest())))
     }
 
     async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
-        match self.ask_with_body(ApiCall::RestoreData { bucket: bucket.into(), key: key.into(), id }, body).await? {
-            ApiAnswer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::RestoreData { bucket: bucket.into(), key: key.into(), id };
+        unpack!(self.ask_with_body(call, body).await?, ApiAnswer::Done => ())
     }
 
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {

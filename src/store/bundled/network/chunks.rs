@@ -8,7 +8,7 @@ use storage_model::version::{Version, VersionId};
 
 impl NetworkStore {
     async fn piece(&self, bucket: &str, request: PieceRequest) -> Result<ApiAnswer, Error> {
-        Ok(self.ask(ApiCall::Piece { bucket: bucket.into(), request }, CONNECT_TIMEOUT).await?.0)
+        self.answer_to(ApiCall::Piece { bucket: bucket.into(), request }).await
     }
 }
 
@@ -34,17 +34,12 @@ impl Pieces for NetworkStore {
         body: Body,
     ) -> Result<(), Error> {
         let request = PieceRequest::Put { id, layout, number, crc64nvme };
-        match self.ask_with_body(ApiCall::Piece { bucket: bucket.into(), request }, body).await? {
-            ApiAnswer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        let call = ApiCall::Piece { bucket: bucket.into(), request };
+        unpack!(self.ask_with_body(call, body).await?, ApiAnswer::Done => ())
     }
 
     async fn held_pieces(&self, bucket: &str, id: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
-        match self.piece(bucket, PieceRequest::Held { id, layout }).await? {
-            ApiAnswer::Held(numbers) => Ok(numbers),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.piece(bucket, PieceRequest::Held { id, layout }).await?, ApiAnswer::Held(numbers) => numbers)
     }
 
     async fn apply_pieces(
@@ -54,16 +49,11 @@ impl Pieces for NetworkStore {
         layout: PieceLayout,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        match self.piece(bucket, PieceRequest::Apply { version: Box::new(version), layout, traceparent }).await? {
-            ApiAnswer::Applied(applied) => Ok(applied),
-            other => Err(unexpected(&other)),
-        }
+        let request = PieceRequest::Apply { version: Box::new(version), layout, traceparent };
+        unpack!(self.piece(bucket, request).await?, ApiAnswer::Applied(applied) => applied)
     }
 
     async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
-        match self.piece(bucket, PieceRequest::Forget { before_millis }).await? {
-            ApiAnswer::Forgotten(count) => Ok(count),
-            other => Err(unexpected(&other)),
-        }
+        unpack!(self.piece(bucket, PieceRequest::Forget { before_millis }).await?, ApiAnswer::Forgotten(count) => count)
     }
 }
