@@ -6,7 +6,6 @@ use super::compact;
 use super::link_series::{Member, Reported, Row};
 use super::metrics::{PeerLabels, registry};
 use isthmus_report::{BucketReport, LinkReport, SiteReport, SiteSnapshot};
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -15,6 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 type Seconds = Gauge<f64, AtomicU64>;
+/// The name and value of the only label of a series.
+type Label<Value = &'static str> = [(&'static str, Value); 1];
 
 /// All link states. The gauge of a link's current state is 1, and the others are 0.
 pub const LINK_STATES: [&str; 8] =
@@ -22,36 +23,6 @@ pub const LINK_STATES: [&str; 8] =
 
 /// Every state of a link's change feed. The gauge of the current state is 1, and the others are 0.
 pub const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
-
-/// Label of the `rules` gauge: `accepted` or `rejected`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct DocumentLabels {
-    state: &'static str,
-}
-
-/// Label of the journal's rows.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct TableLabels {
-    table: String,
-}
-
-/// Label of a bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct BucketLabels {
-    bucket: String,
-}
-
-/// Label of the running version.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct BuildLabels {
-    version: &'static str,
-}
-
-/// Label of a reason why the site is not healthy.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ReasonLabels {
-    reason: &'static str,
-}
 
 /// Builds the gauges of a report.
 pub fn build(report: &SiteReport) -> Registry {
@@ -89,26 +60,26 @@ pub(super) fn without_links(snapshot: &SiteSnapshot, is_compact: bool) -> Regist
 }
 
 fn add_build_info(all: &mut Registry) {
-    let info = Family::<BuildLabels, Gauge>::default();
-    info.get_or_create(&BuildLabels { version: storage_core::release::name() }).set(1);
+    let info = Family::<Label, Gauge>::default();
+    info.get_or_create(&[("version", storage_core::release::name())]).set(1);
     all.register("build_info", "Always 1; the label is the running version and commit", info);
 }
 
 /// A reason that is gone has no series, because the gauges are built anew for each scrape.
 fn add_reasons(all: &mut Registry, snapshot: &SiteSnapshot) {
-    let reasons = Family::<ReasonLabels, Gauge>::default();
+    let reasons = Family::<Label, Gauge>::default();
     for finding in snapshot.findings() {
-        reasons.get_or_create(&ReasonLabels { reason: finding.code.word() }).set(finding.count.cast_signed());
+        reasons.get_or_create(&[("reason", finding.code.word())]).set(finding.count.cast_signed());
     }
     all.register("site_degraded", "Number of items affected by each reason why the site is degraded", reasons);
 }
 
 fn add_documents(all: &mut Registry, report: &SiteReport) {
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-    let rules = Family::<DocumentLabels, Gauge>::default();
+    let rules = Family::<Label, Gauge>::default();
     let accepted: BTreeSet<&str> = report.links.iter().map(|l| l.rule.as_str()).collect();
-    rules.get_or_create(&DocumentLabels { state: "accepted" }).set(count(accepted.len()));
-    rules.get_or_create(&DocumentLabels { state: "rejected" }).set(count(report.rejected_documents()));
+    rules.get_or_create(&[("state", "accepted")]).set(count(accepted.len()));
+    rules.get_or_create(&[("state", "rejected")]).set(count(report.rejected_documents()));
     all.register("rules", "Accepted rules and rejected resources", rules);
 }
 
@@ -137,9 +108,9 @@ fn add_certificates(all: &mut Registry, report: &SiteReport) {
 
 fn add_journal(all: &mut Registry, report: &SiteReport) {
     let Some(journal) = &report.journal else { return };
-    let rows = Family::<TableLabels, Gauge>::default();
+    let rows = Family::<Label<String>, Gauge>::default();
     for (table, count) in &journal.rows {
-        rows.get_or_create(&TableLabels { table: table.clone() }).set(count.cast_signed());
+        rows.get_or_create(&[("table", table.clone())]).set(count.cast_signed());
     }
     all.register("journal_rows", "Rows in the journal, counted once a minute", rows);
     if let Some(bytes) = journal.free_bytes {
@@ -150,9 +121,9 @@ fn add_journal(all: &mut Registry, report: &SiteReport) {
 }
 
 fn add_buckets(all: &mut Registry, buckets: &[BucketReport]) {
-    let [objects, bytes, used] = [(); 3].map(|()| Family::<BucketLabels, Seconds>::default());
+    let [objects, bytes, used] = [(); 3].map(|()| Family::<Label<String>, Seconds>::default());
     for bucket in buckets {
-        let labels = BucketLabels { bucket: bucket.bucket.clone() };
+        let labels = [("bucket", bucket.bucket.clone())];
         objects.get_or_create(&labels).set(bucket.objects as f64);
         bytes.get_or_create(&labels).set(bucket.bytes as f64);
         if let Some(part) = bucket.used() {
