@@ -8,6 +8,7 @@ use isthmus_rule::SiteDoc;
 use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
 use isthmus_rule::refs::{MISSING_REASONS, Refs, unusable};
 use isthmus_rule::watch_directory::{list, read_text};
+use isthmus_rule::watch_kube::cluster::chain;
 use isthmus_support::document::{TEXT_BYTES_MAX, text};
 use isthmus_support::exit;
 use serde::Serialize;
@@ -289,20 +290,6 @@ async fn check_certificates(refs: &Refs, site: &SiteDoc, role: Role, checked: &m
 async fn load(files: IdentityFiles) -> Result<(), (&'static str, String)> {
     let loaded = Identity::load(files.clone()).await;
     loaded.map(drop).map_err(|e| (unusable(&files, &e), chain(&e)))
-}
-
-/// An error followed by its sources.
-fn chain(e: &dyn std::error::Error) -> String {
-    let mut text = e.to_string();
-    let mut source = e.source();
-    while let Some(e) = source {
-        // Some errors include their source in their own text.
-        if !text.contains(&e.to_string()) {
-            text = format!("{text}: {e}");
-        }
-        source = e.source();
-    }
-    text
 }
 
 impl Report {
