@@ -3,7 +3,7 @@ use super::KnownPeer;
 use crate::connection::HANDSHAKE_MAX;
 use crate::pool::budget::{Budget, MEMBERS_MAX};
 use crate::pool::{Pool, PoolReader, PoolWriter};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -48,22 +48,18 @@ impl Pools {
         tasks: &TaskTracker,
     ) -> (Registration, PoolReader, PoolWriter) {
         let (pool, reader, writer) = Pool::start(first, self.budget.clone(), tasks);
-        self.open().insert(id.clone(), (owner, pool.clone()));
+        self.open.lock().insert(id.clone(), (owner, pool.clone()));
         (Registration { pools: self.clone(), id, pool }, reader, writer)
     }
 
     /// Admits a connection that asks to join the pool `id`. Returns `None` at a limit.
     pub fn admit(&self, id: &str, caller: &Owner) -> Option<Admission> {
-        let pool = self.open().get(id).filter(|(owner, _)| owner == caller).map(|(_, pool)| pool.clone());
+        let pool = self.open.lock().get(id).filter(|(owner, _)| owner == caller).map(|(_, pool)| pool.clone());
         // Members that the peer has already replaced may still count here.
         if pool.as_ref().is_some_and(|pool| pool.snapshot().members >= MEMBERS_MAX + MEMBERS_MAX / 4) {
             return None;
         }
         Some(Admission { pool, permit: self.members.clone().try_acquire_owned().ok()? })
-    }
-
-    fn open(&self) -> MutexGuard<'_, HashMap<String, (Owner, Pool)>> {
-        self.open.lock()
     }
 }
 
@@ -80,6 +76,6 @@ impl Admission {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.pools.open().remove(&self.id);
+        self.pools.open.lock().remove(&self.id);
     }
 }

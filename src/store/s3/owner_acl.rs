@@ -4,7 +4,7 @@
 //! bucket can refuse the ACL too, so a refused write is repeated without it. That affects only the one write, because the
 //! refusal may have had another cause.
 use super::{Dialect, Error, Target};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -36,12 +36,8 @@ impl OwnerAcl {
     /// Begins a write to `key`.
     pub(super) fn attempt<'a>(&'a self, key: &'a str) -> Attempt<'a> {
         let is_needed = self.is_needed.load(Ordering::Relaxed);
-        let is_fallback = is_needed && self.refused().remove(key);
+        let is_fallback = is_needed && self.refused.lock().remove(key);
         Attempt { acl: self, key, has_acl: is_needed && !is_fallback, is_fallback }
-    }
-
-    fn refused(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.refused.lock()
     }
 }
 
@@ -62,7 +58,7 @@ impl Attempt<'_> {
         }
         let is_refused = self.has_acl && matches!(result, Err(Error::Denied(_) | Error::Refused(_)));
         if is_refused {
-            let mut refused = self.acl.refused();
+            let mut refused = self.acl.refused.lock();
             if refused.len() >= REFUSED_MAX {
                 refused.pop_first();
             }

@@ -13,8 +13,8 @@ use crate::sync::RwLock;
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
@@ -182,33 +182,25 @@ impl DriveSlot {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Content> {
-        self.content.read()
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Content> {
-        self.content.write()
-    }
-
     /// Returns the slot's drive together with its deadlines.
     pub fn watched(&self) -> Option<Arc<WatchedDrive>> {
-        self.read().watched.clone()
+        self.content.read().watched.clone()
     }
 
     /// Returns the slot's current content.
     pub fn state(&self) -> SlotState {
-        self.read().state.clone()
+        self.content.read().state.clone()
     }
 
     /// Replaces the slot's content. In-flight requests finish on the previous drive.
     pub fn set_state(&self, state: SlotState) {
-        let mut content = self.write();
+        let mut content = self.content.write();
         *content = Content::new(self.slot, state, content.watched.clone());
     }
 
     /// Returns the slot's drive if it counts towards quorum but may have missed writes.
     pub fn lagging_drive(&self) -> Option<Arc<dyn StoreDrive>> {
-        match &self.read().state {
+        match &self.content.read().state {
             SlotState::Voting { drive, healing: Some(_) } => Some(drive.clone()),
             _ => None,
         }
@@ -221,7 +213,7 @@ impl DriveSlot {
 
     /// Updates the healing progress of the drive `of`. Does nothing if that drive is no longer in this slot.
     pub fn set_progress(&self, of: &Arc<dyn StoreDrive>, permille: u32, seconds_left: Option<u64>) {
-        match &mut self.write().state {
+        match &mut self.content.write().state {
             SlotState::Voting { drive, healing: Some(healing) } | SlotState::Joining { drive, healing }
                 if Arc::ptr_eq(drive, of) =>
             {
@@ -234,7 +226,7 @@ impl DriveSlot {
     /// Marks the drive `of` as in sync. Does nothing if that drive is no longer in this slot, or if the slot's count of
     /// missed writes is no longer `missed`.
     pub fn set_in_sync(&self, of: &Arc<dyn StoreDrive>, missed: u64) {
-        if let SlotState::Voting { drive, healing } = &mut self.write().state
+        if let SlotState::Voting { drive, healing } = &mut self.content.write().state
             && Arc::ptr_eq(drive, of)
             && self.missed() == missed
         {
@@ -257,7 +249,7 @@ impl DriveSlot {
     }
 
     fn drive(&self, may_be_rebuilding: bool) -> Result<Arc<WatchedDrive>, Error> {
-        let content = self.read();
+        let content = self.content.read();
         match &content.state {
             SlotState::Nobody { why } => Err(self.offline(why.clone())),
             SlotState::Joining { healing, .. } if !may_be_rebuilding => Err(self.offline(healing.to_string())),
@@ -288,7 +280,7 @@ impl StoreDrive for DriveSlot {
     }
     fn note_miss(&self, stage: HealingStage) {
         self.missed.fetch_add(1, Ordering::AcqRel);
-        if let SlotState::Voting { healing, .. } = &mut self.write().state
+        if let SlotState::Voting { healing, .. } = &mut self.content.write().state
             && healing.is_none_or(|healing| healing.stage < stage)
         {
             *healing = Some(Healing::begun(stage));
@@ -403,7 +395,7 @@ impl DriveMirror for DriveSlot {
         self.writer().is_ok_and(|drive| drive.takes_writes())
     }
     fn is_avoided(&self) -> bool {
-        self.read().watched.as_ref().is_some_and(|drive| drive.is_avoided())
+        self.content.read().watched.as_ref().is_some_and(|drive| drive.is_avoided())
     }
     fn space(&self) -> (u64, u64) {
         self.writer().map_or((0, 0), |drive| drive.space())

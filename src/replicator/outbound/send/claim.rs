@@ -7,7 +7,7 @@
 mod standby;
 
 use isthmus_journal::{Claim, ClaimTerms, Error, Journal, LinkId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use standby::Standby;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -132,7 +132,7 @@ impl Claims {
 
     /// Whether the site had another replicator at the last renewal.
     pub(crate) fn has_other_holders(&self) -> bool {
-        self.state().holders > 1
+        self.state.lock().holders > 1
     }
 
     /// Creates an empty set of leases for `holder`.
@@ -143,7 +143,7 @@ impl Claims {
     /// Counts one more link that this process could run, until the returned guard is dropped. The count determines each
     /// process's fair share of links.
     pub fn want(self: &Arc<Self>) -> WantedLink {
-        self.state().wanted += 1;
+        self.state.lock().wanted += 1;
         WantedLink(self.clone())
     }
 
@@ -154,11 +154,11 @@ impl Claims {
     /// Returns the journal's errors. If the future is dropped, the lease may have been acquired unnoticed, and then
     /// simply expires.
     pub async fn claim(&self, link: &LinkId, at_least: u64) -> Result<Claimed, Error> {
-        if self.state().holders == 0 {
+        if self.state.lock().holders == 0 {
             self.renew().await?;
         }
         let has_share = {
-            let state = self.state();
+            let state = self.state.lock();
             state.holders > 1 && state.leases.len() >= state.share()
         };
         let patience = if has_share { self.terms.patience } else { Duration::ZERO };
@@ -175,7 +175,7 @@ impl Claims {
                     lost: CancellationToken::new(),
                     called_back: CancellationToken::new(),
                 });
-                if let Some(old) = self.state().leases.insert(link.clone(), lease.clone()) {
+                if let Some(old) = self.state.lock().leases.insert(link.clone(), lease.clone()) {
                     old.lost.cancel();
                 }
                 Ok(Claimed::Owned(lease))
@@ -194,7 +194,7 @@ impl Claims {
 
     /// Stops renewing the lease of a link that this process no longer owns.
     pub fn forget(&self, link: &LinkId, epoch: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.leases.get(link).is_some_and(|l| l.epoch == epoch) {
             state.leases.remove(link);
         }
@@ -223,7 +223,7 @@ impl Claims {
             tokio::time::sleep(pause).await;
             let now = millis(self.began.elapsed());
             pause = self.terms.renew;
-            for lease in self.state().leases.values() {
+            for lease in self.state.lock().leases.values() {
                 match lease.held_until.load(Ordering::Acquire).saturating_sub(now) {
                     0 => lease.lost.cancel(),
                     left => pause = pause.min(Duration::from_millis(left)),
@@ -257,13 +257,13 @@ impl Claims {
 
     async fn renew(&self) -> Result<(), Error> {
         let (held, leases, wanted) = {
-            let state = self.state();
+            let state = self.state.lock();
             let held: Vec<_> = state.leases.iter().map(|(link, lease)| (link.clone(), lease.epoch)).collect();
             (held, state.leases.values().cloned().collect::<Vec<_>>(), state.wanted)
         };
         let asked_at = millis(self.began.elapsed());
         let renewed = self.journal.renew(&self.holder, wanted, &held, self.terms.lease).await?;
-        self.state().holders = renewed.holders.max(1);
+        self.state.lock().holders = renewed.holders.max(1);
         let kept: Option<HashSet<_>> = (renewed.kept.len() < held.len()).then(|| renewed.kept.iter().collect());
         for ((link, epoch), lease) in held.iter().zip(leases) {
             if kept.as_ref().is_none_or(|kept| kept.contains(link)) {
@@ -278,13 +278,9 @@ impl Claims {
 
     /// Has surplus links drained and given back.
     fn call_back(&self) {
-        let state = self.state();
+        let state = self.state.lock();
         let surplus = state.leases.len().saturating_sub(state.share());
         state.leases.values().rev().take(surplus).for_each(|lease| lease.called_back.cancel());
-    }
-
-    fn state(&self) -> MutexGuard<'_, LeasesState> {
-        self.state.lock()
     }
 }
 
@@ -293,7 +289,7 @@ pub struct WantedLink(Arc<Claims>);
 
 impl Drop for WantedLink {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.wanted = state.wanted.saturating_sub(1);
     }
 }

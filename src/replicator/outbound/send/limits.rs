@@ -8,7 +8,7 @@ use futures::StreamExt;
 use isthmus_link::token_bucket::{Class, TokenBucket};
 use isthmus_report::transport::TransportLimit;
 use isthmus_rule::RuleSet;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -53,10 +53,6 @@ impl Drop for InteractiveWait<'_> {
 }
 
 impl Limit {
-    fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
-        self.bucket.lock()
-    }
-
     fn is_reached(&self) -> bool {
         self.reached_at.lock().is_some_and(|at| at.elapsed() < 2 * RECHECK_AFTER)
     }
@@ -64,7 +60,7 @@ impl Limit {
     /// Waits until this many bytes may be sent. If the future is dropped while waiting, nothing was charged.
     async fn take(&self, bytes: u64, class: Class) {
         // On a busy runtime, a queue forms at the lane even if nobody sleeps in it.
-        if !self.bucket().is_limited() {
+        if !self.bucket.lock().is_limited() {
             return;
         }
         let _waits = (class == Class::Interactive).then(|| {
@@ -75,7 +71,7 @@ impl Limit {
         loop {
             let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
             let is_wanted = self.interactive.load(Ordering::Relaxed) > 0;
-            let Err(at) = self.bucket().take(now, bytes, class, is_wanted) else { return };
+            let Err(at) = self.bucket.lock().take(now, bytes, class, is_wanted) else { return };
             *self.reached_at.lock() = Some(Instant::now());
             // Wakes at least every second, so that a limit that was lifted is noticed.
             let pause = Duration::from_micros(at.saturating_sub(now)).clamp(Duration::from_millis(1), RECHECK_AFTER);
@@ -166,17 +162,17 @@ impl SiteLimits {
         rules.retain(|uid, _| uids.contains(uid));
         for rule in set.rules.values() {
             let limits = rules.entry(rule.uid.clone()).or_default();
-            limits.limit.bucket().set(rule.bandwidth);
+            limits.limit.bucket.lock().set(rule.bandwidth);
             limits.is_bulk.store(rule.is_bulk, Ordering::Relaxed);
         }
         let mut peers = self.peers.lock();
         peers.retain(|name, _| set.far(name).is_some());
         let sites = set.peers.iter().map(|(name, peer)| (name, peer.bandwidth));
         for (name, bandwidth) in sites.chain(set.foreign.iter().map(|(name, target)| (name, target.bandwidth))) {
-            peers.entry(name.clone()).or_default().bucket().set(bandwidth);
+            peers.entry(name.clone()).or_default().bucket.lock().set(bandwidth);
         }
         let Some(own) = set.sites.get(site) else { return };
-        self.site.bucket().set(own.bandwidth);
+        self.site.bucket.lock().set(own.bandwidth);
         let most = own.transfers_max.unwrap_or(Semaphore::MAX_PERMITS).clamp(1, Semaphore::MAX_PERMITS);
         let mut permits = self.flights.permits.lock();
         if permits.0 != most {
@@ -217,12 +213,12 @@ pub struct JobLimit(Limit);
 impl JobLimit {
     /// Sets the job's bandwidth limit in bytes per second, or removes it with `None`.
     pub fn set(&self, bytes_per_second: Option<u64>) {
-        self.0.bucket().set(bytes_per_second);
+        self.0.bucket.lock().set(bytes_per_second);
     }
 
     /// Whether the job currently has a bandwidth limit.
     pub fn is_limited(&self) -> bool {
-        self.0.bucket().is_limited()
+        self.0.bucket.lock().is_limited()
     }
 
     /// Waits until the job's bandwidth limit allows a version of this size. Call it before reading the version, so that no
@@ -306,7 +302,7 @@ impl LinkLimits {
     /// Most bytes to pass on at once.
     fn piece_bytes(&self) -> usize {
         let limits = [&self.rule.limit, &self.peer, &self.site];
-        let least = limits.iter().filter_map(|limit| limit.bucket().slice_bytes()).min();
+        let least = limits.iter().filter_map(|limit| limit.bucket.lock().slice_bytes()).min();
         least.map_or(usize::MAX, |bytes| usize::try_from(bytes.min(SLICE_BYTES)).unwrap_or(usize::MAX))
     }
 }
@@ -319,7 +315,7 @@ mod tests {
     fn two_rules() -> (LinkLimits, LinkLimits) {
         let all = SiteLimits::default();
         let (first, second) = (all.of("first", "ams"), all.of("second", "ams"));
-        first.peer.bucket().set(Some(4 << 20));
+        first.peer.bucket.lock().set(Some(4 << 20));
         second.rule.is_bulk.store(true, Ordering::Relaxed);
         (first, second)
     }
@@ -370,7 +366,7 @@ mod tests {
         let (interactive, bulk) = two_rules();
         let load = tokio::spawn(async move { futures::future::join_all((0..16).map(|_| bulk.pass(1 << 20))).await });
         let is_limited = async {
-            while interactive.peer.bucket().take(0, 0, Class::Interactive, false).is_ok() {
+            while interactive.peer.bucket.lock().take(0, 0, Class::Interactive, false).is_ok() {
                 tokio::task::yield_now().await;
             }
         };
@@ -430,7 +426,7 @@ mod tests {
     async fn at_any_limit_each_of_many_bodies_keeps_moving() {
         for rate in [1 << 10, 10 << 10, 100 << 10, 1 << 20, 100 << 20] {
             let limits = two_rules().0;
-            limits.peer.bucket().set(Some(rate));
+            limits.peer.bucket.lock().set(Some(rate));
             let body = |_| {
                 let limits = limits.clone();
                 async move {

@@ -3,7 +3,7 @@
 //! A key is unused if a listing covered it without showing it, and no attempt on the key has ended since that listing was
 //! requested. Every other key is listed on its own before a version is sent.
 use isthmus_store::s3::Error;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
@@ -64,10 +64,10 @@ impl UnusedKeys {
         let Some(mut after) = lowest else { return false };
         let asked_at = Instant::now();
         let _turn = self.turn.lock().await;
-        let is_recent = self.listing().as_ref().is_some_and(|last| asked_at < last.requested_at + INTERVAL_MIN);
+        let is_recent = self.listing.lock().as_ref().is_some_and(|last| asked_at < last.requested_at + INTERVAL_MIN);
         if !is_recent && self.look_up(epoch, key).is_none() {
             after.pop();
-            *self.listing() = Some(Listing {
+            *self.listing.lock() = Some(Listing {
                 epoch,
                 prefix: prefix.into(),
                 requested_at: Instant::now(),
@@ -76,7 +76,7 @@ impl UnusedKeys {
             });
             // After an error the key is listed on its own, which reports the cause.
             if let Ok((keys, has_more)) = list(after.clone()).await
-                && let Some(listing) = self.listing().as_mut()
+                && let Some(listing) = self.listing.lock().as_mut()
             {
                 listing.used.extend(keys.iter().map(|key| hash(key)));
                 listing.range = Some((after, has_more.then(|| keys.last().cloned().unwrap_or_default())));
@@ -87,7 +87,7 @@ impl UnusedKeys {
 
     /// Returns `None` if no current listing covers the key.
     fn look_up(&self, epoch: u64, key: &str) -> Option<bool> {
-        let listing = self.listing();
+        let listing = self.listing.lock();
         let listing = listing.as_ref().filter(|last| last.epoch == epoch && last.requested_at.elapsed() < AGE_MAX)?;
         let (after, before) = listing.range.as_ref()?;
         let is_covered = key.starts_with(&listing.prefix)
@@ -95,15 +95,11 @@ impl UnusedKeys {
             && before.as_deref().is_none_or(|before| key < before);
         is_covered.then(|| !listing.used.contains(&hash(key)))
     }
-
-    fn listing(&self) -> MutexGuard<'_, Option<Listing>> {
-        self.listing.lock()
-    }
 }
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        self.0.listing().take_if(|listing| {
+        self.0.listing.lock().take_if(|listing| {
             listing.used.insert(hash(self.1));
             listing.used.len() > KEYS_MAX || listing.requested_at.elapsed() >= AGE_MAX
         });
