@@ -130,12 +130,21 @@ async fn a_node_with_a_failed_drive_is_not_ready_unless_no_node_is_intact() {
     let cluster = Cluster::healthy().await;
     cluster.put(0, &["key"]).await;
     cluster.until_healthy().await;
+    // New nodes are also ready while none has caught up, and then briefly not. A node may stop once all others have.
+    for node in 0..NODES {
+        let probe = Call::new("GET", "/minio/health/cluster").query("maintenance", "true").unsigned(cluster.s3(node));
+        let began = Instant::now();
+        while send(cluster.s3(node), &probe).await.status != 200 {
+            assert!(began.elapsed() < Duration::from_secs(60), "the nodes beside node {node} have not caught up");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
     let drive = |node: usize| &cluster.configurations[node].store.drives[0];
     let fail = |node| std::fs::rename(drive(node), tempfile::tempdir_in(cluster.dir.path()).unwrap().keep()).unwrap();
     let ready = || (0..NODES).filter(|node| cluster.handle(*node).readiness().is_ok()).collect::<Vec<_>>();
     fail(1);
-    cluster.until("only that node is not ready", || ready() == [0, 2, 3]).await;
-    assert!(cluster.handle(1).readiness().unwrap_err().to_string().contains("would stop writes"));
+    let says_why = || cluster.handle(1).readiness().is_err_and(|why| why.to_string().contains("would stop writes"));
+    cluster.until("only that node is not ready", || says_why() && ready() == [0, 2, 3]).await;
     cluster.until_reported(0, "drives offline or being rebuilt: 1 of 2").await;
     cluster.holds(1, &["key"]).await;
     std::fs::create_dir(drive(1)).unwrap();
