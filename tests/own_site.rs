@@ -15,6 +15,7 @@ pub mod pair;
 mod patterns;
 mod policies;
 mod private_files;
+mod recovery;
 mod replicate;
 mod rule_routes;
 mod software;

@@ -127,6 +127,11 @@ pub(super) fn option_for(site: &Path) -> String {
     if is_default { String::new() } else { format!(" --site {text}") }
 }
 
+/// Completes the command with which a site's message ends, if any, because the site cannot know how the user reaches it.
+pub(super) fn addressed(message: &str, site: &Path) -> String {
+    format!("{message}{}", if message.contains("run: isthmus ") { option_for(site) } else { String::new() })
+}
+
 /// Whether a site is reached over the network.
 pub(super) fn is_remote(site: &Path) -> bool {
     [PROFILE_PREFIX, "http://", "https://"].iter().any(|prefix| site.to_string_lossy().starts_with(prefix))

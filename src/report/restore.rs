@@ -110,6 +110,8 @@ pub struct RestoreReport {
     pub objections: Vec<String>,
     /// Why the result may differ from the state at that time.
     pub doubts: Vec<String>,
+    /// One message for each access or lifecycle setting that changed after that time.
+    pub changed_settings: Vec<String>,
     /// The peers whose earlier writes may not have arrived. The keys are checked again once they have.
     pub unheard: Vec<String>,
     /// One message for each peer that has yet to confirm the new versions.
@@ -157,7 +159,8 @@ impl RestoreReport {
     /// Returns one line for each thing that needs attention.
     pub fn warnings(&self) -> Vec<String> {
         let counts = if self.written_at.is_some() { &self.done } else { &self.plan };
-        let mut lines = [self.error.as_slice(), &self.objections, &self.doubts, &self.behind].concat();
+        let mut lines =
+            [self.error.as_slice(), &self.objections, &self.doubts, &self.changed_settings, &self.behind].concat();
         lines.extend(self.unheard.iter().map(|peer| format!("earlier writes of {peer} may not have arrived yet")));
         lines.extend(counts.samples.iter().map(|(key, why)| format!("skipped {}: {why}", printable(key))));
         let unnamed = counts.skipped.saturating_sub(counts.samples.len() as u64);

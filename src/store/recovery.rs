@@ -50,8 +50,8 @@ impl Recovery<'_> {
     }
 
     /// Creates an empty bucket with the settings of a deleted one, or fails with [`Error::BucketExists`].
-    pub async fn revive(&self, bucket: &str, incarnation: &str) -> Result<(), Error> {
-        ask!(self.0, Revive { bucket: bucket.into(), incarnation: incarnation.into() })
+    pub async fn revive(&self, bucket: &str, incarnation: &str, as_of_millis: u64) -> Result<(), Error> {
+        ask!(self.0, Revive { bucket: bucket.into(), incarnation: incarnation.into(), as_of_millis })
     }
 
     /// Frees one page of kept versions before their time.

@@ -73,7 +73,7 @@ async fn restore(site: &Site, options: &str, code: i32) -> String {
 /// Runs the first command that the output suggests.
 async fn paste(site: &Site, output: &str) -> String {
     let command = output.lines().find_map(|line| line.split_once("run: isthmus ")).expect(output).1;
-    site.run(command.split(" --site").next().unwrap(), 0).await
+    site.run(command.split_once(" --site").expect(output).0, 0).await
 }
 
 async fn until_report(site: &Site, holds: impl Fn(&RestoreReport) -> bool) -> RestoreReport {
@@ -99,16 +99,27 @@ async fn one_command_brings_an_overwritten_purged_and_removed_bucket_back_at_thr
     for key in ["a", "b", "c", "ransom"] {
         put(fra, key, "bad").await;
     }
+    let public =
+        json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/*"});
+    let policy = json!({"Version": "2012-10-17", "Statement": [public]}).to_string();
+    fra.s3.put_bucket_policy().bucket(BUCKET).policy(policy).send().await.unwrap();
+    wait::until("the policy arrives", async || ams.s3.get_bucket_policy().bucket(BUCKET).send().await.is_ok()).await;
+    assert_contains(&restore(ams, &good, 0).await, &["policy setting changed after that time, and stays"]);
     fra.purge(BUCKET).await;
     fra.run("bucket remove data", 0).await;
     ams.until_bucket(BUCKET, false).await;
 
     let plan = restore(ams, &good, 0).await;
+    assert_contains(&plan, &["policy setting changed after that time, and is left out"]);
     assert_contains(&plan, &["PLANNED", "3 to undelete, 0 to delete", "will be created", "at this site, fra, waw"]);
     assert!(!ams.has_bucket(BUCKET).await);
     assert_contains(&paste(ams, &plan).await, &["RESTORED", "To undo this"]);
     assert_all_have(&sites, &format!("a={large} b= c=good")).await;
     assert_contains(&waw.run("bucket show data", 0).await, &["team"]);
+    for site in &sites.all {
+        let error = site.s3.get_bucket_policy().bucket(BUCKET).send().await.unwrap_err().into_service_error();
+        assert_eq!(error.meta().code(), Some("NoSuchBucketPolicy"), "at {}", site.name);
+    }
     assert_contains(&restore(fra, &format!("{good} --yes"), 0).await, &["of 0 planned changes"]);
 }
 

@@ -122,7 +122,10 @@ impl Args {
         let (verdict, request) = (format!("{:?}", report.state).to_uppercase(), &report.request);
         let to = exact_time(report.to);
         say!("{verdict}  {}/{} to {to}: {}", request.target(), request.prefix, report.summary());
-        report.warnings().iter().for_each(|line| say!("WARNING  {line}"));
+        report
+            .warnings()
+            .iter()
+            .for_each(|line| say!("WARNING  {}", target::addressed(line, &self.bucket.request.socket)));
         if matches!(report.state, RestoreState::Planned | RestoreState::Refused) {
             report.consequences().iter().for_each(|line| say!("{line}"));
             let force = !report.objections.is_empty();

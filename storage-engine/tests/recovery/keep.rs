@@ -105,7 +105,8 @@ fn a_deleted_bucket_frees_its_name_and_returns_with_its_settings_and_encrypted_d
         rig.objects.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
         let all = ask!(rig, Incarnations { bucket: VERSIONED.into() });
         assert_eq!(Vec::from_iter(all.iter().map(|it| it.deleted_millis.is_some())), [true, false]);
-        let revive = Request::Revive { bucket: VERSIONED.into(), incarnation: all[0].id.clone() };
+        let revive =
+            Request::Revive { bucket: VERSIONED.into(), incarnation: all[0].id.clone(), as_of_millis: u64::MAX };
         assert!(matches!(rig.objects.recovery(revive.clone()).await, Err(Error::BucketExists)));
 
         rig.objects.delete_bucket(VERSIONED).await.unwrap();
@@ -138,7 +139,7 @@ fn deletes_free_the_quota_until_the_limit_and_a_full_store_can_be_freed() {
         let usage = rig.recoverable(VERSIONED).await.unwrap();
         assert_eq!((usage.bytes, usage.limit_bytes, usage.is_at_limit), (2 * size, Some(2 * size), true));
         let refused = rig.put_with(VERSIONED, "k", 1, NewObject::default()).await.unwrap_err().to_string();
-        assert!(refused.contains("`isthmus bucket free versioned --yes`"), "{refused}");
+        assert!(refused.contains("`isthmus bucket free versioned`"), "{refused}");
 
         rig.set_free(1, Some(16 << 20));
         assert!(matches!(rig.put_with(PLAIN, "new", 3, NewObject::default()).await, Err(Error::Full)));

@@ -31,7 +31,7 @@ async fn change(rig: &mut Rig, dice: &mut SplitMix, bucket: &str, value: u64) {
             }
             rig.objects.delete_bucket(bucket).await.unwrap();
             let incarnation = ask!(rig, Incarnations { bucket: bucket.into() }).pop().unwrap().id;
-            ask!(rig, Revive { bucket: bucket.into(), incarnation });
+            ask!(rig, Revive { bucket: bucket.into(), incarnation, as_of_millis: u64::MAX });
         }
         25..27 => rig.pass_days(2).await,
         fault @ 27.. => {

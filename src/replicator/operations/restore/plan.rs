@@ -53,11 +53,12 @@ impl KeyHistory {
     /// Adds the key's next older version.
     pub fn add(&mut self, entry: &Entry, times: Times) {
         let outlasts = |entry: &Entry, time| entry.removed_millis.is_none_or(|removed| removed > time);
+        let was_readable = outlasts(entry, times.to) || entry.readable_until_millis > Some(times.to);
         if date(entry) > times.began_at {
             self.has_later_write |= outlasts(entry, times.began_at) && !entry.version.is_expiry_marker();
         } else if entry.version.is_delete_marker() && self.last_object.is_none() {
             self.hidden_at = date(entry);
-        } else if !entry.version.is_delete_marker() && self.then.is_none() && outlasts(entry, times.to) {
+        } else if !entry.version.is_delete_marker() && self.then.is_none() && was_readable {
             // A version that was rolled back before the delete is not the one that the delete hid.
             let was_hidden = |entry| outlasts(entry, self.hidden_at);
             if self.last_object.as_ref().is_none_or(|newer| !was_hidden(newer) && was_hidden(entry)) {
@@ -185,6 +186,16 @@ pub(super) fn count(counts: &mut RestoreCounts, key: &str, step: &Step) {
 /// Returns the bucket that had the name at a time, or last before it. `all` begins with the oldest.
 pub(super) fn incarnation_at(all: &[Incarnation], time: u64) -> Option<&Incarnation> {
     all.iter().rfind(|it| it.created_millis <= time).or(all.first())
+}
+
+/// Warns of the settings that changed after the restored time, and may therefore be part of the damage.
+pub(super) fn changed_settings(all: &[Incarnation], to: u64) -> Vec<String> {
+    let live = all.last().filter(|it| it.deleted_millis.is_none());
+    let outcome =
+        if live.is_some() { "stays as it is now; check it" } else { "is left out; set it again if you need it" };
+    let settings = live.or(incarnation_at(all, to)).into_iter().flat_map(|it| &it.settings_millis);
+    let changed = settings.filter(|(_, changed)| *changed > to);
+    changed.map(|(name, _)| format!("the bucket's {name} setting changed after that time, and {outcome}")).collect()
 }
 
 /// Lists the signs that a plan is not what its author meant.

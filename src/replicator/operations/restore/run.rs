@@ -157,6 +157,10 @@ impl Run {
             self.save_progress().await?;
         }
         self.report.creates_bucket = target.is_none();
+        if request.into.is_none() {
+            let incarnations = Recovery(&*site.status.store).incarnations(&request.bucket).await?;
+            self.report.changed_settings = plan::changed_settings(&incarnations, self.report.to);
+        }
         self.report.peers = site.receivers(request.target());
         let since = self.check_history().await?;
         let copies = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
@@ -174,7 +178,7 @@ impl Run {
         let (request, store) = (&self.report.request, Recovery(&*self.site.status.store));
         let deleted = if request.into.is_none() { store.incarnations(&request.bucket).await? } else { Vec::new() };
         if let Some(bucket) = incarnation_at(&deleted, self.report.to) {
-            return Ok(store.revive(&request.bucket, &bucket.id).await?);
+            return Ok(store.revive(&request.bucket, &bucket.id, self.report.to).await?);
         }
         let starting = || AdminError::Unavailable("the replicator is starting".into());
         let change = Box::new(BucketChange { bucket: request.target().into(), ..BucketChange::default() });

@@ -100,7 +100,7 @@ impl Site {
             let is_behind = own().map(has_all).min() != Some(true);
             is_behind.then(|| match own().find(|link| link.braked_since.is_some()) {
                 Some(link) => format!("the brake holds deletes for {peer}; run: isthmus rule release {}", link.rule),
-                None => format!("{peer} has not confirmed the new versions yet; see isthmus status"),
+                None => format!("{peer} has not confirmed the new versions yet; to see why, run: isthmus status"),
             })
         };
         self.receivers(bucket).into_iter().filter_map(describe).collect()

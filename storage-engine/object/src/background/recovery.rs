@@ -7,6 +7,7 @@ pub(crate) use message::Stage;
 pub use message::{Erase, EraseStep, Erased, Free, Freed, Incarnation, OPERATION, Recoverable, Request, Response};
 
 use crate::metadata::bucket::Buckets;
+use crate::metadata::bucket::document::DocumentKind;
 use crate::metadata::bucket::kept::Kept;
 use crate::metadata::bucket::quota::Usage;
 use crate::metadata::bucket::state::{DAY_MILLIS, Sharing, StoredBucket};
@@ -30,6 +31,8 @@ use tokio::time::Instant;
 const AT_ONCE: usize = 64;
 /// The time from the start of one pass over a shadow bucket to the next.
 const PASS_EVERY_MILLIS: u64 = DAY_MILLIS / 4;
+/// The settings with which a mistake or an intruder would expose or delete the restored objects too.
+const RISKY_SETTINGS: [DocumentKind; 3] = [DocumentKind::Policy, DocumentKind::Acl, DocumentKind::Lifecycle];
 
 /// Administers the shadow buckets and deleted buckets of a store.
 pub(crate) struct Windows {
@@ -87,19 +90,28 @@ impl Windows {
         let current = current.filter(|held| deleted.iter().all(|it| it.held.bucket.id != held.bucket.id));
         let freed_millis = self.buckets.freed_millis(name).await?.unwrap_or(0);
         let now = self.sets.clock.now_millis();
-        let describe = |held: &StoredBucket, deleted_millis| Incarnation {
-            id: held.bucket.id.0.to_string(),
-            created_millis: held.bucket.created_millis,
-            deleted_millis,
-            complete_since_millis: held.recovery_window().map(|window| window.start_millis(now).max(freed_millis)),
-            object_lock: held.bucket.lock.is_some(),
-        };
-        let deleted = deleted.iter().map(|it| describe(&it.held, Some(it.deleted_millis)));
-        Ok(deleted.chain(current.map(|held| describe(&held, None))).collect())
+        let mut buckets = Vec::from_iter(deleted.into_iter().map(|it| (it.held, Some(it.deleted_millis))));
+        buckets.extend(current.map(|held| (held, None)));
+        let mut all = Vec::new();
+        for (held, deleted_millis) in buckets {
+            let documents = self.buckets.stored_documents(held.bucket.id).await?;
+            let changed =
+                |kind: DocumentKind| Some((kind.name().into(), documents.get(&kind)?.document.stamp.hlc.millis()));
+            all.push(Incarnation {
+                id: held.bucket.id.0.to_string(),
+                created_millis: held.bucket.created_millis,
+                deleted_millis,
+                complete_since_millis: held.recovery_window().map(|window| window.start_millis(now).max(freed_millis)),
+                object_lock: held.bucket.lock.is_some(),
+                settings_millis: RISKY_SETTINGS.into_iter().filter_map(changed).collect(),
+            });
+        }
+        Ok(all)
     }
 
-    /// Creates an empty bucket with the settings of a deleted one. To other sites it is a new bucket.
-    pub(crate) async fn revive(&self, name: &str, incarnation: &str) -> Result<(), Error> {
+    /// Creates an empty bucket with the settings of a deleted one, except for the risky ones that changed after `as_of_millis`.
+    /// To other sites it is a new bucket.
+    pub(crate) async fn revive(&self, name: &str, incarnation: &str, as_of_millis: u64) -> Result<(), Error> {
         if self.buckets.current(name).await?.is_some() {
             return Err(Error::BucketExists);
         }
@@ -110,6 +122,9 @@ impl Windows {
         let bucket =
             Bucket { lock, quota, is_quota_managed, encryption, owner, ..self.buckets.new_bucket(name, versioning) };
         for stored in self.buckets.stored_documents(id).await?.into_values() {
+            if RISKY_SETTINGS.contains(&stored.document.kind) && stored.document.stamp.hlc.millis() > as_of_millis {
+                continue;
+            }
             self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
         }
         let Sharing { stamps, owner, window, recovery, team, .. } =

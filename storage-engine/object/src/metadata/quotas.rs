@@ -144,7 +144,7 @@ impl Quotas {
         {
             return Err(Error::QuotaReached(format!(
                 "{0} keeps {1} bytes in {2} deleted versions for its recovery window, and the limit is twice its quota; \
-                 raise the quota, or have an administrator run `isthmus bucket free {0} --yes`",
+                 raise the quota, or have an administrator see what `isthmus bucket free {0}` can free",
                 bucket.name, kept.bytes, kept.objects
             )));
         }

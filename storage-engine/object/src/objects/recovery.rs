@@ -20,8 +20,8 @@ impl Objects {
                 }
                 Request::Incarnations { bucket } => Response::Incarnations(windows.incarnations(&bucket).await?),
                 Request::Usage => Response::Usage(windows.usage().await?),
-                Request::Revive { bucket, incarnation } => {
-                    windows.revive(&bucket, &incarnation).await.map(Response::Revive)?
+                Request::Revive { bucket, incarnation, as_of_millis } => {
+                    windows.revive(&bucket, &incarnation, as_of_millis).await.map(Response::Revive)?
                 }
                 Request::Free(request) => Response::Free(windows.free(request).await?),
                 Request::Erase(request) => {

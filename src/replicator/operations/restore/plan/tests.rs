@@ -15,7 +15,7 @@ fn entry(text: &str) -> Entry {
     let kind = if content == "x" { VersionKind::DeleteMarker } else { VersionKind::Object };
     let birth = Some(Birth { etag: content.into(), ..Birth::blank(order, kind) });
     let version = Version { birth, ..Version::blank("key", version_id) };
-    Entry { version, removed_millis: times.next(), has_data: content != "lost" }
+    Entry { version, removed_millis: times.next(), readable_until_millis: None, has_data: content != "lost" }
 }
 
 fn fold(oldest_first: impl DoubleEndedIterator<Item = Entry>) -> KeyHistory {
@@ -51,6 +51,13 @@ fn a_key_returns_to_what_a_client_read_at_that_time() {
 #[test]
 fn what_was_deleted_before_that_time_does_not_come_back() {
     check(&[("a@10 x@20", "Absent"), ("a@10-50", "Absent"), ("a@10 x@20-60", "x"), ("a@10 b@20-30 c@60", "a")]);
+}
+
+#[test]
+fn a_delete_that_a_peer_dated_back_can_be_undeleted() {
+    let arrived_at = |millis| fold([Entry { readable_until_millis: Some(millis), ..entry("a@10-10") }].into_iter());
+    assert_eq!(outcome(&arrived_at(51), true), "a");
+    assert_eq!(outcome(&arrived_at(50), true), "Absent");
 }
 
 #[test]

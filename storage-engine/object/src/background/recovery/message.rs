@@ -13,7 +13,7 @@ pub enum Request {
     Entry { bucket: String, key: String, id: [u8; 16] },
     Incarnations { bucket: String },
     Usage,
-    Revive { bucket: String, incarnation: String },
+    Revive { bucket: String, incarnation: String, as_of_millis: u64 },
     Free(Free),
     Erase(Erase),
 }
@@ -56,6 +56,8 @@ pub struct Incarnation {
     /// The earliest time whose state is fully kept, or `None` without a recovery window.
     pub complete_since_millis: Option<u64>,
     pub object_lock: bool,
+    /// The settings that can expose or delete objects, each with the time of its last change.
+    pub settings_millis: Vec<(String, u64)>,
 }
 
 /// Asks to free what this store removed up to a time. Repeat it with each [`Freed::next`].

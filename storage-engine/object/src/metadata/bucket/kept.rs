@@ -20,13 +20,20 @@ pub struct Entry {
     pub version: Version,
     /// When the version was permanently deleted or replaced, or `None` if it is live.
     pub removed_millis: Option<u64>,
+    /// Until when clients could read the removed version at this site. Another site's clock cannot move this into the past.
+    pub readable_until_millis: Option<u64>,
     /// Whether this store has the data. It does not if another site deleted the version before it was replicated.
     pub has_data: bool,
 }
 
 impl Entry {
     pub(crate) fn live(version: Version) -> Entry {
-        Entry { version: Version { purges: Default::default(), ..version }, removed_millis: None, has_data: true }
+        Entry {
+            version: Version { purges: Default::default(), ..version },
+            removed_millis: None,
+            readable_until_millis: None,
+            has_data: true,
+        }
     }
 
     /// Returns the ID by which requests name this version.

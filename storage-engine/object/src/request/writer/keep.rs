@@ -85,6 +85,7 @@ impl VersionWriter {
         let now = self.sets.clock.present().millis();
         let entry = Entry {
             removed_millis: Some(removed.map_or(now, |removed| removed.max(birth.order.hlc).millis().min(now))),
+            readable_until_millis: record.map(|_| now),
             has_data: record.is_some() || birth.size_bytes == 0,
             ..Entry::live(version.clone())
         };
