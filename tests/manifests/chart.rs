@@ -51,11 +51,11 @@ fn template_of(chart: &Path, namespace: &str, values: &[&str]) -> Result<String,
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-fn render(namespace: &str, values: &[&str]) -> Vec<Json> {
+pub(crate) fn render(namespace: &str, values: &[&str]) -> Vec<Json> {
     parse(&template(namespace, values).unwrap_or_else(|error| panic!("{values:?}: {error}")), "the chart")
 }
 
-fn find<'a>(objects: &'a [Json], kind: &str, name: &str) -> &'a Json {
+pub(crate) fn find<'a>(objects: &'a [Json], kind: &str, name: &str) -> &'a Json {
     let found = objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == name);
     found.unwrap_or_else(|| panic!("no {kind} {name}"))
 }

@@ -5,6 +5,7 @@ use super::{add_credentials, merged, patch, peer, read, resource};
 use crate::local::events::until;
 use crate::local::proxy::Fault;
 use crate::local::site::{BUCKET, Fleet, TRUST_DOMAIN};
+use crate::manifests::chart;
 use crate::process::{Site, free_ports, spawn, tail};
 use crate::wait;
 use anyhow::Context;
@@ -270,4 +271,19 @@ async fn a_live_drill_is_refused_unless_confirm_repeats_its_name() {
     assert!(refused.to_string().contains("NotConfirmed"), "{refused}");
     let has_begun = async || api.get("FailoverDrill", "friday")["status"]["startTime"].is_string();
     until("the confirmed drill begins", &fleet.sites[0], has_begun).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Helm"]
+async fn the_recovery_window_of_the_chart_reaches_the_buckets() {
+    let objects = chart::render("isthmus", &["recoveryWindow: 30d"]);
+    let file = chart::find(&objects, "ConfigMap", "isthmus-replicator-config")["data"]["site.yaml"].as_str().unwrap();
+    // The chart's own Site names endpoints inside a cluster.
+    let window = file.split_once("---").expect(file).1.replace("name: local", "name: fra");
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let fra = &fleet.sites[0];
+    fra.write("applied.yaml", &format!("{}\n---{window}", resource("Site", "fra", json!({}))));
+    let _server = watch_api_server(fra, json!({"site_file": "applied.yaml"})).await;
+    fra.start().await;
+    fra.until_prints(&format!("bucket restore {BUCKET}"), &["can be restored to any time since"]).await;
 }
