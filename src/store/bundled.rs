@@ -170,6 +170,9 @@ impl Store for BundledStore {
     async fn holds(&self, request: holds::Request) -> Result<Option<Holds>, Error> {
         self.0.holds(request).await.map(Some)
     }
+    async fn amend_roles(&self, amendment: site_roles::Amendment) -> Result<Option<site_roles::Locals>, Error> {
+        self.0.site_roles().amend(amendment).await.map(Some)
+    }
     async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
         self.0.failover(request).await.map(Some)
     }

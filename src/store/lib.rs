@@ -224,6 +224,11 @@ pub trait Store: Send + Sync + 'static {
     async fn recovery(&self, _request: recovery::Request) -> Result<Option<recovery::Response>, Error> {
         Ok(None)
     }
+    /// Changes what only this site knows about its failover groups. Returns `None` if the store does not know such requests.
+    #[doc(hidden)]
+    async fn amend_roles(&self, _amendment: site_roles::Amendment) -> Result<Option<site_roles::Locals>, Error> {
+        Ok(None)
+    }
     /// Executes a request about the roles in failover groups. Returns `None` if the store does not know such requests.
     #[doc(hidden)]
     async fn failover(&self, _request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {

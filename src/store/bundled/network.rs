@@ -539,6 +539,10 @@ impl Store for NetworkStore {
         self.ask_json(holds::OPERATION, request, BRIEF).await
     }
 
+    async fn amend_roles(&self, amendment: site_roles::Amendment) -> Result<Option<site_roles::Locals>, Error> {
+        self.ask_json(site_roles::AMEND_OPERATION, amendment, BRIEF).await
+    }
+
     async fn failover(&self, request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
         self.ask_json(site_roles::OPERATION, request, BRIEF).await
     }

@@ -53,6 +53,11 @@ pub const PACKS: &str = "packed/";
 pub const POOL_MAP: &str = "pools";
 /// The prefix of the system objects that hold the replicator's journal.
 pub const JOURNAL: &str = "journal/";
+/// The prefixes of the system objects that say which site is active, and which one decides conditional writes.
+#[doc(hidden)]
+pub const SITE_ROLES: &str = "site-roles/";
+#[doc(hidden)]
+pub const DECIDING_SITES: &str = "deciding-site/";
 /// The prefix of each pool's spare copies of system objects. The ID of the pool and the key of the original follow.
 pub const SPARES: &str = "spare/";
 /// The [`Record::traceparent`] of a record whose last change was a move between pools, and no request.
@@ -236,9 +241,9 @@ impl Record {
     pub fn may_use_reserve(&self) -> bool {
         let version = &self.version;
         // Deleted data is only freed once it is replicated, and the replicator cannot work without its journal. A full pool
-        // needs its spare copies as much as any other.
+        // needs its spare copies as much as any other, and a full site must be able to give up its roles.
         let is_vital = self.bucket == BucketId::SYSTEM
-            && [JOURNAL, SPARES, RECOVERABLE].iter().any(|it| self.key().starts_with(it));
+            && [JOURNAL, SITE_ROLES, DECIDING_SITES, SPARES, RECOVERABLE].iter().any(|it| self.key().starts_with(it));
         // A kept record adds no data, and precedes a delete.
         let is_vital = is_vital || (self.bucket.is_shadow() && !self.is_moved());
         version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map() || is_vital

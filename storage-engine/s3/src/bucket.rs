@@ -121,6 +121,7 @@ pub async fn list(
     if listen::is_asked(&request.uri) {
         return Box::pin(listen::begin(handler, &request, None)).await;
     }
+    crate::serving::check_listing(&handler.objects, "*")?;
     let S3Request { input, extensions, .. } = request;
     let sender = sender(&extensions)?;
     let prefix = input.prefix.clone().unwrap_or_default();

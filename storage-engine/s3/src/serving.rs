@@ -1,14 +1,19 @@
 //! The health URLs that tell a load balancer in front of several sites whether to send clients to this one, and the operation
-//! with which the replicator reads their state and says whether the site has caught up.
+//! with which the replicator reads their state and says whether the site has caught up. A site in a failover group that has not
+//! caught up also refuses to list objects, or to say that one is absent.
 use super::minio::availability::Availability;
 use super::minio::health::{HealthCheck, is_unsigned_read, problem};
 use super::minio::response;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
-use s3s::HttpResponse;
+use s3s::{HttpResponse, S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeMap;
+use storage_drive::Space;
 use storage_object::bucket::name;
 pub use storage_object::freshness::{Freshness, Verdict};
+use storage_object::pools::{PoolState, SetStatus};
+use storage_object::site_roles::Role;
 use storage_object::{Completeness, Error, Objects};
 
 /// The name of the operation in the private API.
@@ -24,6 +29,7 @@ pub enum Obstacle {
     Starting,
     CatchingUp,
     NoSynchronousPeer,
+    Full,
     #[serde(other)]
     Unavailable,
 }
@@ -38,6 +44,7 @@ impl Obstacle {
             Obstacle::Starting => "no replicator has checked the store since it started",
             Obstacle::CatchingUp => "this site is catching up with its peers",
             Obstacle::NoSynchronousPeer => "a synchronous rule cannot reach enough peers",
+            Obstacle::Full => "the drives are full",
             Obstacle::Unavailable => "the store cannot serve requests; see isthmus status",
         }
     }
@@ -57,6 +64,12 @@ pub struct Serving {
     pub writes: Option<Obstacle>,
     /// The end of the change feed, from which the replicator detects the loss of all buckets.
     pub end: Vec<u8>,
+    /// Whether the site is a standby in the group that has all buckets.
+    #[serde(default)]
+    pub is_standby: bool,
+    /// The members of the site's failover groups, each with whether it owes this site a backlog.
+    #[serde(default)]
+    pub owing: BTreeMap<String, bool>,
 }
 
 /// Applies a replicator's verdict, if there is one, and returns the state afterwards.
@@ -64,7 +77,8 @@ pub async fn exchange(objects: &Objects, verdict: Option<Verdict>) -> Serving {
     let verdict = objects.update_freshness(verdict);
     let reads = Probe { is_write: false, query: None }.obstacle(objects, None).await;
     let writes = Probe { is_write: true, query: None }.obstacle(objects, None).await;
-    Serving { verdict, reads, writes, end: objects.end().0.to_vec() }
+    let is_standby = matches!(Box::pin(objects.site_role(None)).await, Ok(Role::Standby));
+    Serving { verdict, reads, writes, end: objects.end().0.to_vec(), is_standby, owing: objects.site_roles().owing() }
 }
 
 /// A request for one of the health URLs.
@@ -104,13 +118,20 @@ impl<'a> Probe<'a> {
         if problem(objects, &Availability::of_sets(objects), check).is_some() {
             return Ok(Some(Obstacle::Unavailable));
         }
-        if !objects.site_role(bucket).await?.takes_clients() {
+        let role = objects.site_role(bucket).await?;
+        let verdict = objects.update_freshness(None);
+        let stands_in =
+            role == Role::Standby && verdict.stands_in && !self.is_write && !may_lack(objects, bucket.unwrap_or("*"));
+        if !role.takes_clients() && !stands_in {
             return Ok(Some(Obstacle::Standby));
+        }
+        if self.is_write && is_full(objects) {
+            return Ok(Some(Obstacle::Full));
         }
         if bucket.is_some_and(|bucket| objects.fences().check(bucket, self.is_write).is_some()) {
             return Ok(Some(Obstacle::Drill));
         }
-        Ok(match objects.update_freshness(None).freshness {
+        Ok(match verdict.freshness {
             _ if objects.completeness() == Some(Completeness::Resyncing) => Some(Obstacle::Resyncing),
             Freshness::Resyncing => Some(Obstacle::Resyncing),
             Freshness::CatchingUp => Some(Obstacle::CatchingUp),
@@ -120,6 +141,43 @@ impl<'a> Probe<'a> {
             _ => Some(Obstacle::Starting),
         })
     }
+}
+
+/// Whether some keys fit into no pool. A nearly full drive counts, because it has no room for a large object.
+fn is_full(objects: &Objects) -> bool {
+    let has_room = |set: &SetStatus| {
+        let spaces = set.drives.iter().filter(|drive| drive.takes_writes()).map(|drive| drive.space());
+        // A drive at another node has the size 0 until it has reported one.
+        spaces.filter(|space| space.1 == 0 || !Space::from(*space).is_nearly_full()).count() >= set.quorum.write()
+    };
+    !objects.pools().iter().any(|pool| pool.state == PoolState::Active && pool.sets.iter().all(has_room))
+}
+
+fn may_lack(objects: &Objects, bucket: &str) -> bool {
+    objects.site_roles().may_lack(bucket, || objects.is_incomplete())
+}
+
+fn behind() -> S3Error {
+    s3_error!(
+        ServiceUnavailable,
+        "This site lacks writes of another site; see `isthmus failover status`. Please try again."
+    )
+}
+
+/// Refuses the listing of a bucket, or with `*` of all buckets, if the site knows that it would be incomplete.
+pub(crate) fn check_listing(objects: &Objects, bucket: &str) -> S3Result<()> {
+    if may_lack(objects, bucket) { Err(behind()) } else { Ok(()) }
+}
+
+/// Returns the error that replaces a 404 with this code, if the site knows that it may be untrue.
+pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, code: &str) -> Option<S3Error> {
+    let is_doubtful = match code {
+        "NoSuchBucket" => may_lack(objects, bucket),
+        // During a resync, the peers have already been asked for the key.
+        "NoSuchKey" | "NoSuchVersion" => objects.site_roles().may_lack(bucket, || false),
+        _ => false,
+    };
+    is_doubtful.then(behind)
 }
 
 fn answer(status: StatusCode, code: impl Serialize, message: &str) -> HttpResponse {

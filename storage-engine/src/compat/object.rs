@@ -74,7 +74,7 @@ pub mod pools {
 #[doc(hidden)]
 pub mod site_roles {
     pub use storage_object::site_roles::{
-        Consent, EndedSwitch, Event, Group, Groups, OPERATION, Outage, Patterns, Plan, Refusal, Request, Role, Switch,
-        Term,
+        Amendment, Consent, EndedSwitch, Event, Group, Groups, Local, Locals, OPERATION, Outage, Patterns, Plan,
+        Refusal, Request, Role, Switch, Term,
     };
 }

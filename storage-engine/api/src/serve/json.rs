@@ -30,6 +30,7 @@ pub(super) const OPERATIONS: &[&str] = &[
     holds::OPERATION,
     recovery::OPERATION,
     site_roles::OPERATION,
+    site_roles::AMEND_OPERATION,
     serving::OPERATION,
     remote_upload::OPERATION,
     locations::OPERATION,
@@ -87,6 +88,10 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         }
         (site_roles::OPERATION, _) => {
             serde_json::to_vec(&server.objects.failover(serde_json::from_slice(&message).map_err(invalid)?).await?)
+        }
+        (site_roles::AMEND_OPERATION, _) => {
+            let amendment = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&server.objects.site_roles().amend(amendment).await?)
         }
         (remote_upload::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
             serde_json::to_vec(&provisioner.serve_upload(serde_json::from_slice(&message).map_err(invalid)?).await)

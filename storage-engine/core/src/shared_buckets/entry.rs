@@ -121,7 +121,8 @@ impl SharedBucket {
     }
 }
 
-fn is_deleted(ids: &Generations, tombstones: &Generations) -> bool {
+/// Whether a tombstone covers the bucket with this identity.
+pub fn is_deleted(ids: &Generations, tombstones: &Generations) -> bool {
     ids.iter().any(|(id, generation)| tombstones.get(id) >= Some(generation))
 }
 

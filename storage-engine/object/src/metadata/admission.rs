@@ -5,7 +5,7 @@
 //! Replicas and the store's own writes do not pass the gate.
 use crate::Error;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_drive::sync::Mutex;
 use tokio::sync::watch;
@@ -104,6 +104,8 @@ struct State {
 struct Writes {
     /// Those that began since the last call of [`Fences::drain_writes`].
     begun: Counter,
+    /// Those that began before it. A call that times out or is cancelled leaves them for the next one.
+    earlier: Vec<Weak<()>>,
     /// Those that the site's role has admitted, and that may commit without asking again.
     tickets: Counter,
 }
@@ -114,7 +116,9 @@ impl State {
             return counter(writes).clone();
         }
         if self.writing.len() >= BUCKETS_MAX {
-            self.writing.retain(|_, writes| is_held(&writes.begun) || is_held(&writes.tickets));
+            self.writing.retain(|_, writes| {
+                is_held(&writes.begun) || is_held(&writes.tickets) || writes.earlier.iter().any(is_alive)
+            });
         }
         counter(self.writing.entry(bucket.into()).or_default()).clone()
     }
@@ -186,8 +190,12 @@ impl Fences {
 
     /// Waits for all writes that were registered before this call to finish. Returns `false` on timeout.
     pub async fn drain_writes(&self, bucket: &str) -> bool {
-        let begun = self.0.lock().writing.get_mut(bucket).map(|writes| std::mem::take(&mut writes.begun));
-        drain(DRAIN_TIMEOUT, || begun.as_ref().is_some_and(is_held)).await
+        let earlier = self.0.lock().writing.get_mut(bucket).map(|writes| {
+            writes.earlier.push(Arc::downgrade(&std::mem::take(&mut writes.begun)));
+            writes.earlier.retain(is_alive);
+            writes.earlier.clone()
+        });
+        drain(DRAIN_TIMEOUT, || earlier.iter().flatten().any(is_alive)).await
     }
 
     /// Returns the failover drill's block (fence) that rejects this request, or `None` if the request may proceed.
@@ -206,6 +214,10 @@ impl Fences {
 
 fn is_held(counter: &Counter) -> bool {
     Arc::strong_count(counter) > 1
+}
+
+fn is_alive(counter: &Weak<()>) -> bool {
+    counter.strong_count() > 0
 }
 
 async fn drain(limit: Duration, is_busy: impl Fn() -> bool) -> bool {
@@ -255,12 +267,15 @@ mod tests {
         drop(before);
         assert!(quiet.await, "one that began after the fence is not waited for");
         drop((after, other));
-        let _stuck = fences.write("orders");
+        let stuck = fences.write("orders");
         assert!(!fences.drain_writes("orders").await, "it is not waited for for ever");
         for n in 0..2 * BUCKETS_MAX {
             drop(fences.write(&n.to_string()));
         }
         assert!(fences.0.lock().writing.len() <= BUCKETS_MAX + 1);
+        assert!(!fences.drain_writes("orders").await, "a second attempt still waits for it");
+        drop(stuck);
+        assert!(fences.drain_writes("orders").await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -24,6 +24,9 @@ pub struct Verdict {
     /// Changes when the store restarts or gets another primary.
     pub session: u64,
     pub freshness: Freshness,
+    /// Whether the site offers reads even as a standby, because it is complete and no peer serves clients.
+    #[serde(default)]
+    pub stands_in: bool,
 }
 
 #[derive(Default)]
@@ -32,7 +35,8 @@ pub struct LastVerdict(Mutex<Option<Verdict>>);
 impl LastVerdict {
     /// Applies `new` unless it concerns an earlier run, and returns the verdict that holds afterwards.
     pub(crate) fn update_freshness(&self, new: Option<Verdict>) -> Verdict {
-        let first = || Verdict { session: entropy::id().as_u64_pair().1, freshness: Freshness::Unchecked };
+        let first =
+            || Verdict { session: entropy::id().as_u64_pair().1, freshness: Freshness::Unchecked, stands_in: false };
         let mut last = self.0.lock();
         let last = last.get_or_insert_with(first);
         *last = new.filter(|new| new.session == last.session).unwrap_or(*last);

@@ -1,11 +1,13 @@
 //! The durable role of this site, active or standby, for each failover group.
 //!
 //! The store decides and saves, and its replicators carry messages. `machine` is the pure protocol over the types of `state`,
-//! and `fence` applies the roles to the writes of clients. Each group is one system object.
+//! and `fence` applies the roles to the writes of clients. Each group is one system object, which also has its `local` state.
 pub(crate) mod fence;
+mod local;
 mod machine;
 mod state;
 
+pub use local::{Amendment, Local, Locals};
 pub use machine::{Event, Plan, Refusal};
 pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
 
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_model::record::SITE_ROLES as PREFIX;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
 
@@ -26,15 +29,17 @@ const LOG_TARGET: &str = "storage_engine::object::site_roles";
 
 /// The name of the operation in the private API.
 pub const OPERATION: &str = "FailoverRoles";
-const PREFIX: &str = "site-roles/";
-/// The field of the system object that holds the state, as JSON.
+/// The name of the operation that carries an [`Amendment`].
+pub const AMEND_OPERATION: &str = "AmendRoles";
+/// The fields of the system object that hold the state, as JSON.
 const FIELD: &str = "group";
+const LOCAL_FIELD: &str = "local";
 /// The most groups in use. Every write is compared with each of them.
 const GROUPS_MAX: usize = 64;
 /// The largest state of one group. It bounds what a peer can make this site save.
 const STATE_BYTES_MAX: usize = 48 << 10;
 /// How long a store that has just started waits to hear whether it was replaced by force. It then trusts its saved role,
-/// because it may be the only survivor.
+/// because it may be the only survivor, unless [`Local::confirms_start`] is set.
 const START_GRACE: Duration = Duration::from_secs(4);
 
 /// A replicator's request. Each is answered with [`Groups`].
@@ -60,17 +65,32 @@ pub enum Request {
 pub type Groups = BTreeMap<String, (Group, Role)>;
 
 /// A group whose state is on the drives.
+#[derive(Default)]
 struct Saved {
     group: Group,
+    local: Local,
+    /// The last state that made this site a standby. It applies before it is saved, because the drives may take no writes.
+    deposed: Option<Group>,
     /// When the state was read from the drives, unless a peer has answered since.
     unconfirmed_since: Option<Instant>,
 }
 
 impl Saved {
+    fn in_force(&self) -> &Group {
+        self.deposed.as_ref().filter(|deposed| deposed.term > self.group.term).unwrap_or(&self.group)
+    }
+
+    fn is_unconfirmed(&self) -> bool {
+        self.unconfirmed_since.is_some_and(|since| self.local.confirms_start || since.elapsed() < START_GRACE)
+    }
+
+    fn may_lack(&self, is_resyncing: bool) -> bool {
+        is_resyncing && self.local.accepted_loss != Some(self.group.loss) || !self.local.awaited(&self.group).is_empty()
+    }
+
     fn role(&self, now: u64) -> Role {
-        let is_in_grace = self.unconfirmed_since.is_some_and(|since| since.elapsed() < START_GRACE);
-        match self.group.role(now) {
-            Role::Active if is_in_grace && !self.group.consent.peers.is_empty() => Role::Unconfirmed,
+        match self.in_force().role(now) {
+            Role::Active if self.is_unconfirmed() && !self.group.consent.peers.is_empty() => Role::Unconfirmed,
             role => role,
         }
     }
@@ -95,6 +115,12 @@ impl FailoverRoles {
 
     /// Executes a replicator's request.
     pub(crate) async fn execute(&self, request: Request) -> Result<Groups, Error> {
+        if let Request::Step { group, event } = &request
+            && let Some(next) =
+                self.group(group).and_then(|own| local::deposed(&own, event, self.sets.clock.now_millis()))
+        {
+            self.publish(|all| all.entry(group.clone()).or_default().deposed = Some(next));
+        }
         self.refresh().await?;
         let only = match request {
             Request::List => None,
@@ -109,7 +135,50 @@ impl FailoverRoles {
         let now = self.sets.clock.now_millis();
         let saved = self.saved.borrow();
         let asked = saved.iter().flatten().filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
-        Ok(asked.map(|(name, saved)| (name.clone(), (saved.group.clone(), saved.role(now)))).collect())
+        Ok(asked.map(|(name, saved)| (name.clone(), (saved.in_force().clone(), saved.role(now)))).collect())
+    }
+
+    /// Changes the local states, and returns them. The change applies even if it cannot be saved.
+    pub async fn amend(&self, amendment: Amendment) -> Result<Locals, Error> {
+        self.refresh().await?;
+        let mut locals = Locals::new();
+        let mut changed = Vec::new();
+        self.publish(|all| {
+            for (name, saved) in all {
+                // A site that already serves does not stop because its next start needs a confirmation.
+                if !saved.is_unconfirmed() || matches!(&amendment, Amendment::Confirm { group } if group == name) {
+                    saved.unconfirmed_since = None;
+                }
+                let before = saved.local.clone();
+                saved.local.amend(&amendment, name, &saved.group);
+                changed.extend((saved.local != before).then(|| name.clone()));
+                locals.insert(name.clone(), saved.local.clone());
+            }
+        });
+        for name in changed {
+            let mut unsaved = Box::pin(self.lock()).await?;
+            *unsaved = self.group(&name).map(|group| (name, group));
+            Box::pin(self.save(&mut unsaved)).await?;
+        }
+        Ok(locals)
+    }
+
+    /// Returns the members of all groups, each with whether it owes this site a backlog.
+    pub fn owing(&self) -> BTreeMap<String, bool> {
+        let mut all = BTreeMap::<String, bool>::new();
+        for saved in self.saved.borrow().iter().flat_map(BTreeMap::values) {
+            for site in &saved.group.consent.peers {
+                *all.entry(site.clone()).or_default() |= saved.local.owing.contains(site);
+            }
+        }
+        all
+    }
+
+    /// Whether a bucket is in a group of which this site knows that it lacks writes.
+    pub fn may_lack(&self, bucket: &str, is_resyncing: impl Fn() -> bool) -> bool {
+        let saved = self.saved.borrow();
+        let mut groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.is_in_use());
+        groups.any(|it| it.group.buckets().contains(bucket) && it.may_lack(is_resyncing()))
     }
 
     /// Returns the role for a bucket or, with `None`, that of the group which includes `*`.
@@ -139,6 +208,10 @@ impl FailoverRoles {
         self.saved.borrow().as_ref()?.get(name).map(|saved| saved.group.clone())
     }
 
+    fn local(&self, name: &str) -> Local {
+        self.saved.borrow().as_ref().and_then(|all| Some(all.get(name)?.local.clone())).unwrap_or_default()
+    }
+
     fn names_where(&self, wanted: impl Fn(&Group) -> bool) -> Vec<String> {
         self.saved.borrow().iter().flatten().filter(|(_, it)| wanted(&it.group)).map(|(name, _)| name.clone()).collect()
     }
@@ -165,8 +238,11 @@ impl FailoverRoles {
             for document in self.system.documents(PREFIX).await? {
                 let key = &document.key;
                 let group = serde_json::from_str(document.content.fields.get(FIELD).map_or("", String::as_str));
-                let group = group.map_err(|error| Error::Corrupt(format!("system object {key}: {error}")))?;
-                found.insert(key[PREFIX.len()..].to_owned(), Saved { group, unconfirmed_since: Some(Instant::now()) });
+                let local = serde_json::from_str(document.content.fields.get(LOCAL_FIELD).map_or("{}", String::as_str));
+                let corrupt = |error: serde_json::Error| Error::Corrupt(format!("system object {key}: {error}"));
+                let (group, local) = (group.map_err(corrupt)?, local.map_err(corrupt)?);
+                let saved = Saved { group, local, deposed: None, unconfirmed_since: Some(Instant::now()) };
+                found.insert(key[PREFIX.len()..].to_owned(), saved);
             }
             self.publish(|all| *all = found);
         }
@@ -190,7 +266,6 @@ impl FailoverRoles {
             *feed_end = Some(hex::encode(self.feed.end().0));
         }
         let is_command = matches!(event, Event::Start(_) | Event::Force { .. });
-        let confirms = matches!(event, Event::Hear(_) | Event::NoGroupAt(_) | Event::Force { .. });
         let rivals = self.names_where(|other| other.has_roles() && other.buckets().overlaps(before.buckets()));
         let rival = rivals.iter().find(|other| !other.starts_with(DRILL_PREFIX) && !name.starts_with(DRILL_PREFIX));
         if let Some(other) = rival.filter(|_| is_command && !before.has_roles()) {
@@ -198,7 +273,9 @@ impl FailoverRoles {
             return Err(Error::Conflict(format!("group {other} already has roles for some of the buckets; {advice}")));
         }
         let mut next = before.clone();
-        next.step(event, self.sets.clock.now_millis()).map_err(|refusal| Error::Conflict(refusal.to_string()))?;
+        next.step(event.clone(), self.sets.clock.now_millis())
+            .map_err(|refusal| Error::Conflict(refusal.to_string()))?;
+        let confirms = self.local(name).is_confirmed_by(&event, &next);
         if next != before {
             if encode(&next).len() > STATE_BYTES_MAX {
                 return Err(Error::Invalid(format!(
@@ -216,8 +293,8 @@ impl FailoverRoles {
 
     async fn save(&self, unsaved: &mut Option<(String, Group)>) -> Result<(), Error> {
         let Some((name, group)) = unsaved.clone() else { return Ok(()) };
-        let content =
-            DocumentContent { fields: [(FIELD.to_owned(), encode(&group))].into(), ..DocumentContent::default() };
+        let fields = [(FIELD.to_owned(), encode(&group)), (LOCAL_FIELD.to_owned(), encode(&self.local(&name)))];
+        let content = DocumentContent { fields: fields.into(), ..DocumentContent::default() };
         self.system.put_document(&format!("{PREFIX}{name}"), &content).await?;
         *unsaved = None;
         let now = self.sets.clock.now_millis();
@@ -225,10 +302,7 @@ impl FailoverRoles {
         if self.group(&name).is_none_or(|old| (old.role(now), old.term.number) != (role, term)) {
             tracing::info!(target: LOG_TARGET, group = name, role = role.name(), term, "The site's role has changed.");
         }
-        self.publish(|all| {
-            let unconfirmed_since = all.get(&name).and_then(|old| old.unconfirmed_since);
-            all.insert(name, Saved { group, unconfirmed_since });
-        });
+        self.publish(|all| all.entry(name).or_default().group = group);
         Ok(())
     }
 
@@ -248,6 +322,6 @@ impl FailoverRoles {
     }
 }
 
-fn encode(group: &Group) -> String {
-    serde_json::to_string(group).expect("all map keys are strings")
+fn encode(state: &impl Serialize) -> String {
+    serde_json::to_string(state).expect("all map keys are strings")
 }

@@ -72,6 +72,7 @@ async fn page(handler: &S3Handler, bucket: &str, list: ListQuery) -> S3Result<Li
         handler.objects.bucket(bucket).await.map_err(|e| handler.unread(e))?;
         return Ok(ListPage::default());
     }
+    crate::serving::check_listing(&handler.objects, bucket)?;
     budget::reserve(Need::LISTING).await?;
     handler.objects.list(bucket, list).await.map_err(|e| handler.unread(e))
 }

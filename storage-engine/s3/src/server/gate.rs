@@ -28,7 +28,7 @@ use crate::security::audit::{AuditLog, AuditedRequest, PendingLine};
 use crate::security::auth::{self, RequestLabels};
 use crate::security::failures::{Failures, PENALTY};
 use crate::security::sts;
-use crate::serving::Probe;
+use crate::serving::{self, Probe};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
@@ -146,9 +146,9 @@ impl RequestGate {
         let mut response = match admitted {
             Ok(()) if is_admin => Box::pin(self.answer_admin(parts, body, &operation)).await?,
             Ok(()) if is_form(&parts.method, &parts.headers) => {
-                let is_resendable = standby::is_resendable(&parts.headers);
+                let intent = standby::Intent::of(&parts, &path);
                 let upload = Box::pin(async { self.forms.upload(parts, &path, body).await.or_else(refused) });
-                Box::pin(standby::guarded(&self.objects, &bucket_of(&path), is_resendable, upload)).await?
+                Box::pin(standby::guarded(&self.objects, &bucket_of(&path), intent, upload)).await?
             }
             Ok(()) => {
                 if carries_document(&parts.method, &parts.uri) {
@@ -157,9 +157,9 @@ impl RequestGate {
                 let body = withhold(&mut parts, &path, body);
                 let body = copy_while_read(&mut parts, &path, body);
                 if is_guarded {
-                    let is_resendable = standby::is_resendable(&parts.headers);
+                    let intent = standby::Intent::of(&parts, &path);
                     let call = Box::pin(self.codec.call(Request::from_parts(parts, body)));
-                    Box::pin(standby::guarded(&self.objects, &bucket_of(&path), is_resendable, call)).await?
+                    Box::pin(standby::guarded(&self.objects, &bucket_of(&path), intent, call)).await?
                 } else {
                     self.codec.call(Request::from_parts(parts, body)).await?
                 }
@@ -167,8 +167,11 @@ impl RequestGate {
             Err(error) => refused(error)?,
         };
         let access_key = operation.form_access_key.get().unwrap_or(&access_key);
-        if response.status() == StatusCode::NOT_FOUND && operation.hides_absence.load(Ordering::Relaxed) {
-            response = refused(s3_error!(AccessDenied, "Access Denied"))?;
+        if response.status() == StatusCode::NOT_FOUND
+            && !is_admin
+            && let Some(error) = self.instead_of_absence(&response, &path, &operation)
+        {
+            response = refused(error)?;
         }
         let name = operation.name.get().map_or("none", String::as_str);
         if operation.name.get().is_none()
@@ -208,6 +211,15 @@ impl RequestGate {
             line.write(&response, error);
         }
         Ok(response)
+    }
+
+    /// Returns the error that replaces a 404, because it may be untrue or the client must not know.
+    fn instead_of_absence(&self, response: &HttpResponse, path: &str, labels: &RequestLabels) -> Option<S3Error> {
+        if labels.hides_absence.load(Ordering::Relaxed) {
+            return Some(s3_error!(AccessDenied, "Access Denied"));
+        }
+        let document = response.body().bytes()?;
+        serving::doubt_absence(&self.objects, &bucket_of(path), code(std::str::from_utf8(&document).ok()?))
     }
 
     async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {

@@ -1,29 +1,69 @@
 //! Runs a client's write under the site's roles, and builds the refusal of a standby.
 use crate::error;
+use crate::object::html_form::is_form;
+use crate::request::text::query_pairs;
+use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderValue, RETRY_AFTER};
-use hyper::{HeaderMap, StatusCode};
+use hyper::http::request::Parts;
 use s3s::{HttpError, HttpResponse};
+use storage_core::shared_buckets::entry::is_deleted;
 use storage_object::Objects;
 use storage_object::site_roles::FailoverRoles;
 
-/// Whether a balancer will resend the request to another site after status 425. It cannot do so after every 503, because a
-/// throttled client would then move all others. The header lacks the prefix `x-isthmus-`, which every release refuses.
-pub(super) fn is_resendable(headers: &HeaderMap) -> bool {
-    headers.get("x-standby-status").is_some_and(|value| value == "425")
+/// What a write is, as far as a standby cares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intent {
+    /// A balancer will resend the request to another site after status 425. It cannot do so after every 503, because a
+    /// throttled client would then move all others. The header lacks the prefix `x-isthmus-`, which every release refuses.
+    Resendable,
+    /// It changes a setting that is never replicated, so each site needs its own.
+    LocalSetting,
+    Delete,
+    Other,
 }
 
-/// Runs `request` if this site is active for the bucket, or becomes so within seconds.
+impl Intent {
+    /// Classifies a write. `path` begins with the bucket.
+    pub(super) fn of(parts: &Parts, path: &str) -> Intent {
+        if parts.headers.get("x-standby-status").is_some_and(|value| value == "425") {
+            return Intent::Resendable;
+        }
+        let has_key = path.splitn(3, '/').nth(2).is_some_and(|key| !key.is_empty());
+        let pairs = parts.uri.query().filter(|_| !has_key).and_then(query_pairs).unwrap_or_default();
+        // Any further parameter could select another operation.
+        let mut names = Vec::from_iter(pairs.iter().map(|(name, _)| name.as_str()).filter(|name| *name != "x-id"));
+        names.sort_unstable();
+        match (parts.method.as_str(), names.as_slice()) {
+            ("PUT", ["notification"]) | ("PUT" | "DELETE", ["id", "inventory" | "metrics"]) => Intent::LocalSetting,
+            ("DELETE", _) => Intent::Delete,
+            ("POST", ["delete"]) if !is_form(&parts.method, &parts.headers) => Intent::Delete,
+            _ => Intent::Other,
+        }
+    }
+}
+
+/// Whether a bucket is this site's copy of one that another site has deleted. Nothing replicates it, so it can only be removed here.
+async fn is_leftover(objects: &Objects, bucket: &str) -> bool {
+    let Ok(stored) = Box::pin(objects.stored_name(bucket)).await else { return false };
+    let sharing = stored.held.as_ref().and_then(|held| held.sharing.as_ref());
+    sharing.is_some_and(|sharing| is_deleted(&sharing.ids, &stored.tombstones))
+}
+
+/// Runs `request` if this site is active for the bucket, or becomes so within seconds, or if the request concerns only this site.
 pub(super) async fn guarded(
     objects: &Objects,
     bucket: &str,
-    is_resendable: bool,
+    intent: Intent,
     request: impl Future<Output = Result<HttpResponse, HttpError>>,
 ) -> Result<HttpResponse, HttpError> {
+    let roles = objects.site_roles();
     // A request for temporary credentials has no bucket.
-    if bucket.is_empty() {
+    if bucket.is_empty()
+        || intent == Intent::LocalSetting
+        || intent == Intent::Delete && !roles.is_active(bucket) && is_leftover(objects, bucket).await
+    {
         return request.await;
     }
-    let roles = objects.site_roles();
     let admitted = FailoverRoles::guard(async {
         match roles.admit(bucket).await {
             Ok(()) => request.await,
@@ -38,7 +78,7 @@ pub(super) async fn guarded(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         // The balancer follows the role of the whole site, not that of a smaller group.
-        if is_resendable && !roles.is_active("*") {
+        if intent == Intent::Resendable && !roles.is_active("*") {
             *response.status_mut() = StatusCode::TOO_EARLY;
         }
     }

@@ -40,7 +40,7 @@ impl Loaded {
 }
 
 fn key_of(scope: &Scope) -> String {
-    format!("deciding-site/{}/{}", scope.bucket, scope.prefix)
+    format!("{}{}/{}", storage_model::record::DECIDING_SITES, scope.bucket, scope.prefix)
 }
 
 impl Coordinator {
