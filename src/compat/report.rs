@@ -59,6 +59,7 @@ pub mod pools {
     pub use isthmus_report::pools::{drain_progress, layout};
 }
 pub mod received {
+    pub use isthmus_report::consistency::ReplicaState;
     pub use isthmus_report::received::{Received, ReceivedBucket, ReceivedReport};
 }
 pub mod redundancy {

@@ -10,6 +10,7 @@ extern crate isthmus_support;
 pub mod answer;
 pub mod cause;
 pub mod compat;
+pub mod consistency;
 pub mod consumer;
 pub mod contents;
 pub mod coverage;

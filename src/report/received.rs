@@ -1,4 +1,5 @@
 //! The report on how current this site is: until when it has each peer's writes, and whether it asks for clients.
+use super::consistency::{self, Consistency, ReplicaState};
 use isthmus_support::words::{count, seconds, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ pub struct ReceivedBucket {
     /// The bucket has every change that the peer committed before this time and that its rules send here. It is in Unix
     /// milliseconds by the peer's clock, and absent if unknown.
     pub until: Option<u64>,
+    /// Whether the peer's writes to the bucket are consistent here, as the peer last reported.
+    pub state: ReplicaState,
     /// What the peer's rules select; absent if that is the whole bucket.
     pub only: Option<String>,
     /// What holds `until` back, or why it is unknown.
@@ -99,6 +102,21 @@ pub struct ReceivedReport {
 }
 
 impl ReceivedReport {
+    /// Says which of the buckets that peers send here are consistent.
+    #[doc(hidden)]
+    pub fn consistency_lines(&self) -> Vec<String> {
+        let buckets = self.peers.iter().flat_map(|from| from.buckets.iter().map(move |it| (from, it)));
+        let replicas = Vec::from_iter(buckets.map(|(from, it)| Consistency {
+            bucket: it.bucket.clone(),
+            peer: from.peer.clone(),
+            state: it.state,
+            as_of: it.until,
+            is_behind: it.limited_by.is_some(),
+            ..Consistency::default()
+        }));
+        consistency::lines(&replicas, "from").into_iter().map(|(line, _)| line).collect()
+    }
+
     /// Returns the lines that `isthmus status` prints. A site that receives nothing has none.
     pub fn lines(&self, now: u64) -> Vec<String> {
         let refused = match (&self.reads_refused, &self.writes_refused) {

@@ -1,0 +1,144 @@
+//! Says whether the replica of each bucket is a state that its source once had, as of when, and what holds it back.
+use super::LinkReport;
+use isthmus_support::words::{bytes, shell_word, some_of, utc};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// A lag below this is ordinary, and needs no explanation.
+pub const NOTABLE_MILLIS: u64 = 5_000;
+
+word_enum! {
+    /// Whether a client that sees a write in a replica also sees all that were acknowledged before it began. Every other
+    /// value than Consistent is a reason why it may not.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+    #[non_exhaustive]
+    pub enum ReplicaState {
+        Consistent = "consistent",
+        Unordered = "unordered, so a commit can arrive before its data",
+        OlderPeer = "unordered; with an older release or an external store at the peer, order costs a round trip per version",
+        ExternalSource = "unordered, because an external store does not reveal the order of its writes",
+        Backfill = "not consistent until the existing objects are copied",
+        Settling = "not consistent until the link has caught up",
+        Resync = "not consistent until the resync ends",
+        OlderStore = "not consistent until the sending site's store is upgraded",
+        Skipped = "not consistent until the skipped versions have arrived",
+        #[default]
+        #[serde(other)]
+        Unknown = "not known to be consistent",
+    }
+    /// Describes the replica.
+    pub fn phrase;
+}
+
+impl ReplicaState {
+    /// The name of the state in JSON, metrics and conditions.
+    pub fn word(self) -> String {
+        format!("{self:?}")
+    }
+}
+
+/// The version for which the later changes of an ordered link wait.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Blocker {
+    /// Absent if the caller may not see object keys.
+    pub key: Option<String>,
+    pub version_id: String,
+    pub bytes: u64,
+    /// Whether an attempt to send it has failed.
+    pub has_failed: bool,
+    /// Whether it is a delete that the brake holds. It can only be released.
+    pub is_braked: bool,
+}
+
+/// The state of the replica that one link writes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Consistency {
+    pub rule: String,
+    pub bucket: String,
+    pub peer: String,
+    pub state: ReplicaState,
+    /// The replica has every change that was committed before this time, in Unix milliseconds; absent if unknown.
+    pub as_of: Option<u64>,
+    /// Whether the lag is five seconds or more.
+    pub is_behind: bool,
+    /// Whether the peer cannot publish batches, so that each version takes a round trip.
+    pub is_serial: bool,
+    pub blocker: Option<Blocker>,
+}
+
+impl Consistency {
+    /// Takes the time from the link's report.
+    pub fn date(&mut self, link: &LinkReport) {
+        self.as_of = link.lag_seconds.map(|_| link.oldest_pending.unwrap_or(u64::MAX).min(link.measured_at));
+        self.is_behind = self.as_of.is_some_and(|at| link.measured_at - at >= NOTABLE_MILLIS);
+    }
+
+    /// Describes the replica.
+    pub fn phrase(&self) -> String {
+        let mut text = self.state.phrase().to_owned();
+        if let Some(at) = self.as_of {
+            let joint = if self.state == ReplicaState::Consistent { " as of" } else { "; complete until" };
+            text += &format!("{joint} {}", utc(at));
+        }
+        if self.is_serial {
+            text += "; one version per round trip, because the peer has an older release or an external store";
+        }
+        if let Some(blocker) = &self.blocker {
+            let what = match blocker {
+                Blocker { is_braked: true, .. } => "whose delete the brake holds".into(),
+                Blocker { has_failed: true, .. } => "which has failed to replicate".into(),
+                _ => format!("whose {} are being sent", bytes(blocker.bytes)),
+            };
+            text += &format!("; later changes wait for {}, {what}", blocker.key.as_deref().unwrap_or("one object"));
+        }
+        text
+    }
+
+    /// Says how to end the wait for the blocker. The text ends with the command.
+    pub fn way_out(&self) -> Option<String> {
+        let (Consistency { rule, peer, .. }, blocker) = (self, self.blocker.as_ref()?);
+        if blocker.is_braked {
+            return Some(format!("to replicate the deletes: isthmus rule release {rule}"));
+        }
+        let version = format!("--key={} --version {}", shell_word(blocker.key.as_ref()?), blocker.version_id);
+        Some(format!("to give up consistency until it arrives: isthmus rule skip {rule} --peer {peer} {version}"))
+    }
+
+    /// A key by which the replicas that need the most attention sort first.
+    pub fn urgency(&self) -> impl Ord + use<> {
+        (Reverse((self.blocker.is_some(), self.state)), self.as_of.filter(|_| self.is_behind).unwrap_or(u64::MAX))
+    }
+}
+
+/// Returns a line for each group of replicas that are alike, with one of its members. `relation` is "at" or "from".
+pub fn lines<'a>(all: &'a [Consistency], relation: &str) -> Vec<(String, &'a Consistency)> {
+    let mut groups = BTreeMap::<_, Vec<&Consistency>>::new();
+    for it in all {
+        let alone = it.blocker.as_ref().map(|_| &it.rule);
+        groups.entry((it.urgency(), &it.peer, it.is_serial, alone)).or_default().push(it);
+    }
+    let line = |group: Vec<&'a Consistency>| {
+        let buckets = some_of(&Vec::from_iter(group.iter().map(|it| &it.bucket)), ", ");
+        let oldest = group.iter().min_by_key(|it| it.as_of)?;
+        Some((format!("{buckets} {relation} {}: {}", oldest.peer, oldest.phrase()), group[0]))
+    };
+    groups.into_values().filter_map(line).collect()
+}
+
+/// Returns the worst state among the links of a resource, and the message of its condition. That has a time only while the
+/// link is behind, because each change is a write to the API server.
+pub fn summary<'a>(links: impl IntoIterator<Item = &'a Consistency>) -> Option<(ReplicaState, String)> {
+    let mut worst = links.into_iter().min_by_key(|it| (Reverse(it.state), it.urgency()))?.clone();
+    let is_current = !worst.is_behind && worst.as_of.take().is_some();
+    worst.blocker.iter_mut().for_each(|blocker| blocker.key = None);
+    let message = if is_current && worst.state == ReplicaState::Consistent && !worst.is_serial {
+        "every replica is consistent as of a few seconds ago".into()
+    } else {
+        format!("{} at {}: {}", worst.bucket, worst.peer, worst.phrase())
+    };
+    Some((worst.state, message))
+}
